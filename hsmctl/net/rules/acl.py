@@ -56,8 +56,8 @@ class Acl:
     @classmethod
     def read(cls, row: Row) -> Acl:
         """The ACL of a DescribeNetworkAcls row."""
-        found = [entry for entry in map(_read_entry, row.need_rows("Entries")) if entry is not None]
-        entries = sorted(found, key=lambda entry: entry.number)
+        tcp_entries = [entry for entry in map(_read_entry, row.need_rows("Entries")) if entry is not None]
+        entries = sorted(tcp_entries, key=lambda entry: entry.number)
         return cls(
             id=row.need("NetworkAclId"),
             vpc_id=row.text("VpcId"),
@@ -65,6 +65,10 @@ class Acl:
             egress=tuple(entry for entry in entries if entry.egress),
             ingress=tuple(entry for entry in entries if not entry.egress),
         )
+
+    def rules(self, *, egress: bool) -> tuple[AclRule, ...]:
+        """The rules for one direction."""
+        return self.egress if egress else self.ingress
 
 
 class AllowedPorts(NamedTuple):
@@ -101,22 +105,22 @@ def allowed_ports(acl: Acl, *, egress: bool, remote: Address, span: PortRange) -
     """
     remaining: tuple[PortRange, ...] = (span,)
     allowed: list[PortRange] = []
-    denied: dict[int, int] = {}
-    for entry in acl.egress if egress else acl.ingress:
+    denied_count_by_rule: dict[int, int] = {}
+    for entry in acl.rules(egress=egress):
         if not entry.cidr.holds(remote):
             continue
-        taken = intersect(remaining, entry.ports)
-        if not taken:
+        matched_ports = intersect(remaining, entry.ports)
+        if not matched_ports:
             continue
         remaining = subtract(remaining, entry.ports)
         if entry.allow:
-            allowed.extend(taken)
+            allowed.extend(matched_ports)
         else:
-            denied[entry.number] = port_count(taken)
+            denied_count_by_rule[entry.number] = port_count(matched_ports)
         if not remaining:
             break
-    denied.setdefault(LAST_RULE, port_count(remaining))
-    return AllowedPorts(union(allowed), max(denied, key=denied.__getitem__))
+    denied_count_by_rule.setdefault(LAST_RULE, port_count(remaining))
+    return AllowedPorts(union(allowed), max(denied_count_by_rule, key=denied_count_by_rule.__getitem__))
 
 
 @lru_cache(maxsize=16384)
@@ -125,32 +129,32 @@ def check_crossing(crossing: Crossing, span: PortRange, direction: Direction) ->
 
     If a transit gateway may use several subnets, all of them must deny to block (its guide, "How network ACLs work").
     """
-    passages = [
+    ports_by_subnet = [
         allowed_ports(acl, egress=crossing.egress, remote=crossing.remote, span=span) for _, acl in crossing.subnets
     ]
-    whole = port_count((span,))
-    widths = [port_count(found.allowed) for found in passages]
-    if all(found == whole for found in widths):
+    all_ports_count = port_count((span,))
+    allowed_counts = [port_count(ports.allowed) for ports in ports_by_subnet]
+    if all(count == all_ports_count for count in allowed_counts):
         return None
-    if all(found == 0 for found in widths):
-        return _denied(crossing, passages[0], span, direction)
-    if any(found == 0 for found in widths):
-        return _some_subnets_deny(crossing, widths, span, direction)
-    worst = widths.index(min(widths))
-    return _partly_denied(crossing, worst, passages[worst], span, direction)
+    if all(count == 0 for count in allowed_counts):
+        return _denied(crossing, ports_by_subnet[0], span, direction)
+    if any(count == 0 for count in allowed_counts):
+        return _some_subnets_deny(crossing, allowed_counts, span, direction)
+    worst_index = allowed_counts.index(min(allowed_counts))
+    return _partly_denied(crossing, worst_index, ports_by_subnet[worst_index], span, direction)
 
 
 def intersect(spans: Iterable[PortRange], other: PortRange) -> tuple[PortRange, ...]:
     """The ports that are both in the ranges and in the other range."""
     low, high = other
-    return tuple((max(a, low), min(b, high)) for a, b in spans if max(a, low) <= min(b, high))
+    return tuple((max(first, low), min(last, high)) for first, last in spans if max(first, low) <= min(last, high))
 
 
 def subtract(spans: Iterable[PortRange], other: PortRange) -> tuple[PortRange, ...]:
     """The ports that are in the ranges but not in the other range."""
     low, high = other
-    pieces = [piece for a, b in spans for piece in ((a, min(b, low - 1)), (max(a, high + 1), b))]
-    return tuple((a, b) for a, b in pieces if a <= b)
+    pieces = [piece for first, last in spans for piece in ((first, min(last, low - 1)), (max(first, high + 1), last))]
+    return tuple((first, last) for first, last in pieces if first <= last)
 
 
 def union(spans: Iterable[PortRange]) -> tuple[PortRange, ...]:
@@ -171,14 +175,21 @@ def port_count(spans: Iterable[PortRange]) -> int:
 
 def port_text(spans: Sequence[PortRange]) -> str:
     """Port ranges as text: `2223, 2224-2225`."""
-    return ", ".join(str(low) if low == high else f"{low}-{high}" for low, high in spans)
+    return ", ".join(_range_text(low, high) for low, high in spans)
+
+
+def _range_text(low: int, high: int) -> str:
+    if low == high:
+        return str(low)
+    return f"{low}-{high}"
 
 
 def _read_entry(row: Row) -> AclRule | None:
     """The rule, or None if it does not apply to TCP."""
     if row.need("Protocol").lower() not in _ANY_TCP:
         return None
-    number, egress = row.number("RuleNumber"), row.flag("Egress")
+    number = row.number("RuleNumber")
+    egress = row.flag("Egress")
     cidr = row.cidr("CidrBlock") or row.cidr("Ipv6CidrBlock")
     action = row.need("RuleAction").lower()
     if number is None or egress is None or cidr is None or action not in ("allow", "deny"):
@@ -189,66 +200,75 @@ def _read_entry(row: Row) -> AclRule | None:
 def _ports(row: Row) -> PortRange:
     if row.text("Protocol").lower() in ("-1", "all"):
         return (0, 65535)
-    low, high = row.row("PortRange").number("From"), row.row("PortRange").number("To")
+    low = row.row("PortRange").number("From")
+    high = row.row("PortRange").number("To")
     if low is None or high is None:
         raise incomplete(row.place, "a TCP rule needs PortRange.From and .To")
     return (low, high)
 
 
-def _denied(crossing: Crossing, found: AllowedPorts, span: PortRange, direction: Direction) -> NetFinding:
+def _denied(crossing: Crossing, ports: AllowedPorts, span: PortRange, direction: Direction) -> NetFinding:
     subnet_id, acl = crossing.subnets[0]
-    what = "the reply is dropped: " if direction is Direction.RETURN else ""
-    way = "out of" if crossing.egress else "into"
+    opening = "the reply is dropped: " if direction is Direction.RETURN else ""
+    if crossing.egress:
+        route = f"out of {subnet_id} to {crossing.remote}"
+    else:
+        route = f"into {subnet_id} from {crossing.remote}"
     return make_finding(
         _CODES[direction, crossing.egress],
         direction,
-        f"{what}rule {_rule_name(found.denied_by)} of {acl.id} denies tcp/{port_text((span,))} {way} {subnet_id}"
-        f" {'to' if crossing.egress else 'from'} {crossing.remote}.",
-        evidence=(acl.id, f"{acl.id}#{_rule_name(found.denied_by)}", *(place for place, _ in crossing.subnets)),
-        fix=_allow_command(acl, found.denied_by, crossing, span),
+        f"{opening}rule {_rule_name(ports.denied_by)} of {acl.id} denies tcp/{port_text((span,))} {route}.",
+        evidence=(acl.id, f"{acl.id}#{_rule_name(ports.denied_by)}", *(subnet for subnet, _ in crossing.subnets)),
+        fix=_allow_command(acl, ports.denied_by, crossing, span),
     )
 
 
 def _partly_denied(
-    crossing: Crossing, place: int, found: AllowedPorts, span: PortRange, direction: Direction
+    crossing: Crossing, subnet_index: int, ports: AllowedPorts, span: PortRange, direction: Direction
 ) -> NetFinding:
-    subnet_id, acl = crossing.subnets[place]
-    share = 100 * port_count(found.allowed) / port_count((span,))
+    subnet_id, acl = crossing.subnets[subnet_index]
+    share = 100 * port_count(ports.allowed) / port_count((span,))
     return make_finding(
         FindingCode.NACL_EPHEMERAL_PARTIAL,
         direction,
         f"only {share:.0f}% of the reply ports {port_text((span,))} pass {acl.id} at {subnet_id}"
-        f" ({port_text(found.allowed)}): some connections hang, others work.",
-        evidence=(acl.id, f"{acl.id}#{_rule_name(found.denied_by)}", subnet_id),
-        fix=_allow_command(acl, found.denied_by, crossing, span),
+        f" ({port_text(ports.allowed)}): some connections hang, others work.",
+        evidence=(acl.id, f"{acl.id}#{_rule_name(ports.denied_by)}", subnet_id),
+        fix=_allow_command(acl, ports.denied_by, crossing, span),
     )
 
 
-def _some_subnets_deny(crossing: Crossing, widths: Sequence[int], span: PortRange, direction: Direction) -> NetFinding:
-    denying = [place for place, passed in zip(crossing.subnets, widths, strict=True) if not passed]
-    acl = denying[0][1]
+def _some_subnets_deny(
+    crossing: Crossing, allowed_counts: Sequence[int], span: PortRange, direction: Direction
+) -> NetFinding:
+    denying_subnets = [subnet for subnet, count in zip(crossing.subnets, allowed_counts, strict=True) if not count]
+    acl = denying_subnets[0][1]
     return make_finding(
         FindingCode.NACL_SOME_TGW_SUBNETS_DENY,
         direction,
-        f"{len(denying)} of {len(crossing.subnets)} subnets the transit gateway may use deny tcp/{port_text((span,))}:"
-        f" {', '.join(subnet_id for subnet_id, _ in denying)}.",
-        evidence=(*(subnet_id for subnet_id, _ in denying), *sorted({acl.id for _, acl in denying})),
+        f"{len(denying_subnets)} of {len(crossing.subnets)} subnets the transit gateway may use"
+        f" deny tcp/{port_text((span,))}: {', '.join(subnet_id for subnet_id, _ in denying_subnets)}.",
+        evidence=(*(subnet_id for subnet_id, _ in denying_subnets), *sorted({acl.id for _, acl in denying_subnets})),
         fix=_allow_command(acl, LAST_RULE, crossing, span),
     )
 
 
 def _allow_command(acl: Acl, denied_by: int, crossing: Crossing, span: PortRange) -> str:
     """The command that adds a rule for these ports before the rule that denies them."""
-    taken = {entry.number for entry in (acl.egress if crossing.egress else acl.ingress)}
-    number = next((n for n in range(min(denied_by, LAST_RULE) - 1, 0, -1) if n not in taken), 1)
-    family = "--cidr-block" if crossing.remote.family == 4 else "--ipv6-cidr-block"
+    used_numbers = {entry.number for entry in acl.rules(egress=crossing.egress)}
+    earlier_numbers = range(min(denied_by, LAST_RULE) - 1, 0, -1)
+    number = next((candidate for candidate in earlier_numbers if candidate not in used_numbers), 1)
+    direction_option = "--egress" if crossing.egress else "--ingress"
+    cidr_option = "--cidr-block" if crossing.remote.family == 4 else "--ipv6-cidr-block"
     return aws_command(
         *("ec2", "create-network-acl-entry", "--network-acl-id", acl.id),
-        "--egress" if crossing.egress else "--ingress",
+        direction_option,
         *("--rule-number", str(number), "--protocol", "tcp", "--rule-action", "allow"),
-        *("--port-range", f"From={span[0]},To={span[1]}", family, str(crossing.remote.host)),
+        *("--port-range", f"From={span[0]},To={span[1]}", cidr_option, str(crossing.remote.host)),
     )
 
 
 def _rule_name(number: int) -> str:
-    return "*" if number >= LAST_RULE else str(number)
+    if number >= LAST_RULE:
+        return "*"
+    return str(number)

@@ -94,21 +94,21 @@ class PrefixMap(Generic[T]):
     """Values stored by prefix and found by address, longest prefix first."""
 
     def __init__(self, items: Iterable[tuple[Cidr, T]]) -> None:
-        self._filed: dict[tuple[int, int, int], list[tuple[Cidr, T]]] = {}
+        self._entries_by_prefix: dict[tuple[int, int, int], list[tuple[Cidr, T]]] = {}
         for cidr, value in items:
-            self._filed.setdefault((cidr.family, cidr.bits, cidr.first), []).append((cidr, value))
-        self._lengths = sorted({(family, bits) for family, bits, _ in self._filed}, reverse=True)
+            self._entries_by_prefix.setdefault((cidr.family, cidr.bits, cidr.first), []).append((cidr, value))
+        self._lengths = sorted({(family, bits) for family, bits, _ in self._entries_by_prefix}, reverse=True)
 
     def prefixes(self) -> Iterator[Cidr]:
         """All prefixes that have a value."""
-        return (cidr for filed in self._filed.values() for cidr, _ in filed)
+        return (cidr for entries in self._entries_by_prefix.values() for cidr, _ in entries)
 
     def matches(self, address: Address) -> Iterator[tuple[Cidr, T]]:
         """Entries whose prefix contains the address, longest prefix first; equal prefixes in insertion order."""
         for family, bits in self._lengths:
             if family == address.family:
-                spare = ADDRESS_BITS[family] - bits
-                yield from self._filed.get((family, bits, address.value >> spare << spare), ())
+                host_bits = ADDRESS_BITS[family] - bits
+                yield from self._entries_by_prefix.get((family, bits, address.value >> host_bits << host_bits), ())
 
 
 def split_range(cidr: Cidr, boundaries: Iterable[Cidr], limit: int = 4096) -> tuple[Cidr, ...]:
@@ -118,24 +118,24 @@ def split_range(cidr: Cidr, boundaries: Iterable[Cidr], limit: int = 4096) -> tu
         TooFragmentedError: there would be more than `limit`.
     """
     pending = [(cidr, _inside(cidr, list(set(boundaries))))]
-    done: list[Cidr] = []
+    parts: list[Cidr] = []
     while pending:
         block, cuts = pending.pop()
         if cuts:
             pending.extend((half, _inside(half, cuts)) for half in reversed(block.halves()))
             continue
-        done.append(block)
-        if len(done) > limit:
+        parts.append(block)
+        if len(parts) > limit:
             raise TooFragmentedError(f"more than {limit} parts")
-    return tuple(done)
+    return tuple(parts)
 
 
 def collapse(cidrs: Iterable[Cidr]) -> tuple[Cidr, ...]:
     """The smallest set of prefixes with the same addresses."""
     texts = [str(cidr) for cidr in cidrs]
-    four = ipaddress.collapse_addresses([ipaddress.IPv4Network(text) for text in texts if ":" not in text])
-    six = ipaddress.collapse_addresses([ipaddress.IPv6Network(text) for text in texts if ":" in text])
-    return tuple(_parse_cidr(str(network)) for network in (*four, *six))
+    ipv4_networks = ipaddress.collapse_addresses([ipaddress.IPv4Network(text) for text in texts if ":" not in text])
+    ipv6_networks = ipaddress.collapse_addresses([ipaddress.IPv6Network(text) for text in texts if ":" in text])
+    return tuple(_parse_cidr(str(network)) for network in (*ipv4_networks, *ipv6_networks))
 
 
 def _inside(block: Cidr, cuts: list[Cidr]) -> list[Cidr]:
@@ -155,4 +155,6 @@ def _parse_address(text: str) -> Address:
 
 
 def _ip(family: int, value: int) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
-    return ipaddress.IPv4Address(value) if family == 4 else ipaddress.IPv6Address(value)
+    if family == 4:
+        return ipaddress.IPv4Address(value)
+    return ipaddress.IPv6Address(value)

@@ -15,7 +15,7 @@ from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_com
 from hsmctl.net.rules.json_row import Row, incomplete
 from hsmctl.net.rules.missing_data import not_read
 
-_ALLOWED = "allowedPrefixesToDirectConnectGateway"
+_ALLOWED_PREFIXES_KEY = "allowedPrefixesToDirectConnectGateway"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,18 +54,23 @@ class VirtualInterface:
     @classmethod
     def read(cls, row: Row) -> VirtualInterface:
         """The interface of a DescribeVirtualInterfaces row."""
-        kind, state = row.text("virtualInterfaceType"), row.text("virtualInterfaceState")
+        kind = row.text("virtualInterfaceType")
+        state = row.text("virtualInterfaceState")
         has_gateway = row.has("virtualGatewayId") or row.has("directConnectGatewayId")
         if kind != "public" and state in ("", "available", "down") and not has_gateway:
             raise incomplete(row.place, "it has no gateway")
+        interface_id = row.need("virtualInterfaceId")
+        peers = None
+        if row.has("bgpPeers"):
+            peers = tuple(map(BgpPeer.read, row.rows("bgpPeers")))
         return cls(
-            id=row.need("virtualInterfaceId"),
+            id=interface_id,
             kind=kind,
             state=state,
             vgw_id=row.text("virtualGatewayId"),
             gateway_id=row.text("directConnectGatewayId"),
             connection_id=row.text("connectionId"),
-            peers=tuple(map(BgpPeer.read, row.rows("bgpPeers"))) if row.has("bgpPeers") else None,
+            peers=peers,
         )
 
 
@@ -101,15 +106,16 @@ class Association:
     @classmethod
     def read(cls, row: Row) -> Association:
         """The association of a DescribeDirectConnectGatewayAssociations row."""
-        return cls(
-            id=row.need("associationId"),
-            gateway_id=row.need("directConnectGatewayId"),
-            associated_id=row.text("virtualGatewayId")
-            or row.row("associatedCoreNetwork").text("id")
-            or row.row("associatedGateway").need("id"),
-            state=row.text("associationState"),
-            allowed=row.cidrs(_ALLOWED, "cidr") if row.has(_ALLOWED) else None,
-        )
+        association_id = row.need("associationId")
+        gateway_id = row.need("directConnectGatewayId")
+        associated_id = row.text("virtualGatewayId") or row.row("associatedCoreNetwork").text("id")
+        if not associated_id:
+            associated_id = row.row("associatedGateway").need("id")
+        state = row.text("associationState")
+        allowed = None
+        if row.has(_ALLOWED_PREFIXES_KEY):
+            allowed = row.cidrs(_ALLOWED_PREFIXES_KEY, "cidr")
+        return cls(id=association_id, gateway_id=gateway_id, associated_id=associated_id, state=state, allowed=allowed)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -122,10 +128,10 @@ class VifRoutes:
     @classmethod
     def read(cls, rows: tuple[Row, ...]) -> VifRoutes:
         """The routes of one interface."""
-        found = [(row.text("routeDirection"), row.cidr("cidr")) for row in rows]
+        routes = [(row.text("routeDirection"), row.cidr("cidr")) for row in rows]
         return cls(
-            accepted=tuple(cidr for way, cidr in found if cidr is not None and way == "accepted"),
-            advertised=tuple(cidr for way, cidr in found if cidr is not None and way == "advertised"),
+            accepted=tuple(cidr for direction, cidr in routes if cidr is not None and direction == "accepted"),
+            advertised=tuple(cidr for direction, cidr in routes if cidr is not None and direction == "advertised"),
         )
 
 
@@ -192,11 +198,13 @@ def check_interface(interface: VirtualInterface, family: int, connection_state: 
 def check_routes(interface: VirtualInterface, routes: VifRoutes, site: Address, hsm: Address) -> Iterator[NetFinding]:
     """Check the routes that are actually exchanged; they count more than the configuration."""
     if not any(cidr.holds(site) for cidr in routes.accepted):
-        words = f"AWS accepted no route over {interface.id} that covers {site}."
-        yield _interface_finding(interface, FindingCode.DX_PREFIX_NOT_RECEIVED, words, direction=Direction.RETURN)
+        sentence = f"AWS accepted no route over {interface.id} that covers {site}."
+        yield _interface_finding(interface, FindingCode.DX_PREFIX_NOT_RECEIVED, sentence, direction=Direction.RETURN)
     if not any(cidr.holds(hsm) for cidr in routes.advertised):
-        words = f"AWS advertises no route over {interface.id} that covers the HSM's {hsm}."
-        yield _interface_finding(interface, FindingCode.DX_ALLOWED_PREFIX_MISMATCH, words, direction=Direction.FORWARD)
+        sentence = f"AWS advertises no route over {interface.id} that covers the HSM's {hsm}."
+        yield _interface_finding(
+            interface, FindingCode.DX_ALLOWED_PREFIX_MISMATCH, sentence, direction=Direction.FORWARD
+        )
 
 
 def _check_announced(association: Association, allowed: tuple[Cidr, ...], hsm: Address) -> Iterator[NetFinding]:
@@ -221,7 +229,7 @@ def _check_filter(
         yield _not_allowed(association, allowed, vpc_cidr, why)
 
 
-def _not_allowed(association: Association, allowed: tuple[Cidr, ...], wanted: Cidr, why: str) -> NetFinding:
+def _not_allowed(association: Association, allowed: tuple[Cidr, ...], missing_prefix: Cidr, why: str) -> NetFinding:
     return make_finding(
         FindingCode.DX_ALLOWED_PREFIX_MISMATCH,
         Direction.FORWARD,
@@ -231,7 +239,7 @@ def _not_allowed(association: Association, allowed: tuple[Cidr, ...], wanted: Ci
         fix=aws_command(
             *("directconnect", "update-direct-connect-gateway-association"),
             *("--association-id", association.id),
-            *("--add-allowed-prefixes-to-direct-connect-gateway", f"cidr={wanted}"),
+            *("--add-allowed-prefixes-to-direct-connect-gateway", f"cidr={missing_prefix}"),
         ),
     )
 
@@ -242,13 +250,13 @@ def _check_bgp(interface: VirtualInterface, family: int) -> Iterator[NetFinding]
         yield not_read("VirtualInterfaces", f"the BGP state of {interface.id}", Direction.BOTH)
         return
     peers = [peer for peer in interface.peers if peer.family == family]
-    down = [peer for peer in peers if peer.status == "down"]
+    down_peers = [peer for peer in peers if peer.status == "down"]
     if not peers:
-        words = f"{interface.id} has no BGP session for IPv{family}."
-        yield _interface_finding(interface, FindingCode.DX_BGP_NO_PEER_FOR_FAMILY, words)
-    elif len(down) == len(peers):
-        words = f"BGP of {interface.id} is down ({', '.join(peer.id for peer in down)})."
-        yield _interface_finding(interface, FindingCode.DX_BGP_DOWN, words, *(peer.id for peer in down))
+        sentence = f"{interface.id} has no BGP session for IPv{family}."
+        yield _interface_finding(interface, FindingCode.DX_BGP_NO_PEER_FOR_FAMILY, sentence)
+    elif len(down_peers) == len(peers):
+        sentence = f"BGP of {interface.id} is down ({', '.join(peer.id for peer in down_peers)})."
+        yield _interface_finding(interface, FindingCode.DX_BGP_DOWN, sentence, *(peer.id for peer in down_peers))
     elif not any(peer.status == "up" for peer in peers):
         yield not_read("VirtualInterfaces", f"the BGP state of {interface.id}", Direction.BOTH)
 
@@ -264,5 +272,5 @@ def _interface_finding(
     return make_finding(code, direction, sentence, evidence=(interface.id, *evidence), fix=fix)
 
 
-def _describe_command(what: str, *words: str) -> str:
-    return aws_command("directconnect", f"describe-{what}", *words)
+def _describe_command(resource: str, *options: str) -> str:
+    return aws_command("directconnect", f"describe-{resource}", *options)

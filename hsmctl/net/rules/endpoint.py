@@ -58,12 +58,13 @@ class Subnet:
     @classmethod
     def read(cls, row: Row) -> Subnet:
         """The subnet of a DescribeSubnets row."""
-        four = row.cidr("CidrBlock")
+        ipv4_cidr = row.cidr("CidrBlock")
+        ipv4_cidrs = () if ipv4_cidr is None else (ipv4_cidr,)
         return cls(
             id=row.need("SubnetId"),
             vpc_id=row.need("VpcId"),
             zone=row.need("AvailabilityZoneId"),
-            cidrs=(() if four is None else (four,)) + _associated(row, "Ipv6CidrBlock"),
+            cidrs=ipv4_cidrs + _associated(row, "Ipv6CidrBlock"),
         )
 
 
@@ -95,15 +96,17 @@ class Interface:
     def read(cls, row: Row) -> Interface:
         """The interface of a DescribeNetworkInterfaces row."""
         primary = row.address("PrivateIpAddress")
-        others = [item.address("PrivateIpAddress") for item in row.rows("PrivateIpAddresses")]
-        six = [item.address("Ipv6Address") for item in row.rows("Ipv6Addresses")]
+        ipv4_addresses = [entry.address("PrivateIpAddress") for entry in row.rows("PrivateIpAddresses")]
+        ipv6_addresses = [entry.address("Ipv6Address") for entry in row.rows("Ipv6Addresses")]
         attachment = row.row("Attachment")
         groups = tuple(group.need("GroupId") for group in row.rows("Groups"))
         return cls(
             id=row.need("NetworkInterfaceId"),
             owner_id=row.text("OwnerId"),
             subnet_id=row.text("SubnetId"),
-            addresses=tuple(dict.fromkeys(address for address in (primary, *others, *six) if address is not None)),
+            addresses=tuple(
+                dict.fromkeys(address for address in (primary, *ipv4_addresses, *ipv6_addresses) if address is not None)
+            ),
             prefixes=row.cidrs("Ipv4Prefixes", "Ipv4Prefix") + row.cidrs("Ipv6Prefixes", "Ipv6Prefix"),
             group_ids=groups if row.has("Groups") else None,
             source_dest_check=row.flag("SourceDestCheck") is True,
@@ -132,11 +135,11 @@ class Instance:
     @classmethod
     def read(cls, row: Row) -> Instance:
         """The instance of a DescribeInstances row."""
-        words = (row.text("Platform") or row.text("PlatformDetails")).lower()
+        description = (row.text("Platform") or row.text("PlatformDetails")).lower()
         return cls(
             id=row.need("InstanceId"),
             state=row.row("State").text("Name"),
-            platform=next((word for word in ("windows", "linux") if word in words), ""),
+            platform=next((platform for platform in ("windows", "linux") if platform in description), ""),
         )
 
 
@@ -169,8 +172,10 @@ class Client:
     @property
     def families(self) -> tuple[int, ...]:
         """The family of its address or prefix; empty for interfaces and instances: the snapshot has their addresses."""
-        own = self.address or self.cidr
-        return () if own is None else (own.family,)
+        address_or_range = self.address or self.cidr
+        if address_or_range is None:
+            return ()
+        return (address_or_range.family,)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -187,7 +192,9 @@ class Endpoint:
 
     def __str__(self) -> str:
         address = str(self.address)
-        return address if self.name == address else f"{address} ({self.name})"
+        if self.name == address:
+            return address
+        return f"{address} ({self.name})"
 
     @property
     def vpc_id(self) -> str:
@@ -234,5 +241,7 @@ def named_client(source: str, name: str = "") -> Client:
 def _associated(row: Row, key: str) -> tuple[Cidr, ...]:
     """The associated prefixes of a CIDR association set; entries without a state count as associated."""
     rows = row.rows(f"{key}AssociationSet")
-    alive = [item for item in rows if item.row(f"{key}State").text("State") in ("", "associated")]
-    return tuple(cidr for cidr in (item.cidr(key) for item in alive) if cidr is not None)
+    associations = [
+        association for association in rows if association.row(f"{key}State").text("State") in ("", "associated")
+    ]
+    return tuple(cidr for cidr in (association.cidr(key) for association in associations) if cidr is not None)

@@ -60,34 +60,39 @@ class Question:
 
 
 def explain(
-    snapshot: Snapshot, client: Client, question: Question, known: OpenPaths | None = None
+    snapshot: Snapshot, client: Client, question: Question, open_paths: OpenPaths | None = None
 ) -> tuple[PairResult, ...]:
     """The answer for each port; `known` saves work if there are many questions about one snapshot."""
     if client.cidr is not None:
-        return _explain_range(snapshot, client, client.cidr, question, known)
+        return _explain_range(snapshot, client, client.cidr, question, open_paths)
     hsm, hsm_findings = locate_hsm(snapshot, question.hsm, question.family, question.group_id)
-    here, findings = locate_client(snapshot, client, question.family, hsm)
-    ends = _Ends(client.name, findings, hsm_findings)
-    if here is None or hsm is None:
+    client_end, client_findings = locate_client(snapshot, client, question.family, hsm)
+    ends = _Ends(client.name, client_findings, hsm_findings)
+    if client_end is None or hsm is None:
         return tuple(_pair_result(question, port, ends) for port in question.ports)
-    replies = ephemeral_ports(platform_of(snapshot, client))
-    if known and not (findings or hsm_findings) and (pairs := known.find(here, hsm, (question.ports, replies))):
-        return pairs
-    pairs = _check_paths(*_follow_both(snapshot, here, hsm), question, ends, replies)
-    if known:
-        known.add(here, hsm, (question.ports, replies), pairs)
+    reply_ports = ephemeral_ports(platform_of(snapshot, client))
+    ports = (question.ports, reply_ports)
+    if open_paths and not client_findings and not hsm_findings:
+        pairs = open_paths.find(client_end, hsm, ports)
+        if pairs:
+            return pairs
+    forward, reply = _follow_both(snapshot, client_end, hsm)
+    pairs = _check_paths(forward, reply, question, ends, reply_ports)
+    if open_paths:
+        open_paths.add(client_end, hsm, ports, pairs)
     return pairs
 
 
 def _check_paths(
-    forward: PacketPath, reply: PacketPath, question: Question, ends: _Ends, replies: PortRange
+    forward: PacketPath, reply: PacketPath, question: Question, ends: _Ends, reply_ports: PortRange
 ) -> tuple[PairResult, ...]:
     remarks = tuple(path_remarks(forward.flow.source, forward, reply))
-    back = tuple(reply.hops_for_ports(replies))
-    return tuple(
-        _pair_result(question, port, ends, tuple(_check_first_packet(forward.snapshot, forward, port)), back, remarks)
-        for port in question.ports
-    )
+    reply_hops = tuple(reply.hops_for_ports(reply_ports))
+    pairs = []
+    for port in question.ports:
+        forward_hops = tuple(_check_first_packet(forward.snapshot, forward, port))
+        pairs.append(_pair_result(question, port, ends, forward_hops, reply_hops, remarks))
+    return tuple(pairs)
 
 
 class _Ends(NamedTuple):
@@ -103,25 +108,32 @@ def _follow_both(snapshot: Snapshot, client: Endpoint, hsm: Endpoint) -> tuple[P
     reply = follow_from_subnet(snapshot, PacketFlow(direction=Direction.RETURN, source=hsm, destination=client))
     flow = PacketFlow(direction=Direction.FORWARD, source=client, destination=hsm)
     if client.subnet:
-        return follow_from_subnet(snapshot, flow), reply
-    return (follow_from_hidden_vpc if client.vpc_id else follow_from_site)(snapshot, flow, reply), reply
+        forward = follow_from_subnet(snapshot, flow)
+    elif client.vpc_id:
+        forward = follow_from_hidden_vpc(snapshot, flow, reply)
+    else:
+        forward = follow_from_site(snapshot, flow, reply)
+    return forward, reply
 
 
 def _check_first_packet(snapshot: Snapshot, forward: PacketPath, port: int) -> Iterator[CheckedHop]:
     """Check the first packet: the client's security groups, the path, the HSM's security groups."""
-    client, hsm = forward.flow.source, forward.flow.destination
+    client = forward.flow.source
+    hsm = forward.flow.destination
     if client.interface is not None:
-        out = Opening(egress=True, near=client, far=hsm, port=port, references=forward.references)
-        yield _group_hop(out, check_opening(out, snapshot.groups))
+        egress = Opening(egress=True, near=client, far=hsm, port=port, references=forward.references)
+        yield _group_hop(egress, check_opening(egress, snapshot.groups))
     yield from forward.hops_for_ports((port, port))
-    into = Opening(egress=False, near=hsm, far=client, port=port, references=forward.references)
-    closed = None if forward.has_new_source else check_opening(into, snapshot.groups)
-    yield _group_hop(into, closed, check_stale_references(into, snapshot.groups))
+    ingress = Opening(egress=False, near=hsm, far=client, port=port, references=forward.references)
+    denial = None
+    if not forward.has_new_source:
+        denial = check_opening(ingress, snapshot.groups)
+    yield _group_hop(ingress, denial, check_stale_references(ingress, snapshot.groups))
 
 
 def _group_hop(opening: Opening, *findings: NetFinding | None) -> CheckedHop:
-    found = tuple(finding for finding in findings if finding is not None)
-    return make_hop(HopKind.SECURITY_GROUP, "|".join(opening.near.group_ids or ()), found), found
+    hop_findings = tuple(finding for finding in findings if finding is not None)
+    return make_hop(HopKind.SECURITY_GROUP, "|".join(opening.near.group_ids or ()), hop_findings), hop_findings
 
 
 def _pair_result(
@@ -133,9 +145,8 @@ def _pair_result(
     remarks: Sequence[NetFinding] = (),
 ) -> PairResult:
     """Combine all findings into the answer; there are no hops if one end was not found."""
-    there = (*ends.client_findings, *(f for _, found in forward for f in found), *ends.hsm_findings)
-    back = tuple(f for _, found in reply for f in found)
-    findings = (*merge_directions(causes_first(there), causes_first(back)), *remarks)
+    forward_findings = (*ends.client_findings, *_findings_of(forward), *ends.hsm_findings)
+    findings = (*merge_directions(causes_first(forward_findings), causes_first(_findings_of(reply))), *remarks)
     client = make_hop(HopKind.CLIENT, ends.client, ends.client_findings)
     hsm = make_hop(HopKind.HSM, question.hsm.hsm_id, ends.hsm_findings)
     return PairResult(
@@ -150,8 +161,12 @@ def _pair_result(
     )
 
 
+def _findings_of(hops: Sequence[CheckedHop]) -> tuple[NetFinding, ...]:
+    return tuple(finding for _, hop_findings in hops for finding in hop_findings)
+
+
 def _explain_range(
-    snapshot: Snapshot, client: Client, cidr: Cidr, question: Question, known: OpenPaths | None
+    snapshot: Snapshot, client: Client, cidr: Cidr, question: Question, open_paths: OpenPaths | None
 ) -> tuple[PairResult, ...]:
     """Split the range where rules or routes may differ, and check the first address of each part."""
     try:
@@ -160,9 +175,11 @@ def _explain_range(
         ends = _Ends(client.name, (too_fragmented(client.name),))
         return tuple(_pair_result(question, port, ends) for port in question.ports)
     parts = tuple(part for part in parts if not snapshot.is_unused(part.address)) or parts
-    asked = (replace(client, name=str(part), cidr=None, address=part.address) for part in parts)
-    answers = [explain(snapshot, one, question, known) for one in asked]
-    return tuple(merge_parts(client.name, dict(zip(parts, pairs, strict=True))) for pairs in zip(*answers, strict=True))
+    part_clients = (replace(client, name=str(part), cidr=None, address=part.address) for part in parts)
+    pairs_by_part = [explain(snapshot, part_client, question, open_paths) for part_client in part_clients]
+    return tuple(
+        merge_parts(client.name, dict(zip(parts, pairs, strict=True))) for pairs in zip(*pairs_by_part, strict=True)
+    )
 
 
 _LINK_DOWN = frozenset(
@@ -209,14 +226,20 @@ def causes_first(findings: Sequence[NetFinding]) -> tuple[NetFinding, ...]:
     """Findings of one direction with causes marked and moved before what they explain; others keep their order."""
     if len(findings) < 2:
         return tuple(findings)
-    places: dict[int, int] = {}
+    consequence_index_of_cause: dict[int, int] = {}
     marked = list(findings)
-    for place, consequence in enumerate(findings):
+    for consequence_index, consequence in enumerate(findings):
         for index, finding in enumerate(findings):
-            if finding.code in CAUSES.get(consequence.code, ()) and index not in places:
-                places[index] = place
+            if finding.code in CAUSES.get(consequence.code, ()) and index not in consequence_index_of_cause:
+                consequence_index_of_cause[index] = consequence_index
                 marked[index] = replace(finding, cause_of=consequence.code)
-    order = sorted(range(len(marked)), key=lambda index: (places.get(index, index), index not in places, index))
+
+    def position(index: int) -> tuple[int, int, int]:
+        if index in consequence_index_of_cause:
+            return (consequence_index_of_cause[index], 0, index)  # just before its consequence
+        return (index, 1, index)
+
+    order = sorted(range(len(marked)), key=position)
     return tuple(marked[index] for index in order)
 
 
@@ -225,10 +248,10 @@ def merge_directions(forward: Sequence[NetFinding], reply: Sequence[NetFinding])
     merged: dict[tuple[object, ...], NetFinding] = {}
     for finding in (*forward, *reply):
         key = (finding.code, finding.severity, finding.evidence, finding.sentence)
-        known = merged.setdefault(key, finding)
-        if known is not finding:
-            direction = known.direction if known.direction is finding.direction else Direction.BOTH
-            merged[key] = replace(known, direction=direction, cause_of=known.cause_of or finding.cause_of)
+        earlier = merged.setdefault(key, finding)
+        if earlier is not finding:
+            direction = earlier.direction if earlier.direction is finding.direction else Direction.BOTH
+            merged[key] = replace(earlier, direction=direction, cause_of=earlier.cause_of or finding.cause_of)
     return tuple(merged.values())
 
 
@@ -257,23 +280,25 @@ def _asymmetry(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
     """Different paths for request and reply are allowed, but a stateful appliance on only one of them drops packets."""
     if forward.via == reply.via or forward.blocked or reply.blocked:
         return
-    ways = [", ".join(sorted(path.via)) or "the VPC itself" for path in (forward, reply)]
-    found = make_finding(
+    request_way, reply_way = (", ".join(sorted(path.via)) or "the VPC itself" for path in (forward, reply))
+    finding = make_finding(
         FindingCode.ASYMMETRIC_PATH,
         Direction.BOTH,
-        f"requests go through {ways[0]}, replies through {ways[1]}.",
+        f"requests go through {request_way}, replies through {reply_way}.",
         evidence=tuple(sorted(forward.via ^ reply.via)),
         fix=_PROBE,
     )
-    appliance = any(station.kind is HopKind.APPLIANCE for path in (forward, reply) for station in path.steps)
-    yield replace(found, severity=NetSeverity.DEGRADED) if appliance else found
+    has_appliance = any(step.kind is HopKind.APPLIANCE for path in (forward, reply) for step in path.steps)
+    if has_appliance:
+        finding = replace(finding, severity=NetSeverity.DEGRADED)
+    yield finding
 
 
 def _packet_size(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
     """If a hop allows smaller packets than the ends send, TCP connects but the TLS handshake may hang."""
-    kinds = {station.kind for path in (forward, reply) for station in path.steps}
-    for smaller, size in _MTUS:
-        if kinds & smaller:
+    kinds = {step.kind for path in (forward, reply) for step in path.steps}
+    for limiting_kinds, size in _MTUS:
+        if kinds & limiting_kinds:
             yield make_finding(
                 FindingCode.MTU_RISK,
                 Direction.BOTH,

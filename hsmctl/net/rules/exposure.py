@@ -83,24 +83,26 @@ class Registered:
 
     def has(self, interface: Interface) -> bool:
         """Whether the interface belongs to a registered client or to an HSM."""
-        own = {*(hsm.eni_id for hsm in self.hsms), *(client.name for client in self.clients)}
+        registered_ids = {*(hsm.eni_id for hsm in self.hsms), *(client.name for client in self.clients)}
         addresses = [client.address for client in self.clients if client.address is not None]
-        return not own.isdisjoint((interface.id, interface.instance_id)) or any(map(interface.answers, addresses))
+        return not registered_ids.isdisjoint((interface.id, interface.instance_id)) or any(
+            map(interface.answers, addresses)
+        )
 
     def prefixes(self, snapshot: Snapshot) -> tuple[Cidr, ...]:
         """All their addresses."""
-        mine = [each for each in (snapshot.interfaces or {}).values() if self.has(each)]
-        hosts = [address.host for each in mine for address in each.addresses]
-        alone = [client.address.host for client in self.clients if client.address is not None]
+        interfaces = [interface for interface in (snapshot.interfaces or {}).values() if self.has(interface)]
+        interface_addresses = [address.host for interface in interfaces for address in interface.addresses]
+        client_addresses = [client.address.host for client in self.clients if client.address is not None]
         ranges = [client.cidr for client in self.clients if client.cidr is not None]
-        return collapse((*hosts, *alone, *ranges))
+        return collapse((*interface_addresses, *client_addresses, *ranges))
 
 
 def find_exposure(
     snapshot: Snapshot, registered: Registered, ports: tuple[int, ...], *, members_known: bool
 ) -> Exposure:
     """Find unregistered sources; `members_known` means that the snapshot has every interface of the allowed groups."""
-    found: dict[AccessSource, list[PairResult]] = {}
+    pairs_by_source: dict[AccessSource, list[PairResult]] = {}
     gaps: list[NetFinding] = []
     prefixes = registered.prefixes(snapshot)
     for hsm in registered.hsms:
@@ -118,9 +120,13 @@ def find_exposure(
             )
         question = Question(hsm=replace(hsm, state=HsmState.ACTIVE), ports=ports)
         for source, pairs in _check_sources(snapshot, registered, allowed, prefixes, question, gaps):
-            found.setdefault(source, []).extend(pair for pair in pairs if pair.verdict is not NetVerdict.BLOCKED)
-    opened = [_access_found(snapshot, registered, source, pairs) for source, pairs in sorted(found.items()) if pairs]
-    return Exposure(opened=tuple(opened), gaps=tuple(dict.fromkeys(gaps)))
+            pairs_by_source.setdefault(source, []).extend(
+                pair for pair in pairs if pair.verdict is not NetVerdict.BLOCKED
+            )
+    accesses = [
+        _access_found(snapshot, registered, source, pairs) for source, pairs in sorted(pairs_by_source.items()) if pairs
+    ]
+    return Exposure(opened=tuple(accesses), gaps=tuple(dict.fromkeys(gaps)))
 
 
 def allowed_clients(snapshot: Snapshot, registered: Registered, ports: tuple[int, ...]) -> tuple[Client, ...]:
@@ -129,7 +135,9 @@ def allowed_clients(snapshot: Snapshot, registered: Registered, ports: tuple[int
     cidrs = collapse(cidr for allowed in by_hsm for cidr in allowed.cidrs)
     ranges = [Client(kind=ClientKind.CIDR, name=str(cidr), cidr=cidr) for cidr in cidrs]
     member_ids = frozenset(group_id for allowed in by_hsm for group_id in allowed.member_ids)
-    members = [Client(kind=ClientKind.ENI, name=each.id) for each in _members(snapshot, registered, member_ids)]
+    members = [
+        Client(kind=ClientKind.ENI, name=interface.id) for interface in _members(snapshot, registered, member_ids)
+    ]
     return (*ranges, *members)
 
 
@@ -150,16 +158,19 @@ def _allowed_sources(snapshot: Snapshot, hsm: Hsm, ports: tuple[int, ...]) -> _A
         return _AllowedSources(
             gaps=(not_read("NetworkInterfaces", f"the security groups of {hsm.eni_id}", Direction.FORWARD),)
         )
-    known = [snapshot.groups[group_id] for group_id in interface.group_ids if group_id in snapshot.groups]
-    rules = [rule for group in known for rule in group.ingress if _opens_ports(rule, ports)]
-    unread = [group_id for group_id in interface.group_ids if group_id not in snapshot.groups]
-    lists = dict.fromkeys(name for rule in rules for name in rule.unread_lists)
+    groups = [snapshot.groups[group_id] for group_id in interface.group_ids if group_id in snapshot.groups]
+    rules = [rule for group in groups for rule in group.ingress if _opens_ports(rule, ports)]
+    unread_group_ids = [group_id for group_id in interface.group_ids if group_id not in snapshot.groups]
+    unread_lists = dict.fromkeys(name for rule in rules for name in rule.unread_lists)
     return _AllowedSources(
         cidrs=collapse(cidr for rule in rules for cidr in rule.cidrs),
         member_ids=frozenset(group_id for rule in rules for group_id in rule.group_ids),
         gaps=(
-            *(not_read("SecurityGroups", f"security group {group_id}", Direction.FORWARD) for group_id in unread),
-            *(not_read("PrefixLists", f"prefix list {name}", Direction.FORWARD) for name in lists),
+            *(
+                not_read("SecurityGroups", f"security group {group_id}", Direction.FORWARD)
+                for group_id in unread_group_ids
+            ),
+            *(not_read("PrefixLists", f"prefix list {name}", Direction.FORWARD) for name in unread_lists),
         ),
     )
 
@@ -185,7 +196,7 @@ def _check_sources(
             gaps.append(too_fragmented(str(cidr)))
             continue
         for part in parts:
-            if not any(own.covers(part) for own in prefixes):
+            if not any(registered_prefix.covers(part) for registered_prefix in prefixes):
                 gaps.extend(_unread_subnets(snapshot, part))
                 yield from _check_range(snapshot, part, replace(question, family=part.family))
     for interface in _members(snapshot, registered, allowed.member_ids):
@@ -197,20 +208,20 @@ def _check_sources(
 
 def _unread_subnets(snapshot: Snapshot, part: Cidr) -> Iterator[NetFinding]:
     """Missing data: a VPC contains these addresses, but none of its subnets were read."""
-    read = {subnet.vpc_id for subnet in snapshot.subnets.values()}
+    vpcs_with_subnets = {subnet.vpc_id for subnet in snapshot.subnets.values()}
     for vpc in snapshot.vpcs.values():
-        if vpc.cidr_of(part.address) and vpc.id not in read:
+        if vpc.cidr_of(part.address) and vpc.id not in vpcs_with_subnets:
             yield not_read("Subnets", f"every subnet of {vpc.id}", Direction.FORWARD)
 
 
 def _members(snapshot: Snapshot, registered: Registered, group_ids: frozenset[str]) -> Iterator[Interface]:
     """The unregistered members of these groups; KMS puts the interfaces of a key store into its cluster's own group."""
     interfaces = snapshot.interfaces or {}
-    of_hsms = (interfaces[hsm.eni_id] for hsm in registered.hsms if hsm.eni_id in interfaces)
-    own = {group_id for each in of_hsms for group_id in each.group_ids or ()}
+    hsm_interfaces = (interfaces[hsm.eni_id] for hsm in registered.hsms if hsm.eni_id in interfaces)
+    hsm_group_ids = {group_id for interface in hsm_interfaces for group_id in interface.group_ids or ()}
     for interface in interfaces.values():
         groups = interface.group_ids or ()
-        of_key_store = interface.of_kms and not own.isdisjoint(groups)
+        of_key_store = interface.of_kms and not hsm_group_ids.isdisjoint(groups)
         if not group_ids.isdisjoint(groups) and not of_key_store and not registered.has(interface):
             yield interface
 
@@ -219,9 +230,9 @@ def _check_range(
     snapshot: Snapshot, part: Cidr, question: Question
 ) -> Iterator[tuple[AccessSource, tuple[PairResult, ...]]]:
     """Check these addresses from every subnet that contains them, or from outside AWS if no VPC has them."""
-    subnets = [each for each in snapshot.subnets.values() if any(cidr.covers(part) for cidr in each.cidrs)]
+    subnets = [subnet for subnet in snapshot.subnets.values() if any(cidr.covers(part) for cidr in subnet.cidrs)]
     for subnet in subnets:
-        guest = Interface(
+        new_interface = Interface(
             id=_NEW_INTERFACE,
             owner_id="",
             subnet_id=subnet.id,
@@ -232,13 +243,13 @@ def _check_range(
             instance_id="",
             device_index=0,
         )
-        world = replace(
+        with_new_interface = replace(
             snapshot,
-            interfaces={**(snapshot.interfaces or {}), _NEW_INTERFACE: guest},
+            interfaces={**(snapshot.interfaces or {}), _NEW_INTERFACE: new_interface},
             groups={**snapshot.groups, _NEW_INTERFACE: _GROUP_OF_NEW_INTERFACE},
         )
         source = AccessSource(kind=AccessSourceKind.RANGE, name=str(part), place=subnet.id)
-        yield source, explain(world, Client(kind=ClientKind.ENI, name=_NEW_INTERFACE), question)
+        yield source, explain(with_new_interface, Client(kind=ClientKind.ENI, name=_NEW_INTERFACE), question)
     if not subnets and not any(vpc.cidr_of(part.address) for vpc in snapshot.vpcs.values()):
         site = Client(kind=ClientKind.CIDR, name=str(part), address=part.address)
         pairs = tuple(_unknown_if_unread(snapshot, pair) for pair in explain(snapshot, site, question))
@@ -247,26 +258,33 @@ def _check_range(
 
 def _unknown_if_unread(snapshot: Snapshot, pair: PairResult) -> PairResult:
     """Make the pair unknown if its path leads into a VPC that was not read: the address may be there."""
-    named = {word for found in pair.findings for word in found.evidence if word.startswith("vpc-")}
-    return replace(pair, verdict=NetVerdict.UNKNOWN) if named - set(snapshot.vpcs) else pair
+    named_vpc_ids = {
+        resource_id for finding in pair.findings for resource_id in finding.evidence if resource_id.startswith("vpc-")
+    }
+    if named_vpc_ids - set(snapshot.vpcs):
+        return replace(pair, verdict=NetVerdict.UNKNOWN)
+    return pair
 
 
 def _access_found(
     snapshot: Snapshot, registered: Registered, source: AccessSource, pairs: Sequence[PairResult]
 ) -> AccessFound:
-    sure = [pair for pair in pairs if pair.verdict is not NetVerdict.UNKNOWN]
-    reached = {pair.hsm: None for pair in sure or pairs}
+    certain_pairs = [pair for pair in pairs if pair.verdict is not NetVerdict.UNKNOWN]
+    reached_hsm_ids = {pair.hsm: None for pair in certain_pairs or pairs}
     interfaces = snapshot.interfaces or {}
     groups = {
         group_id: None
         for hsm in registered.hsms
-        if hsm.hsm_id in reached and hsm.eni_id in interfaces
+        if hsm.hsm_id in reached_hsm_ids and hsm.eni_id in interfaces
         for group_id in interfaces[hsm.eni_id].group_ids or ()
     }
+    uncertainty = None
+    if not certain_pairs:
+        uncertainty = next(iter(pairs[0].findings), None)
     return AccessFound(
         source=source,
-        sure=bool(sure),
-        reaches=tuple(dict.fromkeys((pair.hsm, pair.port) for pair in sure or pairs)),
+        sure=bool(certain_pairs),
+        reaches=tuple(dict.fromkeys((pair.hsm, pair.port) for pair in certain_pairs or pairs)),
         group_ids=tuple(groups),
-        why=None if sure else next(iter(pairs[0].findings), None),
+        why=uncertainty,
     )

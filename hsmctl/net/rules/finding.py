@@ -269,14 +269,20 @@ class PairResult:
     def link(self) -> str:
         """What the client connects through; empty if the path is not known."""
         kinds = {hop.kind for hop in self.forward.hops}
-        local = all(any(hop.leads_to == "local" for hop in path.hops) for path in (self.forward, self.reply))
-        inside = self.primary is None or (local and HopKind.SECURITY_GROUP in kinds and not self._overlaps)
-        return next((name for kind, name in _LINKS.items() if kind in kinds), "same VPC" if inside else "")
+        for kind, name in _LINKS.items():
+            if kind in kinds:
+                return name
+        if self.primary is None:
+            return "same VPC"
+        routed_locally = all(any(hop.leads_to == "local" for hop in path.hops) for path in (self.forward, self.reply))
+        if routed_locally and HopKind.SECURITY_GROUP in kinds and not self._overlaps:
+            return "same VPC"
+        return ""
 
     @property
     def _overlaps(self) -> bool:
         """Whether a local route takes packets that are meant for another network with the same addresses."""
-        return any(each.code is FindingCode.RT_LOCAL_CAPTURE for each in self.findings)
+        return any(finding.code is FindingCode.RT_LOCAL_CAPTURE for finding in self.findings)
 
     @property
     def primary(self) -> NetFinding | None:
@@ -294,8 +300,10 @@ def summary(verdicts: Sequence[str], *, tested: bool = False) -> str:
         if not counts[verdict]:
             continue
         word = verdict.value if tested else verdict.untested_word
-        total = "" if parts else f" of {counted(len(verdicts), 'path')}"
-        parts.append(f"{counts[verdict]:,}{total} {word}")
+        if parts:
+            parts.append(f"{counts[verdict]:,} {word}")
+        else:
+            parts.append(f"{counts[verdict]:,} of {counted(len(verdicts), 'path')} {word}")
     return ", ".join(parts)
 
 
@@ -336,12 +344,12 @@ def merge_parts(name: str, parts: Mapping[Cidr, PairResult]) -> PairResult:
     order = list(NetVerdict)
     worst = max(parts.values(), key=lambda pair: order.index(pair.verdict))
     findings: dict[tuple[object, ...], NetFinding] = {}
-    where: dict[tuple[object, ...], list[Cidr]] = {}
+    parts_by_finding: dict[tuple[object, ...], list[Cidr]] = {}
     for cidr, pair in parts.items():
         for finding in pair.findings:
             findings.setdefault(_merge_key(finding), finding)
-            where.setdefault(_merge_key(finding), []).append(cidr)
-    merged = tuple(replace(finding, ranges=_texts(where[key])) for key, finding in findings.items())
+            parts_by_finding.setdefault(_merge_key(finding), []).append(cidr)
+    merged = tuple(replace(finding, ranges=_texts(parts_by_finding[key])) for key, finding in findings.items())
     return replace(worst, client=name, findings=merged)
 
 
@@ -358,7 +366,7 @@ def too_fragmented(name: str) -> NetFinding:
 
 def _merge_key(finding: NetFinding) -> tuple[object, ...]:
     """What equal findings about two parts have in common: everything but the addresses."""
-    resources = tuple(word for word in finding.evidence if "/" not in word)
+    resources = tuple(evidence for evidence in finding.evidence if "/" not in evidence)
     return (finding.code, finding.severity, finding.direction, resources)
 
 

@@ -32,20 +32,24 @@ class Row(NamedTuple):
 
     def text(self, key: str) -> str:
         """The text under the key, "" if absent."""
-        found = self.value.get(key, "")
-        return found if isinstance(found, str) else self._typed(key, str, "text") or ""
+        member = self.value.get(key, "")
+        if isinstance(member, str):
+            return member
+        return self._typed(key, str, "text") or ""
 
     def need(self, key: str) -> str:
         """The text under a key that must be present."""
-        found = self.text(key)
-        if not found:
+        text = self.text(key)
+        if not text:
             raise incomplete(self.place, f"it has no {key}")
-        return found
+        return text
 
     def number(self, key: str) -> int | None:
         """The whole number under the key, or None."""
-        found = self.value.get(key)
-        return None if found is None else _number_of(found, f"{self.place}.{key}")
+        member = self.value.get(key)
+        if member is None:
+            return None
+        return _number_of(member, f"{self.place}.{key}")
 
     def flag(self, key: str) -> bool | None:
         """True or false under the key, or None."""
@@ -53,8 +57,10 @@ class Row(NamedTuple):
 
     def row(self, key: str) -> Row:
         """The object under the key, an empty one if absent."""
-        found = self.value.get(key)
-        return row_of({} if found is None else found, f"{self.place}.{key}")
+        member = self.value.get(key)
+        if member is None:
+            member = {}
+        return row_of(member, f"{self.place}.{key}")
 
     def rows(self, key: str) -> tuple[Row, ...]:
         """The objects of the list under the key."""
@@ -97,22 +103,24 @@ class Row(NamedTuple):
         return tuple(row.need_cidr(member) for row in self.rows(key))
 
     def _typed(self, key: str, kind: type[T], name: str) -> T | None:
-        found = self.value.get(key)
-        if found is None or isinstance(found, kind):
-            return found
-        raise malformed(f"{self.place}.{key}", f"it is {type(found).__name__}, not {name}")
+        member = self.value.get(key)
+        if member is None or isinstance(member, kind):
+            return member
+        raise malformed(f"{self.place}.{key}", f"it is {type(member).__name__}, not {name}")
 
     def _parsed(self, key: str, parse: Callable[[str], T], name: str) -> T | None:
         text = self.text(key)
-        return _parse(text, parse, name, f"{self.place}.{key}") if text else None
+        if text:
+            return _parse(text, parse, name, f"{self.place}.{key}")
+        return None
 
     def _items(self, key: str) -> tuple[tuple[object, str], ...]:
-        found = self.value.get(key)
-        if found is None:
+        member = self.value.get(key)
+        if member is None:
             return ()
-        if not isinstance(found, Sequence) or isinstance(found, str):
-            raise malformed(f"{self.place}.{key}", f"it is {type(found).__name__}, not a list")
-        return tuple((item, f"{self.place}.{key}[{index}]") for index, item in enumerate(found))
+        if not isinstance(member, Sequence) or isinstance(member, str):
+            raise malformed(f"{self.place}.{key}", f"it is {type(member).__name__}, not a list")
+        return tuple((element, f"{self.place}.{key}[{index}]") for index, element in enumerate(member))
 
 
 def row_of(value: object, place: str) -> Row:

@@ -26,23 +26,25 @@ def locate_hsm(snapshot: Snapshot, hsm: Hsm, family: int, group_id: str = "") ->
 
     `group_id` is the cluster's security group, "" if unknown.
     """
-    state = _check_state(hsm)
+    state_findings = _check_state(hsm)
     if not hsm.eni_id:
-        return Located(None, state or (_unread("Hsms", f"the interface of {hsm.hsm_id}"),))
+        return Located(None, state_findings or (_unread("Hsms", f"the interface of {hsm.hsm_id}"),))
     if snapshot.interfaces is None:
-        return Located(None, (*state, _unread("NetworkInterfaces", f"interface {hsm.eni_id}")))
+        return Located(None, (*state_findings, _unread("NetworkInterfaces", f"interface {hsm.eni_id}")))
     interface = snapshot.interfaces.get(hsm.eni_id)
     if interface is None and snapshot.lacks("NetworkInterfaces"):
-        return Located(None, (*state, _unread("NetworkInterfaces", f"interface {hsm.eni_id}")))
+        return Located(None, (*state_findings, _unread("NetworkInterfaces", f"interface {hsm.eni_id}")))
     if interface is None:
-        return Located(None, (*state, _no_interface(hsm)))
-    address = _parse(hsm.address if family == 4 else hsm.address6) or interface.address(family)
+        return Located(None, (*state_findings, _no_interface(hsm)))
+    listed_address = hsm.address if family == 4 else hsm.address6
+    address = _parse(listed_address) or interface.address(family)
+    if address is None and family == 6:
+        return Located(None, (*state_findings, _no_ipv6(hsm)))
     if address is None:
-        missing = _no_ipv6(hsm) if family == 6 else _unread("NetworkInterfaces", f"the IPv4 address of {hsm.eni_id}")
-        return Located(None, (*state, missing))
-    detached = _check_group(hsm, interface, group_id)
-    found = _endpoint(snapshot, hsm.hsm_id, address, interface)
-    return Located(found.endpoint, (*state, *detached, *found.findings))
+        return Located(None, (*state_findings, _unread("NetworkInterfaces", f"the IPv4 address of {hsm.eni_id}")))
+    group_findings = _check_group(hsm, interface, group_id)
+    located = _endpoint(snapshot, hsm.hsm_id, address, interface)
+    return Located(located.endpoint, (*state_findings, *group_findings, *located.findings))
 
 
 def locate_client(snapshot: Snapshot, client: Client, family: int, hsm: Endpoint | None) -> Located:
@@ -62,14 +64,16 @@ def locate_client(snapshot: Snapshot, client: Client, family: int, hsm: Endpoint
         return Located(None, (*findings, _unread("NetworkInterfaces", f"the addresses of {interface.id}")))
     if address is None:
         return Located(None, (*findings, _no_address(client.name, family, interface.id)))
-    found = _endpoint(snapshot, client.name, address, interface)
-    return Located(found.endpoint, (*findings, *found.findings))
+    located = _endpoint(snapshot, client.name, address, interface)
+    return Located(located.endpoint, (*findings, *located.findings))
 
 
 def platform_of(snapshot: Snapshot, client: Client) -> str:
     """linux, windows, or "" if neither the client nor the snapshot says."""
+    if client.platform:
+        return client.platform
     instance = (snapshot.instances or {}).get(client.name)
-    return client.platform or (instance.platform if instance else "")
+    return instance.platform if instance else ""
 
 
 def _locate_address(snapshot: Snapshot, client: Client, address: Address, family: int) -> Located:
@@ -79,21 +83,35 @@ def _locate_address(snapshot: Snapshot, client: Client, address: Address, family
     """
     if address.family != family:
         return Located(None, (_no_address(client.name, family, client.name),))
-    owners = [
-        interface
-        for interface in (() if client.kind is ClientKind.CIDR else snapshot.interfaces_at(address))
-        if not client.vpc_id or snapshot.vpc_of(interface) == client.vpc_id
-    ]
+    owners = _interfaces_with_address(snapshot, client, address)
     if len(owners) == 1:
         return _endpoint(snapshot, client.name, address, owners[0])
-    subnets = [each for each in snapshot.subnets_at(address) if client.vpc_id in ("", each.vpc_id)]
+    subnets = [subnet for subnet in snapshot.subnets_at(address) if client.vpc_id in ("", subnet.vpc_id)]
     if len(subnets) == 1 and not owners:
         return Located(Endpoint(name=client.name, address=address, subnet=subnets[0]))
-    hidden = client.vpc_id if client.vpc_id not in snapshot.vpcs else ""
-    hidden = hidden or next((each for each in snapshot.vpcs if _is_in_hidden_subnet(snapshot, each, address)), "")
-    if owners or subnets or (client.vpc_id and not hidden):
+    hidden_vpc = _hidden_vpc_of(snapshot, client, address)
+    if owners or subnets or (client.vpc_id and not hidden_vpc):
         return Located(None, (_not_found(client.name),))
-    return Located(Endpoint(name=client.name, address=address, hidden_vpc=hidden or snapshot.hidden_vpc_at(address)))
+    hidden_vpc = hidden_vpc or snapshot.hidden_vpc_at(address)
+    return Located(Endpoint(name=client.name, address=address, hidden_vpc=hidden_vpc))
+
+
+def _interfaces_with_address(snapshot: Snapshot, client: Client, address: Address) -> list[Interface]:
+    """The interfaces that have the address, in the client's VPC if it names one."""
+    if client.kind is ClientKind.CIDR:
+        return []  # the address stands for a part of a range, not for the interface that happens to have it
+    return [
+        interface
+        for interface in snapshot.interfaces_at(address)
+        if not client.vpc_id or snapshot.vpc_of(interface) == client.vpc_id
+    ]
+
+
+def _hidden_vpc_of(snapshot: Snapshot, client: Client, address: Address) -> str:
+    """The client's VPC if it is not visible, else a shared VPC that contains the address, else ""."""
+    if client.vpc_id and client.vpc_id not in snapshot.vpcs:
+        return client.vpc_id
+    return next((vpc_id for vpc_id in snapshot.vpcs if _is_in_hidden_subnet(snapshot, vpc_id, address)), "")
 
 
 def _is_in_hidden_subnet(snapshot: Snapshot, vpc_id: str, address: Address) -> bool:
@@ -105,16 +123,20 @@ def _choose_interface(
     snapshot: Snapshot, client: Client, hsm: Endpoint | None
 ) -> tuple[Interface | None, tuple[NetFinding, ...]]:
     """An instance uses its interface in the HSM's subnet, else its first one (amazon-ec2-net-utils)."""
-    own = [each for each in (snapshot.interfaces or {}).values() if each.instance_id == client.name]
-    own.sort(key=lambda each: each.device_index)
-    connected = [each for each in own if hsm is not None and hsm.subnet and each.subnet_id == hsm.subnet.id]
-    chosen = next(iter((*connected, *own)), None)
+    interfaces = [
+        interface for interface in (snapshot.interfaces or {}).values() if interface.instance_id == client.name
+    ]
+    interfaces.sort(key=lambda interface: interface.device_index)
+    beside_hsm: list[Interface] = []
+    if hsm is not None and hsm.subnet:
+        beside_hsm = [interface for interface in interfaces if interface.subnet_id == hsm.subnet.id]
+    chosen = next(iter((*beside_hsm, *interfaces)), None)
     findings = []
     instance = (snapshot.instances or {}).get(client.name)
     if instance is not None and instance.state not in ("", "running"):
         findings.append(_not_running(client.name, instance.state))
-    if chosen is not None and len(own) > 1:
-        findings.append(_several_interfaces(client.name, chosen, own))
+    if chosen is not None and len(interfaces) > 1:
+        findings.append(_several_interfaces(client.name, chosen, interfaces))
     return chosen, tuple(findings)
 
 
@@ -127,8 +149,10 @@ def _endpoint(snapshot: Snapshot, name: str, address: Address, interface: Interf
 
 def _parse(text: str | None) -> Address | None:
     """The address of an HSM as in DescribeClusters, or None if it is not valid."""
+    if not text:
+        return None
     try:
-        return Address.parse(text) if text else None
+        return Address.parse(text)
     except ValueError:
         return None
 
@@ -139,15 +163,20 @@ def _check_state(hsm: Hsm) -> tuple[NetFinding, ...]:
         return ()
     if not hsm.state:
         return (_unread("Hsms", f"the state of {hsm.hsm_id}"),)
-    found = make_finding(
+    state = hsm.state.upper()
+    if hsm.message:
+        state += f": {hsm.message.removesuffix('.')}"
+    finding = make_finding(
         FindingCode.HSM_NOT_ACTIVE,
         Direction.BOTH,
-        f"HSM {hsm.hsm_id} is {hsm.state.upper()}{': ' + hsm.message.removesuffix('.') if hsm.message else ''}.",
+        f"HSM {hsm.hsm_id} is {state}.",
         evidence=(hsm.hsm_id,),
         fix="hsmctl hsm list",
     )
     may_answer = hsm.state is HsmState.DEGRADED and bool(hsm.eni_id)
-    return (replace(found, severity=NetSeverity.WARN) if may_answer else found,)
+    if may_answer:
+        finding = replace(finding, severity=NetSeverity.WARN)
+    return (finding,)
 
 
 def _no_interface(hsm: Hsm) -> NetFinding:
@@ -199,12 +228,13 @@ def _not_found(name: str) -> NetFinding:
 
 
 def _no_address(name: str, family: int, identifier: str) -> NetFinding:
+    other_family = 6 if family == 4 else 4
     return make_finding(
         FindingCode.CLIENT_NO_ADDRESS,
         Direction.BOTH,
         f"client {name} has no IPv{family} address.",
         evidence=(identifier,),
-        fix=f"hsmctl net explain --family {10 - family}",
+        fix=f"hsmctl net explain --family {other_family}",
     )
 
 
@@ -218,14 +248,14 @@ def _not_running(name: str, state: str) -> NetFinding:
     )
 
 
-def _several_interfaces(name: str, chosen: Interface, own: list[Interface]) -> NetFinding:
-    others = [each.id for each in own if each.id != chosen.id]
+def _several_interfaces(name: str, checked: Interface, interfaces: list[Interface]) -> NetFinding:
+    other_ids = [interface.id for interface in interfaces if interface.id != checked.id]
     return make_finding(
         FindingCode.CLIENT_MULTI_ENI,
         Direction.FORWARD,
-        f"instance {name} has {len(own)} interfaces; only {chosen.id} is checked, not {', '.join(others)}.",
-        evidence=(name, chosen.id, *others),
-        fix=f"hsmctl net explain --client {shell_word(others[0])}",
+        f"instance {name} has {len(interfaces)} interfaces; only {checked.id} is checked, not {', '.join(other_ids)}.",
+        evidence=(name, checked.id, *other_ids),
+        fix=f"hsmctl net explain --client {shell_word(other_ids[0])}",
     )
 
 

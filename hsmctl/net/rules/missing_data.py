@@ -38,14 +38,14 @@ ACTIONS: Mapping[str, str] = {
 def not_read(section: str, what: str, direction: Direction) -> NetFinding:
     """Finding: `what` could not be checked because its section was not read."""
     action = ACTIONS[section]
-    found = make_finding(
+    finding = make_finding(
         FindingCode.PERMISSION_GAP,
         direction,
         f"{what} is not in the snapshot, so it was not checked: {action} was denied or not called.",
         evidence=(what.split()[-1],),
         fix="hsmctl net collect -o FILE",
     )
-    return replace(found, action=action)
+    return replace(finding, action=action)
 
 
 def of_other_account(what: str, identifier: str, direction: Direction) -> NetFinding:

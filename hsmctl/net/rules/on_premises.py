@@ -70,48 +70,52 @@ class SiteLinks:
 
     def weigh(self, direction: Direction) -> tuple[NetFinding, ...]:
         """What the links together mean for packets in this direction."""
-        return tuple(f for f in self._weighed() if f.direction in (direction, Direction.BOTH))
+        return tuple(finding for finding in self._weighed() if finding.direction in (direction, Direction.BOTH))
 
     def _weighed(self) -> Iterator[NetFinding]:
         """A broken link beside a working one only costs redundancy; beside one that was not read it proves nothing."""
-        unread = bool(self.gaps) or any(link.verdict is NetVerdict.UNKNOWN for link in self.links)
+        any_unknown = bool(self.gaps) or any(link.verdict is NetVerdict.UNKNOWN for link in self.links)
         for link in self.links:
-            spare = self.usable and link.verdict in (NetVerdict.BLOCKED, NetVerdict.UNKNOWN)
+            is_bypassed = self.usable and link.verdict in (NetVerdict.BLOCKED, NetVerdict.UNKNOWN)
             for finding in link.findings:
-                if spare and finding.code in _OTHER_ADDRESSES:
+                if is_bypassed and finding.code in _OTHER_ADDRESSES:
                     continue
-                if finding.blocks and (spare or unread):
+                if finding.blocks and (is_bypassed or any_unknown):
                     yield replace(finding, severity=NetSeverity.DEGRADED)
+                elif is_bypassed:
+                    yield replace(finding, severity=NetSeverity.WARN)
                 else:
-                    yield replace(finding, severity=NetSeverity.WARN) if spare else finding
+                    yield finding
         if not self.usable:
             yield from self.gaps
 
 
 def site_gateways(snapshot: Snapshot, vpc_id: str) -> tuple[SiteGateway, ...]:
     """The gateways through which an on-premises network can reach this VPC."""
-    own = [SiteGateway(vgw.id) for vgw in (snapshot.vpn_gateways or {}).values() if vgw.vpc_id == vpc_id]
-    gateways = {found.gateway_id for found in snapshot.vpc_attachments or () if found.vpc_id == vpc_id}
-    shared = [
+    vpn_gateways = [SiteGateway(vgw.id) for vgw in (snapshot.vpn_gateways or {}).values() if vgw.vpc_id == vpc_id]
+    transit_gateway_ids = {
+        attachment.gateway_id for attachment in snapshot.vpc_attachments or () if attachment.vpc_id == vpc_id
+    }
+    transit_gateways = [
         SiteGateway(attachment.gateway_id, (attachment,))
         for attachment in (snapshot.attachments or {}).values()
-        if attachment.gateway_id in gateways and attachment.kind in SITE_KINDS
+        if attachment.gateway_id in transit_gateway_ids and attachment.kind in SITE_KINDS
     ]
-    return (*own, *shared)
+    return (*vpn_gateways, *transit_gateways)
 
 
 def links_of(snapshot: Snapshot, gateway: SiteGateway, site: Endpoint, hsm: Endpoint) -> SiteLinks:
     """Check the links of a gateway for packets between this on-premises address and this HSM."""
     if not gateway.attachments:
-        links, gaps = (
-            tuple(_links_of_vgw(snapshot, gateway.gateway_id, site, hsm)),
-            tuple(_unread_links(snapshot, gateway.gateway_id)),
-        )
-        return SiteLinks(links, gaps if links or gaps else (_no_link(snapshot, gateway.gateway_id),))
-    unread = tuple(found for each in gateway.attachments for found in _unread_behind(snapshot, each))
-    return SiteLinks(
-        tuple(link for each in gateway.attachments for link in _links_of_attachment(snapshot, each, site, hsm)), unread
-    )
+        links = tuple(_links_of_vgw(snapshot, gateway.gateway_id, site, hsm))
+        gaps = tuple(_unread_links(snapshot, gateway.gateway_id))
+        if not links and not gaps:
+            gaps = (_no_link(snapshot, gateway.gateway_id),)
+        return SiteLinks(links, gaps)
+    attachments = gateway.attachments
+    gaps = tuple(gap for attachment in attachments for gap in _unread_behind(snapshot, attachment))
+    links = tuple(link for attachment in attachments for link in _links_of_attachment(snapshot, attachment, site, hsm))
+    return SiteLinks(links, gaps)
 
 
 def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: Endpoint) -> tuple[NetFinding, ...]:
@@ -122,26 +126,29 @@ def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: End
         links = links_of(snapshot, vgw, site, hsm)
         if not links.usable:
             return links.weigh(Direction.RETURN)
-        on = vgw.gateway_id in table.propagating
-        return () if on else (_propagation_off(vgw.gateway_id, table.id, site),)
+        if vgw.gateway_id in table.propagating:
+            return ()
+        return (_propagation_off(vgw.gateway_id, table.id, site),)
     if gateways:
         return ()
     if snapshot.vpn_gateways is None:
         return (not_read("VpnGateways", f"the virtual private gateway of {table.vpc_id}", Direction.RETURN),)
     if snapshot.vpc_attachments is None or snapshot.attachments is None:
         return (not_read("TransitGatewayAttachments", f"the transit gateway of {table.vpc_id}", Direction.RETURN),)
-    attached = any(found.vpc_id == table.vpc_id for found in snapshot.vpc_attachments)
-    return () if attached else (no_candidate_path(table.vpc_id, site.name),)
+    attached = any(attachment.vpc_id == table.vpc_id for attachment in snapshot.vpc_attachments)
+    if attached:
+        return ()
+    return (no_candidate_path(table.vpc_id, site.name),)
 
 
-def no_candidate_path(one: str, other: str) -> NetFinding:
+def no_candidate_path(vpc_id: str, other_network: str) -> NetFinding:
     """Finding: nothing connects the two networks."""
-    verb = "create-vpc-peering-connection" if other.startswith("vpc-") else "create-vpn-connection"
+    verb = "create-vpc-peering-connection" if other_network.startswith("vpc-") else "create-vpn-connection"
     return make_finding(
         FindingCode.NO_CANDIDATE_PATH,
         Direction.BOTH,
-        f"{one} and {other} are not connected by peering, transit gateway, VPN or Direct Connect.",
-        evidence=(one, other),
+        f"{vpc_id} and {other_network} are not connected by peering, transit gateway, VPN or Direct Connect.",
+        evidence=(vpc_id, other_network),
         fix=aws_command("ec2", verb, "help"),
     )
 
@@ -166,8 +173,8 @@ def _unread_links(snapshot: Snapshot, vgw_id: str) -> Iterator[NetFinding]:
     )
     return (
         not_read(section, f"the list of links of {vgw_id}", Direction.BOTH)
-        for section, read in sections
-        if read is None or snapshot.lacks(section)
+        for section, objects in sections
+        if objects is None or snapshot.lacks(section)
     )
 
 
@@ -178,26 +185,38 @@ def _links_of_attachment(
         if snapshot.vpns is not None:
             yield over_vpn(snapshot, attachment.resource_id, site, hsm)
         return
-    wanted = (attachment.resource_id, attachment.gateway_id)
-    found = [a for a in snapshot.dx_associations or () if (a.gateway_id, a.associated_id) == wanted]
-    for association in found:
+    gateway_ids = (attachment.resource_id, attachment.gateway_id)
+    associations = [
+        association
+        for association in snapshot.dx_associations or ()
+        if (association.gateway_id, association.associated_id) == gateway_ids
+    ]
+    for association in associations:
         yield from over_association(snapshot, association, site, hsm)
-    if not found and snapshot.dx_associations is not None and not snapshot.lacks("DxAssociations"):
-        yield SiteLink(HopKind.DIRECT_CONNECT, attachment.resource_id, (_not_associated(*wanted),))
+    if not associations and snapshot.dx_associations is not None and not snapshot.lacks("DxAssociations"):
+        yield SiteLink(HopKind.DIRECT_CONNECT, attachment.resource_id, (_not_associated(*gateway_ids),))
 
 
 def _unread_behind(snapshot: Snapshot, attachment: Attachment) -> Iterator[NetFinding]:
-    section = "VpnConnections" if attachment.kind == "vpn" else "DxAssociations"
-    read = snapshot.vpns if attachment.kind == "vpn" else snapshot.dx_associations
-    if read is None or snapshot.lacks(section):
+    if attachment.kind == "vpn":
+        section = "VpnConnections"
+        was_read = snapshot.vpns is not None
+    else:
+        section = "DxAssociations"
+        was_read = snapshot.dx_associations is not None
+    if not was_read or snapshot.lacks(section):
         yield not_read(section, f"what is attached as {attachment.id}", Direction.BOTH)
 
 
 def _no_link(snapshot: Snapshot, vgw_id: str) -> NetFinding:
     """Finding: the gateway has no link, or a Direct Connect gateway with interfaces is not associated with it."""
-    private = [v.gateway_id for v in snapshot.virtual_interfaces or () if v.kind == "private" and v.gateway_id]
-    if private:
-        return _not_associated(private[0], vgw_id)
+    dx_gateway_ids = [
+        interface.gateway_id
+        for interface in snapshot.virtual_interfaces or ()
+        if interface.kind == "private" and interface.gateway_id
+    ]
+    if dx_gateway_ids:
+        return _not_associated(dx_gateway_ids[0], vgw_id)
     return make_finding(
         FindingCode.NO_HYBRID_LINK,
         Direction.BOTH,

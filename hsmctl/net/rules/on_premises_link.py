@@ -60,16 +60,24 @@ def over_association(snapshot: Snapshot, association: Association, site: Endpoin
         yield SiteLink(HopKind.DIRECT_CONNECT, gateway_id, (unread,))
         return
     kind = "transit" if association.associated_id.startswith("tgw-") else "private"
-    here = [v for v in snapshot.virtual_interfaces if v.gateway_id == gateway_id and v.state != "deleted"]
-    fitting = [interface for interface in here if interface.kind == kind]
-    untyped = [interface.id for interface in here if not interface.kind]
-    for interface in fitting:
+    interfaces = [
+        interface
+        for interface in snapshot.virtual_interfaces
+        if interface.gateway_id == gateway_id and interface.state != "deleted"
+    ]
+    of_right_type = [interface for interface in interfaces if interface.kind == kind]
+    ids_without_type = [interface.id for interface in interfaces if not interface.kind]
+    for interface in of_right_type:
         yield over_interface(snapshot, interface, association, site, hsm)
-    if not fitting and (untyped or snapshot.lacks("VirtualInterfaces")):
-        what = f"the type of {untyped[0]}" if untyped else f"every virtual interface of {gateway_id}"
-        yield SiteLink(HopKind.DIRECT_CONNECT, gateway_id, (not_read("VirtualInterfaces", what, Direction.BOTH),))
-    elif not fitting:
-        yield SiteLink(HopKind.DIRECT_CONNECT, gateway_id, (_no_interface(association, kind, here),))
+    if of_right_type:
+        return
+    if ids_without_type:
+        finding = not_read("VirtualInterfaces", f"the type of {ids_without_type[0]}", Direction.BOTH)
+    elif snapshot.lacks("VirtualInterfaces"):
+        finding = not_read("VirtualInterfaces", f"every virtual interface of {gateway_id}", Direction.BOTH)
+    else:
+        finding = _no_interface(association, kind, interfaces)
+    yield SiteLink(HopKind.DIRECT_CONNECT, gateway_id, (finding,))
 
 
 def over_interface(
@@ -79,15 +87,14 @@ def over_interface(
 
     If the routes that it actually exchanges were read, they replace the allowed prefixes of the association.
     """
-    connection = snapshot.dx_connections.get(interface.connection_id, "")
-    findings = [*check_interface(interface, site.address.family, connection)]
+    connection_state = snapshot.dx_connections.get(interface.connection_id, "")
+    findings = [*check_interface(interface, site.address.family, connection_state)]
     if association is not None:
         findings += [*_judge_gateway(snapshot, association.gateway_id), *check_association(association)]
     if interface.id in snapshot.vif_routes:
         findings += check_routes(interface, snapshot.vif_routes[interface.id], site.address, hsm.address)
     elif association is not None:
-        vpc = snapshot.vpcs.get(hsm.vpc_id)
-        findings += check_allowed_prefixes(association, hsm.address, vpc.cidr_of(hsm.address) if vpc else None)
+        findings += check_allowed_prefixes(association, hsm.address, snapshot.vpc_cidr_at(hsm.vpc_id, hsm.address))
     return SiteLink(HopKind.DIRECT_CONNECT, interface.id, tuple(findings))
 
 
@@ -100,12 +107,18 @@ def _judge_gateway(snapshot: Snapshot, gateway_id: str) -> Iterator[NetFinding]:
         yield from check_gateway(snapshot.dx_gateways[gateway_id])
 
 
-def _no_interface(association: Association, kind: str, here: Sequence[VirtualInterface]) -> NetFinding:
-    others = f", only {', '.join(sorted({v.kind for v in here}))} ones" if here else ""
+def _no_interface(association: Association, kind: str, interfaces: Sequence[VirtualInterface]) -> NetFinding:
+    if interfaces:
+        code = FindingCode.DX_VIF_TYPE_MISMATCH
+        other_kinds = sorted({interface.kind for interface in interfaces})
+        others = f", only {', '.join(other_kinds)} ones"
+    else:
+        code = FindingCode.DX_NO_VIF
+        others = ""
     return make_finding(
-        FindingCode.DX_VIF_TYPE_MISMATCH if here else FindingCode.DX_NO_VIF,
+        code,
         Direction.BOTH,
         f"{association.gateway_id} has no {kind} virtual interface{others}, and {association.associated_id} needs one.",
-        evidence=(association.gateway_id, association.associated_id, *(v.id for v in here)),
+        evidence=(association.gateway_id, association.associated_id, *(interface.id for interface in interfaces)),
         fix=aws_command("directconnect", f"create-{kind}-virtual-interface", "help"),
     )

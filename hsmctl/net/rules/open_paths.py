@@ -22,20 +22,21 @@ class OpenPaths:
     def __init__(self, snapshot: Snapshot) -> None:
         prefixes = PrefixMap((cidr, None) for cidr in set(snapshot.prefixes()))
         self._longest_prefix = cache(lambda address: next(prefixes.matches(address), None))
-        self._known: dict[Hashable, Sequence[PairResult]] = {}
+        self._pairs_by_signature: dict[Hashable, Sequence[PairResult]] = {}
 
     def add(self, client: Endpoint, hsm: Endpoint, ports: Hashable, pairs: Sequence[PairResult]) -> None:
         """Remember the results for these ends, if they can be reused; `ports` are those of both directions."""
         if client.subnet and not any(hop.codes for pair in pairs for hop in (*pair.forward.hops, *pair.reply.hops)):
-            self._known[self._kind(client), self._kind(hsm), ports] = pairs
+            self._pairs_by_signature[self._signature(client), self._signature(hsm), ports] = pairs
 
     def find(self, client: Endpoint, hsm: Endpoint, ports: Hashable) -> tuple[PairResult, ...]:
         """The results for two ends that have no findings of their own; empty if no such path is known."""
-        known = self._known.get((self._kind(client), self._kind(hsm), ports), ())
-        ends = Hop(HopKind.CLIENT, client.name), Hop(HopKind.HSM, hsm.name)
-        return tuple(_between(pair, *ends) for pair in known)
+        pairs = self._pairs_by_signature.get((self._signature(client), self._signature(hsm), ports), ())
+        client_hop = Hop(HopKind.CLIENT, client.name)
+        hsm_hop = Hop(HopKind.HSM, hsm.name)
+        return tuple(_between(pair, client_hop, hsm_hop) for pair in pairs)
 
-    def _kind(self, end: Endpoint) -> Hashable:
+    def _signature(self, end: Endpoint) -> Hashable:
         """What rules can see of an end. Prefixes nest, so the longest one stands for all that contain the address."""
         subnet_id = end.subnet and end.subnet.id
         return subnet_id, end.interface is None, end.group_ids, end.address.family, self._longest_prefix(end.address)

@@ -89,35 +89,42 @@ class PacketPath:
         if self.has_new_source:
             return
         acls = self.snapshot.acls
-        places = tuple((subnet.id, acls[subnet.id]) for subnet in subnets if subnet.id in acls)
-        self.add_hop(HopKind.NETWORK_ACL, "|".join(sorted({acl.id for _, acl in places})) or "network ACL")
-        unread = [subnet.id for subnet in subnets if subnet.id not in acls]
+        subnet_acls = tuple((subnet.id, acls[subnet.id]) for subnet in subnets if subnet.id in acls)
+        self.add_hop(HopKind.NETWORK_ACL, "|".join(sorted({acl.id for _, acl in subnet_acls})) or "network ACL")
+        unread_subnet_ids = [subnet.id for subnet in subnets if subnet.id not in acls]
         self.add_findings(
-            *(not_read("NetworkAcls", f"the network ACL of {subnet_id}", self.direction) for subnet_id in unread)
+            *(
+                not_read("NetworkAcls", f"the network ACL of {subnet_id}", self.direction)
+                for subnet_id in unread_subnet_ids
+            )
         )
-        if places:
+        if subnet_acls:
             remote = self.destination if egress else self.flow.source
-            self.steps[-1].crossing = Crossing(subnets=places, egress=egress, remote=remote.address)
+            self.steps[-1].crossing = Crossing(subnets=subnet_acls, egress=egress, remote=remote.address)
 
-    def limit_references(self, identity: GroupReferences) -> None:
+    def limit_references(self, references: GroupReferences) -> None:
         """Record that references to the sender's groups stop working here; later hops cannot restore them."""
         if self.references.ingress is True:
-            self.references = identity
+            self.references = references
 
     def follow_links(self, gateway: SiteGateway) -> None:
         """Leave or enter AWS through the links of a gateway."""
         self.site_gateway = gateway
-        ends = (self.flow.source, self.destination)
-        site, hsm = ends[::-1] if self.flow.source.vpc_id else ends
-        links = links_of(self.snapshot, gateway, site, hsm)
-        best = links.best
-        self.add_hop(best.kind if best else HopKind.VPN, best.id if best else f"links of {gateway.gateway_id}")
+        if self.flow.source.vpc_id:
+            links = links_of(self.snapshot, gateway, site=self.destination, hsm=self.flow.source)
+        else:
+            links = links_of(self.snapshot, gateway, site=self.flow.source, hsm=self.destination)
+        best_link = links.best
+        if best_link:
+            self.add_hop(best_link.kind, best_link.id)
+        else:
+            self.add_hop(HopKind.VPN, f"links of {gateway.gateway_id}")
         self.add_findings(*links.weigh(self.direction))
 
     @property
     def findings(self) -> Iterator[NetFinding]:
         """All findings so far, in the order of the path, without those of ACLs."""
-        return (finding for station in self.steps for finding in station.findings)
+        return (finding for step in self.steps for finding in step.findings)
 
     @property
     def blocked(self) -> bool:
@@ -126,12 +133,13 @@ class PacketPath:
 
     def hops_for_ports(self, span: PortRange) -> Iterator[CheckedHop]:
         """Every hop with its findings for these ports."""
-        for station in self.steps:
-            found = tuple(station.findings)
-            if station.crossing is not None:
-                denial = check_crossing(station.crossing, span, self.direction)
-                found += () if denial is None else (denial,)
-            yield make_hop(station.kind, station.id, found, station.leads_to), found
+        for step in self.steps:
+            findings = tuple(step.findings)
+            if step.crossing is not None:
+                denial = check_crossing(step.crossing, span, self.direction)
+                if denial is not None:
+                    findings += (denial,)
+            yield make_hop(step.kind, step.id, findings, step.leads_to), findings
 
 
 def make_hop(kind: HopKind, identifier: str, findings: Sequence[NetFinding], leads_to: str = "") -> Hop:

@@ -26,12 +26,14 @@ class Side:
     @classmethod
     def read(cls, row: Row) -> Side:
         """The side of a requester's or an accepter's VPC info."""
-        own = row.cidr("CidrBlock")
-        sets = row.cidrs("CidrBlockSet", "CidrBlock") + row.cidrs("Ipv6CidrBlockSet", "Ipv6CidrBlock")
+        primary_cidr = row.cidr("CidrBlock")
+        cidrs = row.cidrs("CidrBlockSet", "CidrBlock") + row.cidrs("Ipv6CidrBlockSet", "Ipv6CidrBlock")
+        if not cidrs and primary_cidr is not None:
+            cidrs = (primary_cidr,)
         return cls(
             vpc_id=row.need("VpcId"),
             region=row.text("Region"),
-            cidrs=sets or (() if own is None else (own,)),
+            cidrs=cidrs,
         )
 
 
@@ -54,69 +56,71 @@ class Peering:
 
     def far_side(self, vpc_id: str) -> Side:
         """The other VPC of the peering."""
-        return self.sides[1] if self.sides[0].vpc_id == vpc_id else self.sides[0]
+        if self.sides[0].vpc_id == vpc_id:
+            return self.sides[1]
+        return self.sides[0]
 
-    def joins(self, one: str, other: str) -> bool:
+    def joins(self, vpc_id: str, other_vpc_id: str) -> bool:
         """Whether it connects these two VPCs."""
-        return {side.vpc_id for side in self.sides} == {one, other}
+        return {side.vpc_id for side in self.sides} == {vpc_id, other_vpc_id}
 
 
 def check_state(peering: Peering, direction: Direction) -> NetFinding | None:
     """Only an active peering carries packets; one between overlapping IPv4 prefixes never becomes active."""
     if peering.status == "active":
         return None
-    ours, theirs = ([cidr for cidr in side.cidrs if cidr.family == 4] for side in peering.sides)
-    overlap = [(a, b) for a in ours for b in theirs if a.overlaps(b)]
-    if peering.status == "failed" and overlap:
+    requester_cidrs, accepter_cidrs = ([cidr for cidr in side.cidrs if cidr.family == 4] for side in peering.sides)
+    overlaps = [(cidr, other) for cidr in requester_cidrs for other in accepter_cidrs if cidr.overlaps(other)]
+    if peering.status == "failed" and overlaps:
         return make_finding(
             FindingCode.PCX_CIDR_OVERLAP,
             direction,
-            f"{peering.id} failed: {overlap[0][0]} and {overlap[0][1]} overlap, so these VPCs cannot be peered.",
+            f"{peering.id} failed: {overlaps[0][0]} and {overlaps[0][1]} overlap, so these VPCs cannot be peered.",
             evidence=(peering.id, *(side.vpc_id for side in peering.sides)),
             fix=aws_command("ec2", "create-transit-gateway-vpc-attachment", "help"),
         )
-    pending = peering.status == "pending-acceptance"
-    requester, accepter = peering.sides
-    again = ("--vpc-id", requester.vpc_id, "--peer-vpc-id", accepter.vpc_id)
-    return make_finding(
-        FindingCode.PCX_NOT_ACTIVE,
-        direction,
-        f"{peering.id} is {peering.status}.",
-        evidence=(peering.id,),
-        fix=aws_command("ec2", "accept-vpc-peering-connection", "--vpc-peering-connection-id", peering.id)
-        if pending
-        else aws_command("ec2", "create-vpc-peering-connection", *again),
-    )
+    if peering.status == "pending-acceptance":
+        fix = aws_command("ec2", "accept-vpc-peering-connection", "--vpc-peering-connection-id", peering.id)
+    else:
+        requester, accepter = peering.sides
+        vpc_options = ("--vpc-id", requester.vpc_id, "--peer-vpc-id", accepter.vpc_id)
+        fix = aws_command("ec2", "create-vpc-peering-connection", *vpc_options)
+    sentence = f"{peering.id} is {peering.status}."
+    return make_finding(FindingCode.PCX_NOT_ACTIVE, direction, sentence, evidence=(peering.id,), fix=fix)
 
 
-def check_far_end(peering: Peering, near_vpc: str, to: Endpoint, direction: Direction) -> NetFinding | None:
+def check_far_end(peering: Peering, near_vpc: str, destination: Endpoint, direction: Direction) -> NetFinding | None:
     """A peering reaches only its other VPC: no third VPC, and nothing behind a gateway."""
-    far = peering.far_side(near_vpc).vpc_id
-    if not to.vpc_id:
+    far_vpc = peering.far_side(near_vpc).vpc_id
+    if not destination.vpc_id:
         return make_finding(
             FindingCode.PCX_EDGE_TO_EDGE,
             Direction.BOTH,
-            f"{peering.id} ends in {far}: it does not connect {near_vpc} with {to.name}, which is outside AWS.",
-            evidence=(peering.id, far),
+            f"{peering.id} ends in {far_vpc}: it does not connect {near_vpc} with {destination.name},"
+            " which is outside AWS.",
+            evidence=(peering.id, far_vpc),
             fix=aws_command("ec2", "create-transit-gateway-vpc-attachment", "help"),
         )
-    if far != to.vpc_id:
+    if far_vpc != destination.vpc_id:
         return make_finding(
             FindingCode.PCX_NO_TRANSIT,
             direction,
-            f"{peering.id} ends in {far}, but {to.name} is in {to.vpc_id}: peering is not transitive.",
-            evidence=(peering.id, far, to.vpc_id),
-            fix=aws_command("ec2", "create-vpc-peering-connection", "--vpc-id", near_vpc, "--peer-vpc-id", to.vpc_id),
+            f"{peering.id} ends in {far_vpc}, but {destination.name} is in {destination.vpc_id}:"
+            " peering is not transitive.",
+            evidence=(peering.id, far_vpc, destination.vpc_id),
+            fix=aws_command(
+                "ec2", "create-vpc-peering-connection", "--vpc-id", near_vpc, "--peer-vpc-id", destination.vpc_id
+            ),
         )
     return None
 
 
 def references_across(peering: Peering) -> GroupReferences:
     """Security group references work across an active peering within one region, but not between regions."""
-    one, other = (side.region for side in peering.sides)
-    if not one or not other:
+    requester_region, accepter_region = (side.region for side in peering.sides)
+    if not requester_region or not accepter_region:
         return GroupReferences(ingress=None, egress=None, broken_at=peering.id)
-    if one == other:
+    if requester_region == accepter_region:
         return GroupReferences()
-    why = f"connects {one} and {other}, and group references do not work between regions"
+    why = f"connects {requester_region} and {accepter_region}, and group references do not work between regions"
     return GroupReferences(ingress=False, egress=False, broken_at=peering.id, why=why)

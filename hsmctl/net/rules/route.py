@@ -44,18 +44,22 @@ class Route:
     def read(cls, row: Row, lists: PrefixLists) -> Route:
         """The route of a DescribeRouteTables row."""
         kind, target = _read_target(row)
-        name = row.text("DestinationPrefixListId")
-        own = row.cidr("DestinationCidrBlock") or row.cidr("DestinationIpv6CidrBlock")
-        if own is None and not name:
+        list_id = row.text("DestinationPrefixListId")
+        cidr = row.cidr("DestinationCidrBlock") or row.cidr("DestinationIpv6CidrBlock")
+        if cidr is None and not list_id:
             raise incomplete(row.place, "it names no destination")
+        if cidr is None:
+            cidrs = lists.get(list_id, ())
+        else:
+            cidrs = (cidr,)
         return cls(
-            cidrs=lists.get(name, ()) if own is None else (own,),
-            prefix_list=name,
+            cidrs=cidrs,
+            prefix_list=list_id,
             kind=kind,
             target=target,
             state=row.text("State"),
             propagated=row.text("Origin") == "EnableVgwRoutePropagation",
-            unread=bool(name) and name not in lists,
+            unread=bool(list_id) and list_id not in lists,
         )
 
 
@@ -75,13 +79,13 @@ class RouteTable:
     @classmethod
     def read(cls, row: Row, lists: PrefixLists) -> RouteTable:
         """The table of a DescribeRouteTables row; an association with a public IPv4 pool has no user in the VPC."""
-        routes = tuple(Route.read(item, lists) for item in row.need_rows("Routes"))
+        routes = tuple(Route.read(route_row, lists) for route_row in row.need_rows("Routes"))
         vpc_id = row.need("VpcId")
         return cls(
             id=row.need("RouteTableId"),
             vpc_id=vpc_id,
             users=table_users(row),
-            propagating=tuple(item.text("GatewayId") for item in row.rows("PropagatingVgws")),
+            propagating=tuple(gateway.text("GatewayId") for gateway in row.rows("PropagatingVgws")),
             routes=routes,
             by_prefix=PrefixMap((cidr, route) for route in routes for cidr in route.cidrs),
         )
@@ -89,14 +93,14 @@ class RouteTable:
 
 def table_users(row: Row) -> tuple[str, ...]:
     """The subnets and gateways of a table's associations, and the VPC if it is its main table."""
-    rows = [
-        item
-        for item in row.need_rows("Associations")
-        if item.row("AssociationState").text("State") in ("", "associated")
-    ]
-    users = (
-        row.text("VpcId") if item.flag("Main") else item.text("SubnetId") or item.text("GatewayId") for item in rows
-    )
+    users = []
+    for association in row.need_rows("Associations"):
+        if association.row("AssociationState").text("State") not in ("", "associated"):
+            continue
+        if association.flag("Main"):
+            users.append(row.text("VpcId"))
+        else:
+            users.append(association.text("SubnetId") or association.text("GatewayId"))
     return tuple(filter(None, users))
 
 
@@ -120,14 +124,9 @@ def choose_route(table: RouteTable, address: Address) -> RouteChoice | None:
         return None
     matches.sort(key=lambda match: (-match[0].bits, _rank(match[1])))
     cidr, route = matches[0]
-    others = [(c, r) for c, r in matches[1:] if r.target != route.target]
-    tied = [r for c, r in others if c == cidr and r.prefix_list and route.prefix_list]
-    return RouteChoice(
-        cidr=cidr,
-        route=route,
-        runner_up=others[0] if others else None,
-        rival=tied[0] if tied else None,
-    )
+    other_matches = [(prefix, other) for prefix, other in matches[1:] if other.target != route.target]
+    rivals = (other for prefix, other in other_matches if prefix == cidr and other.prefix_list and route.prefix_list)
+    return RouteChoice(cidr=cidr, route=route, runner_up=next(iter(other_matches), None), rival=next(rivals, None))
 
 
 def unread_lists(table: RouteTable) -> Iterator[str]:
@@ -137,7 +136,11 @@ def unread_lists(table: RouteTable) -> Iterator[str]:
 
 def _rank(route: Route) -> int:
     """Among equal prefixes: static, then prefix list, then propagated."""
-    return 2 if route.propagated else 1 if route.prefix_list else 0
+    if route.propagated:
+        return 2
+    if route.prefix_list:
+        return 1
+    return 0
 
 
 _TARGETS = (
@@ -164,7 +167,7 @@ def _read_target(row: Row) -> tuple[TargetKind, str]:
         if row.has(key):
             return kind, row.text(key)
     gateway = row.text("GatewayId")
-    for start, kind in _GATEWAYS:
-        if gateway.startswith(start):
+    for id_prefix, kind in _GATEWAYS:
+        if gateway.startswith(id_prefix):
             return kind, gateway
     return TargetKind.OTHER, gateway

@@ -53,8 +53,12 @@ class SecurityGroup:
             id=row.need("GroupId"),
             ingress=tuple(_read_permissions(row, "IpPermissions", lists)),
             egress=tuple(_read_permissions(row, "IpPermissionsEgress", lists)),
-            udp_ingress=any(each.text("IpProtocol").lower() in ("udp", "17") for each in row.rows("IpPermissions")),
+            udp_ingress=any(rule.text("IpProtocol").lower() in ("udp", "17") for rule in row.rows("IpPermissions")),
         )
+
+    def rules(self, *, egress: bool) -> tuple[Permission, ...]:
+        """The rules for one direction."""
+        return self.egress if egress else self.ingress
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,26 +92,31 @@ class Opening:
 
 def check_opening(opening: Opening, groups: Mapping[str, SecurityGroup]) -> NetFinding | None:
     """None if any rule of the interface's groups allows the connection, else the reason."""
-    carried = opening.near.group_ids
-    if carried is None:
+    group_ids = opening.near.group_ids
+    if group_ids is None:
         return not_read("NetworkInterfaces", f"the list of security groups of {opening.near.name}", Direction.FORWARD)
     rules = [
         rule
-        for group_id in carried
+        for group_id in group_ids
         if group_id in groups
-        for rule in (groups[group_id].egress if opening.egress else groups[group_id].ingress)
+        for rule in groups[group_id].rules(egress=opening.egress)
         if rule.ports[0] <= opening.port <= rule.ports[1]
     ]
-    named = [rule for rule in rules if _names_far_end(rule, opening.far)]
-    if any(_allows_address(rule, opening.far.address) for rule in rules) or (named and opening.references_work):
+    rules_naming_far_end = [rule for rule in rules if _names_far_end(rule, opening.far)]
+    if any(_allows_address(rule, opening.far.address) for rule in rules):
         return None
-    return _missing_data(opening, carried, groups, rules, named) or _not_allowed(opening, carried, lost=bool(named))
+    if rules_naming_far_end and opening.references_work:
+        return None
+    gap = _missing_data(opening, group_ids, groups, rules, rules_naming_far_end)
+    return gap or _not_allowed(opening, group_ids, reference_lost=bool(rules_naming_far_end))
 
 
 def check_stale_references(opening: Opening, groups: Mapping[str, SecurityGroup]) -> NetFinding | None:
     """A warning if a rule names a group across a deleted peering (EC2 `PeeringStatus`)."""
     for group_id in opening.near.group_ids or ():
-        for rule in groups[group_id].ingress if group_id in groups else ():
+        if group_id not in groups:
+            continue
+        for rule in groups[group_id].ingress:
             if rule.stale_ids:
                 return make_finding(
                     FindingCode.SG_REF_STALE,
@@ -131,22 +140,22 @@ def _names_far_end(rule: Permission, far: Endpoint) -> bool:
 
 def _missing_data(
     opening: Opening,
-    carried: tuple[str, ...],
+    group_ids: tuple[str, ...],
     groups: Mapping[str, SecurityGroup],
     rules: list[Permission],
-    named: list[Permission],
+    rules_naming_far_end: list[Permission],
 ) -> NetFinding | None:
     """A finding about missing data that may contain a matching rule, or None."""
-    unread_groups = [group_id for group_id in carried if group_id not in groups]
+    unread_groups = [group_id for group_id in group_ids if group_id not in groups]
     unread_lists = [name for rule in rules for name in rule.unread_lists]
     by_group = any(rule.group_ids for rule in rules) and opening.references_work is not False
     if opening.far.group_ids is None and by_group:
-        return _unknown_groups(opening, carried)
+        return _unknown_groups(opening, group_ids)
     if unread_groups:
         return not_read("SecurityGroups", f"security group {unread_groups[0]}", Direction.FORWARD)
     if unread_lists:
         return not_read("PrefixLists", f"prefix list {unread_lists[0]}", Direction.FORWARD)
-    if named and opening.references_work is None:
+    if rules_naming_far_end and opening.references_work is None:
         section = "TransitGateways" if opening.references.broken_at.startswith("tgw-") else "VpcPeeringConnections"
         return not_read(
             section, f"security group referencing through {opening.references.broken_at}", Direction.FORWARD
@@ -154,7 +163,7 @@ def _missing_data(
     return None
 
 
-def _unknown_groups(opening: Opening, carried: tuple[str, ...]) -> NetFinding:
+def _unknown_groups(opening: Opening, group_ids: tuple[str, ...]) -> NetFinding:
     """The rules allow security groups only, and those of the other end are unknown."""
     far = opening.far
     if far.interface is not None:
@@ -162,71 +171,81 @@ def _unknown_groups(opening: Opening, carried: tuple[str, ...]) -> NetFinding:
     return make_finding(
         FindingCode.PERMISSION_GAP,
         Direction.FORWARD,
-        f"the rules of {', '.join(carried)} allow tcp/{opening.port} by security group; whether {far.name} has one"
+        f"the rules of {', '.join(group_ids)} allow tcp/{opening.port} by security group; whether {far.name} has one"
         " is unknown: no interface with its address is visible.",
-        evidence=(*carried, str(far.address)),
+        evidence=(*group_ids, str(far.address)),
         fix="hsmctl net explain --client ENI",
     )
 
 
-def _not_allowed(opening: Opening, carried: tuple[str, ...], *, lost: bool) -> NetFinding:
+def _not_allowed(opening: Opening, group_ids: tuple[str, ...], *, reference_lost: bool) -> NetFinding:
     """No rule matches, or one would match if the path kept the sender's groups."""
-    near, far, references = opening.near, opening.far, opening.references
-    groups, way = ", ".join(carried), "to" if opening.egress else "from"
+    near = opening.near
+    far = opening.far
+    references = opening.references
+    groups = ", ".join(group_ids)
     interface = near.interface.id if near.interface else near.name
-    if lost:
+    if reference_lost:
         return make_finding(
             FindingCode.SG_REF_NOT_PRESERVED,
             Direction.FORWARD,
             f"a rule of {groups} on {interface} names a security group of {far.name}, but {references.broken_at}"
             f" {references.why}, so the rule cannot match.",
-            evidence=(interface, *carried, references.broken_at),
-            fix=_authorize_command(opening, carried, by_group=False),
+            evidence=(interface, *group_ids, references.broken_at),
+            fix=_authorize_command(opening, group_ids, by_group=False),
         )
-    kind = "egress" if opening.egress else "ingress"
+    if opening.egress:
+        code = FindingCode.SG_EGRESS_NO_MATCH
+        kind = "egress"
+        far_end = f"to {far.address}"
+    else:
+        code = FindingCode.SG_INGRESS_NO_MATCH
+        kind = "ingress"
+        far_end = f"from {far.address}"
+    by_group = near.vpc_id == far.vpc_id and bool(opening.references_work)
     return make_finding(
-        FindingCode.SG_EGRESS_NO_MATCH if opening.egress else FindingCode.SG_INGRESS_NO_MATCH,
+        code,
         Direction.FORWARD,
-        f"no {kind} rule of {groups or 'any group'} on {interface} allows tcp/{opening.port} {way} {far.address}.",
-        evidence=(interface, *carried),
-        fix=_authorize_command(opening, carried, by_group=near.vpc_id == far.vpc_id and bool(opening.references_work)),
+        f"no {kind} rule of {groups or 'any group'} on {interface} allows tcp/{opening.port} {far_end}.",
+        evidence=(interface, *group_ids),
+        fix=_authorize_command(opening, group_ids, by_group=by_group),
     )
 
 
-def _authorize_command(opening: Opening, carried: tuple[str, ...], *, by_group: bool) -> str:
+def _authorize_command(opening: Opening, group_ids: tuple[str, ...], *, by_group: bool) -> str:
     """The command that allows this connection: by the other end's group within a VPC, else by its address."""
     far_groups = opening.far.group_ids or ()
     if by_group and far_groups:
-        shared = [group_id for group_id in far_groups if group_id in carried]
-        who = f"UserIdGroupPairs=[{{GroupId={(shared or far_groups)[0]}}}]"
+        shared_groups = [group_id for group_id in far_groups if group_id in group_ids]
+        far_end = f"UserIdGroupPairs=[{{GroupId={(shared_groups or far_groups)[0]}}}]"
     elif opening.far.address.family == 4:
-        who = f"IpRanges=[{{CidrIp={opening.far.address.host}}}]"
+        far_end = f"IpRanges=[{{CidrIp={opening.far.address.host}}}]"
     else:
-        who = f"Ipv6Ranges=[{{CidrIpv6={opening.far.address.host}}}]"
+        far_end = f"Ipv6Ranges=[{{CidrIpv6={opening.far.address.host}}}]"
     verb = "authorize-security-group-egress" if opening.egress else "authorize-security-group-ingress"
     ports = f"IpProtocol=tcp,FromPort={opening.port},ToPort={opening.port}"
-    group = carried[0] if carried else "GROUP"
-    return aws_command("ec2", verb, "--group-id", group, "--ip-permissions", f"{ports},{who}")
+    group = group_ids[0] if group_ids else "GROUP"
+    return aws_command("ec2", verb, "--group-id", group, "--ip-permissions", f"{ports},{far_end}")
 
 
 def _read_permissions(row: Row, key: str, lists: PrefixLists) -> Iterator[Permission]:
-    for item in row.need_rows(key):
-        ports = _ports(item)
+    for rule in row.need_rows(key):
+        ports = _ports(rule)
         if ports is None:
             continue
-        names = tuple(entry.need("PrefixListId") for entry in item.rows("PrefixListIds"))
-        pairs = item.rows("UserIdGroupPairs")
-        cidrs = item.cidrs("IpRanges", "CidrIp") + item.cidrs("Ipv6Ranges", "CidrIpv6")
-        if not (names or pairs or cidrs):
-            raise incomplete(item.place, "it names no address, group or prefix list")
-        stale = tuple(pair.need("GroupId") for pair in pairs if pair.text("PeeringStatus") not in ("", "active"))
+        list_ids = tuple(entry.need("PrefixListId") for entry in rule.rows("PrefixListIds"))
+        pairs = rule.rows("UserIdGroupPairs")
+        cidrs = rule.cidrs("IpRanges", "CidrIp") + rule.cidrs("Ipv6Ranges", "CidrIpv6")
+        if not (list_ids or pairs or cidrs):
+            raise incomplete(rule.place, "it names no address, group or prefix list")
+        stale_ids = tuple(pair.need("GroupId") for pair in pairs if pair.text("PeeringStatus") not in ("", "active"))
         yield Permission(
             ports=ports,
-            cidrs=cidrs + tuple(cidr for name in names for cidr in lists.get(name, ())),
-            group_ids=frozenset(pair.need("GroupId") for pair in pairs) - frozenset(stale),
-            stale_ids=stale,
-            unread_lists=tuple(name for name in names if name not in lists),
-            sources=(*((str(cidr), (cidr,)) for cidr in cidrs), *((name, lists.get(name, ())) for name in names)),
+            cidrs=cidrs + tuple(cidr for name in list_ids for cidr in lists.get(name, ())),
+            group_ids=frozenset(pair.need("GroupId") for pair in pairs) - frozenset(stale_ids),
+            stale_ids=stale_ids,
+            unread_lists=tuple(name for name in list_ids if name not in lists),
+            sources=(*((str(cidr), (cidr,)) for cidr in cidrs), *((name, lists.get(name, ())) for name in list_ids)),
         )
 
 
@@ -237,7 +256,8 @@ def _ports(row: Row) -> PortRange | None:
         return (0, 65535)
     if protocol not in ("tcp", "6"):
         return None
-    low, high = row.number("FromPort"), row.number("ToPort")
+    low = row.number("FromPort")
+    high = row.number("ToPort")
     if low is None or high is None:
         raise incomplete(row.place, "a TCP rule needs FromPort and ToPort")
     return (low, high)

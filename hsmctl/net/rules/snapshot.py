@@ -45,8 +45,8 @@ class VpnGateway:
     def read(cls, row: Row) -> VpnGateway:
         """The gateway of a DescribeVpnGateways row."""
         rows = row.need_rows("VpcAttachments")
-        attached = [item.need("VpcId") for item in rows if item.need("State") == "attached"]
-        return cls(id=row.need("VpnGatewayId"), vpc_id=attached[0] if attached else "")
+        vpc_ids = [attachment.need("VpcId") for attachment in rows if attachment.need("State") == "attached"]
+        return cls(id=row.need("VpnGatewayId"), vpc_id=next(iter(vpc_ids), ""))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,9 +99,16 @@ class Snapshot:
         vpc = self.vpcs.get(vpc_id)
         return vpc is not None and bool(self.account and vpc.owner_id) and vpc.owner_id != self.account
 
+    def vpc_cidr_at(self, vpc_id: str, address: Address) -> Cidr | None:
+        """The prefix of this VPC that contains the address; None if there is none, or the VPC is not visible."""
+        vpc = self.vpcs.get(vpc_id)
+        if vpc is None:
+            return None
+        return vpc.cidr_of(address)
+
     def subnets_at(self, address: Address) -> tuple[Subnet, ...]:
         """The subnets that contain an address; several if VPCs overlap."""
-        return tuple(each for each in self.subnets.values() if any(cidr.holds(address) for cidr in each.cidrs))
+        return tuple(subnet for subnet in self.subnets.values() if any(cidr.holds(address) for cidr in subnet.cidrs))
 
     def is_unused(self, address: Address) -> bool:
         """Whether a visible VPC has the address, but none of its subnets."""
@@ -110,13 +117,17 @@ class Snapshot:
 
     def hidden_vpc_at(self, address: Address) -> str:
         """The VPC with this address, if a peering or a transit gateway leads there but the VPC is not visible."""
-        sides = [side for each in (self.peerings or {}).values() if each.status == "active" for side in each.sides]
+        sides = [
+            side for peering in (self.peerings or {}).values() if peering.status == "active" for side in peering.sides
+        ]
         for side in sides:
             if side.vpc_id not in self.vpcs and any(cidr.holds(address) for cidr in side.cidrs):
                 return side.vpc_id
         for table in self.transit_tables.values():
             route = choose_route(table, address)
-            _, kind, resource_id = route.attachments[0] if route and route.attachments else ("", "", "")
+            if route is None or not route.attachments:
+                continue
+            _, kind, resource_id = route.attachments[0]
             if kind == "vpc" and resource_id not in self.vpcs:
                 return resource_id
         return ""
@@ -129,17 +140,29 @@ class Snapshot:
 
     def vpc_attachment(self, gateway_id: str, vpc_id: str) -> VpcAttachment | None:
         """The attachment of this VPC to this transit gateway, preferably one that works, or None."""
-        found = [a for a in self.vpc_attachments or () if (a.gateway_id, a.vpc_id) == (gateway_id, vpc_id)]
-        return min(found, key=lambda a: a.state not in ("", "available"), default=None)
+        attachments = [
+            attachment
+            for attachment in self.vpc_attachments or ()
+            if (attachment.gateway_id, attachment.vpc_id) == (gateway_id, vpc_id)
+        ]
+        available = [attachment for attachment in attachments if attachment.state in ("", "available")]
+        return next(iter(available or attachments), None)
 
     def interface_named(self, identifier: str) -> Interface | None:
         """The interface with this id, or the first of the instance with this id, or None."""
-        known = (self.interfaces or {}).values()
-        return next((each for each in known if identifier and identifier in (each.id, each.instance_id)), None)
+        interfaces = (self.interfaces or {}).values()
+        return next(
+            (
+                interface
+                for interface in interfaces
+                if identifier and identifier in (interface.id, interface.instance_id)
+            ),
+            None,
+        )
 
     def interfaces_at(self, address: Address) -> tuple[Interface, ...]:
         """The interfaces that have an address; several if VPCs overlap."""
-        return tuple(each for each in (self.interfaces or {}).values() if each.answers(address))
+        return tuple(interface for interface in (self.interfaces or {}).values() if interface.answers(address))
 
     def vpc_of(self, interface: Interface) -> str:
         """The VPC of an interface, "" if its subnet is unknown."""
@@ -150,7 +173,7 @@ class Snapshot:
         """All prefixes in rules and routes: where addresses of a client range may be treated differently."""
         yield from (cidr for vpc in self.vpcs.values() for cidr in vpc.cidrs)
         yield from (cidr for subnet in self.subnets.values() for cidr in subnet.cidrs)
-        yield from (cidr for each in (self.peerings or {}).values() for side in each.sides for cidr in side.cidrs)
+        yield from (cidr for peering in (self.peerings or {}).values() for side in peering.sides for cidr in side.cidrs)
         for acl in self.acls.values():
             yield from (entry.cidr for entry in (*acl.egress, *acl.ingress))
         for group in self.groups.values():
@@ -176,36 +199,41 @@ def read_snapshot(document: object, account: str = "") -> Snapshot:
     row = row_of(document, "snapshot")
     lists = dict(_read_lists(row))
     reader = _SectionReader(row)
-    _read, _read_by_id = reader.values, reader.by_id
-    subnets = _read_by_id("Subnets", Subnet.read) or {}
-    tables = _read_by_id("RouteTables", lambda item: RouteTable.read(item, lists)) or {}
-    acls = _read_by_id("NetworkAcls", Acl.read) or {}
-    groups = _read_by_id("SecurityGroups", lambda item: SecurityGroup.read(item, lists)) or {}
-    attachments = _read("TransitGatewayAttachments", Attachment.read)
+    subnets = reader.by_id("Subnets", Subnet.read) or {}
+    tables = reader.by_id("RouteTables", lambda table: RouteTable.read(table, lists)) or {}
+    acls = reader.by_id("NetworkAcls", Acl.read) or {}
+    groups = reader.by_id("SecurityGroups", lambda group: SecurityGroup.read(group, lists)) or {}
+    attachments = reader.values("TransitGatewayAttachments", Attachment.read)
+    attachments_by_key = None
+    if attachments is not None:
+        attachments_by_key = {(attachment.gateway_id, attachment.id): attachment for attachment in attachments}
     return Snapshot(
-        vpcs=_read_by_id("Vpcs", Vpc.read) or {},
+        vpcs=reader.by_id("Vpcs", Vpc.read) or {},
         subnets=subnets,
         tables={user: table for table in tables.values() for user in table.users},
         acls={subnet_id: acl for acl in acls.values() for subnet_id in acl.subnet_ids},
         groups=groups,
-        interfaces=_read_by_id("NetworkInterfaces", Interface.read),
-        instances=_read_by_id("Instances", Instance.read),
-        nat_subnets={item.text("NatGatewayId"): item.text("SubnetId") for item in row.rows("NatGateways")},
-        peerings=_read_by_id("VpcPeeringConnections", Peering.read),
-        transit_gateways=_read_by_id("TransitGateways", TransitGateway.read) or {},
-        attachments=None if attachments is None else {(a.gateway_id, a.id): a for a in attachments},
-        vpc_attachments=_read("TransitGatewayVpcAttachments", VpcAttachment.read),
+        interfaces=reader.by_id("NetworkInterfaces", Interface.read),
+        instances=reader.by_id("Instances", Instance.read),
+        nat_subnets={gateway.text("NatGatewayId"): gateway.text("SubnetId") for gateway in row.rows("NatGateways")},
+        peerings=reader.by_id("VpcPeeringConnections", Peering.read),
+        transit_gateways=reader.by_id("TransitGateways", TransitGateway.read) or {},
+        attachments=attachments_by_key,
+        vpc_attachments=reader.values("TransitGatewayVpcAttachments", VpcAttachment.read),
         transit_tables=dict(_read_transit_tables(row)),
         propagations=_read_propagations(row),
-        vpn_gateways=_read_by_id("VpnGateways", VpnGateway.read),
-        vpns=_read_by_id("VpnConnections", Vpn.read),
-        virtual_interfaces=_read("VirtualInterfaces", VirtualInterface.read),
-        dx_gateways=_read_by_id("DxGateways", DxGateway.read),
-        dx_associations=_read("DxAssociations", Association.read),
-        dx_connections={item.text("connectionId"): item.text("connectionState") for item in row.rows("DxConnections")},
+        vpn_gateways=reader.by_id("VpnGateways", VpnGateway.read),
+        vpns=reader.by_id("VpnConnections", Vpn.read),
+        virtual_interfaces=reader.values("VirtualInterfaces", VirtualInterface.read),
+        dx_gateways=reader.by_id("DxGateways", DxGateway.read),
+        dx_associations=reader.values("DxAssociations", Association.read),
+        dx_connections={
+            connection.text("connectionId"): connection.text("connectionState")
+            for connection in row.rows("DxConnections")
+        },
         vif_routes={name: VifRoutes.read(rows) for name, rows in _tables(row, "VifRoutes")},
         incomplete=frozenset(reader.incomplete),
-        unread_tables=frozenset(user for item in reader.incomplete.get("RouteTables", ()) for user in _users(item)),
+        unread_tables=frozenset(user for table in reader.incomplete.get("RouteTables", ()) for user in _users(table)),
         account=account or row.row("_collection").text("account"),
     )
 
@@ -219,27 +247,33 @@ class _SectionReader:
 
     def values(self, section: str, read: Callable[[Row], T]) -> tuple[T, ...] | None:
         """The values of a section, or None if it was not read."""
-        return tuple(value for _, value in self._items(section, read)) if self._row.has(section) else None
+        if self._row.has(section):
+            return tuple(parsed for _, parsed in self._complete_rows(section, read))
+        return None
 
     def by_id(self, section: str, read: Callable[[Row], T]) -> dict[str, T] | None:
         """The values of a section by id, or None if it was not read; if an id appears twice, the last one."""
-        key = _IDS[section]
-        return {item.text(key): value for item, value in self._items(section, read)} if self._row.has(section) else None
+        key = _ID_KEYS[section]
+        if self._row.has(section):
+            return {row.text(key): parsed for row, parsed in self._complete_rows(section, read)}
+        return None
 
-    def _items(self, section: str, read: Callable[[Row], T]) -> Iterator[tuple[Row, T]]:
-        for item in self._row.rows(section):
+    def _complete_rows(self, section: str, read: Callable[[Row], T]) -> Iterator[tuple[Row, T]]:
+        for row in self._row.rows(section):
             try:
-                yield item, read(item)
+                yield row, read(row)
             except IncompleteRow:
-                self.incomplete.setdefault(section, []).append(item)
+                self.incomplete.setdefault(section, []).append(row)
 
 
 def _users(table: Row) -> tuple[str, ...]:
     """The users of a route table that lacks members."""
-    return table_users(table) if table.has("Associations") else ()
+    if table.has("Associations"):
+        return table_users(table)
+    return ()
 
 
-_IDS = {
+_ID_KEYS = {
     "Vpcs": "VpcId",
     "Subnets": "SubnetId",
     "RouteTables": "RouteTableId",
@@ -257,26 +291,29 @@ _IDS = {
 
 def _tables(row: Row, section: str) -> Iterator[tuple[str, tuple[Row, ...]]]:
     """The lists of a section that maps names to lists; a list that is null was not read and is left out."""
-    named = row.row(section)
-    return ((name, named.rows(name)) for name in named.value if named.has(name))
+    lists_by_name = row.row(section)
+    return ((name, lists_by_name.rows(name)) for name in lists_by_name.value if lists_by_name.has(name))
 
 
 def _read_transit_tables(row: Row) -> Iterator[tuple[str, TransitTable]]:
     """The route tables of transit gateways; one with a route that lacks members was not read."""
     for name, rows in _tables(row, "TgwRoutes"):
         with suppress(IncompleteRow):
-            yield name, read_table(item for item in rows if item.has("TransitGatewayAttachments") or item.has("State"))
+            yield (
+                name,
+                read_table(route for route in rows if route.has("TransitGatewayAttachments") or route.has("State")),
+            )
 
 
 def _read_lists(row: Row) -> Iterator[tuple[str, tuple[Cidr, ...]]]:
     """The entries of each prefix list that was read; they are texts or rows with `Cidr`."""
-    named = row.row("PrefixLists")
-    for name, value in named.value.items():
-        if isinstance(value, list) and all(isinstance(item, str) for item in value):
-            yield name, tuple(_cidr(text, f"{named.place}.{name}") for text in named.texts(name))
-        elif value is not None:
+    lists_by_name = row.row("PrefixLists")
+    for name, entries in lists_by_name.value.items():
+        if isinstance(entries, list) and all(isinstance(entry, str) for entry in entries):
+            yield name, tuple(_cidr(text, f"{lists_by_name.place}.{name}") for text in lists_by_name.texts(name))
+        elif entries is not None:
             with suppress(IncompleteRow):
-                yield name, named.cidrs(name, "Cidr")
+                yield name, lists_by_name.cidrs(name, "Cidr")
 
 
 def _cidr(text: str, place: str) -> Cidr:
@@ -289,5 +326,11 @@ def _cidr(text: str, place: str) -> Cidr:
 def _read_propagations(row: Row) -> Mapping[str, frozenset[str] | None] | None:
     if not row.has("TgwPropagations"):
         return None
-    named = row.row("TgwPropagations")
-    return {name: frozenset(named.texts(name)) if named.has(name) else None for name in named.value}
+    lists_by_table = row.row("TgwPropagations")
+    propagations: dict[str, frozenset[str] | None] = {}
+    for table_id in lists_by_table.value:
+        if lists_by_table.has(table_id):
+            propagations[table_id] = frozenset(lists_by_table.texts(table_id))
+        else:
+            propagations[table_id] = None
+    return propagations

@@ -35,24 +35,26 @@ def check_state(attachment_id: str, state: str, direction: Direction) -> Iterato
     """An attachment works while it is available or being modified."""
     if state in _USABLE_STATES:
         return
-    accept = ("accept-transit-gateway-vpc-attachment", "--transit-gateway-attachment-id")
-    look = ("describe-transit-gateway-attachments", "--transit-gateway-attachment-ids")
+    if state == "pendingAcceptance":
+        command = ("accept-transit-gateway-vpc-attachment", "--transit-gateway-attachment-id")
+    else:
+        command = ("describe-transit-gateway-attachments", "--transit-gateway-attachment-ids")
     yield make_finding(
         FindingCode.TGW_ATTACHMENT_STATE,
         direction,
         f"attachment {attachment_id} is {state}.",
         evidence=(attachment_id,),
-        fix=aws_command("ec2", *(accept if state == "pendingAcceptance" else look), attachment_id),
+        fix=aws_command("ec2", *command, attachment_id),
     )
 
 
 def not_in_zone(attachment: VpcAttachment, subnet_id: str, zone: str, direction: Direction) -> NetFinding:
     """A packet enters a transit gateway only in a zone where its VPC's attachment has a subnet."""
-    lost = "its packets are lost" if direction is Direction.FORWARD else "the replies of this HSM are lost"
+    consequence = "its packets are lost" if direction is Direction.FORWARD else "the replies of this HSM are lost"
     return make_finding(
         FindingCode.TGW_AZ_NOT_ATTACHED,
         direction,
-        f"{subnet_id} is in {zone} and the attachment {attachment.id} has no subnet there, so {lost}.",
+        f"{subnet_id} is in {zone} and the attachment {attachment.id} has no subnet there, so {consequence}.",
         evidence=(subnet_id, zone, attachment.id),
         fix=_modify_command(attachment, "--add-subnet-ids", subnet_id),
     )
@@ -100,14 +102,14 @@ def no_table(attachment: Attachment, other_table: str, direction: Direction) -> 
     )
 
 
-def no_route(table_id: str, to: Address, attachment_id: str, direction: Direction) -> NetFinding:
+def no_route(table_id: str, destination: Address, attachment_id: str, direction: Direction) -> NetFinding:
     """A packet without a matching route is dropped."""
     return make_finding(
         FindingCode.TGW_NO_ROUTE,
         direction,
-        f"{table_id} has no route to {to}.",
-        evidence=(table_id, str(to.host)),
-        fix=_create_route_command(table_id, to, attachment_id),
+        f"{table_id} has no route to {destination}.",
+        evidence=(table_id, str(destination.host)),
+        fix=_create_route_command(table_id, destination, attachment_id),
     )
 
 
@@ -125,14 +127,14 @@ def not_propagated(table_id: str, attachment_id: str, direction: Direction) -> N
     )
 
 
-def needs_static(table_id: str, to: Address, peering: Attachment, direction: Direction) -> NetFinding:
+def needs_static(table_id: str, destination: Address, peering: Attachment, direction: Direction) -> NetFinding:
     """Networks behind a peered transit gateway need static routes."""
     return make_finding(
         FindingCode.TGW_PEERING_NO_STATIC,
         direction,
-        f"{to} is behind {peering.resource_id}, but {table_id} has no static route to it over {peering.id}.",
+        f"{destination} is behind {peering.resource_id}, but {table_id} has no static route to it over {peering.id}.",
         evidence=(table_id, peering.id),
-        fix=_create_route_command(table_id, to, peering.id),
+        fix=_create_route_command(table_id, destination, peering.id),
     )
 
 
@@ -150,17 +152,17 @@ def blackhole_route(table_id: str, route: TransitRoute, direction: Direction) ->
     )
 
 
-def leads_elsewhere(table_id: str, route: TransitRoute, wanted: str, direction: Direction) -> NetFinding:
+def leads_elsewhere(table_id: str, route: TransitRoute, destination: str, direction: Direction) -> NetFinding:
     """The chosen route leads somewhere else than wanted, or to something that cannot be checked."""
     attachment_id, kind, resource_id = route.attachments[0]
-    opaque = kind not in _CHECKED_KINDS
-    what = (
-        f"an attachment of type {kind or 'unknown'}, which hsmctl does not check"
-        if opaque
-        else f"but {wanted} is not there"
-    )
+    if kind in _CHECKED_KINDS:
+        code = FindingCode.TGW_ROUTE_WRONG_ATTACHMENT
+        what = f"but {destination} is not there"
+    else:
+        code = FindingCode.TGW_ATTACHMENT_TYPE_OPAQUE
+        what = f"an attachment of type {kind or 'unknown'}, which hsmctl does not check"
     return make_finding(
-        FindingCode.TGW_ATTACHMENT_TYPE_OPAQUE if opaque else FindingCode.TGW_ROUTE_WRONG_ATTACHMENT,
+        code,
         direction,
         f"route {route.cidr} of {table_id} leads to {resource_id} ({attachment_id}), {what}.",
         evidence=(table_id, str(route.cidr), attachment_id, resource_id),
@@ -174,10 +176,10 @@ def leads_elsewhere(table_id: str, route: TransitRoute, wanted: str, direction: 
 _CHECKED_KINDS = frozenset({"vpc", "vpn", "direct-connect-gateway", "peering", "tgw-peering"})
 
 
-def _create_route_command(table_id: str, to: Address, attachment_id: str) -> str:
+def _create_route_command(table_id: str, destination: Address, attachment_id: str) -> str:
     return aws_command(
         *("ec2", "create-transit-gateway-route", "--transit-gateway-route-table-id", table_id),
-        *("--destination-cidr-block", str(to.host), "--transit-gateway-attachment-id", attachment_id),
+        *("--destination-cidr-block", str(destination.host), "--transit-gateway-attachment-id", attachment_id),
     )
 
 

@@ -60,7 +60,7 @@ class Attachment:
         """The attachment of a DescribeTransitGatewayAttachments row."""
         association = row.row("Association")
         associated = association.text("State") in ("", "associated")
-        named = association.has("TransitGatewayRouteTableId") or association.has("TransitGatewayPolicyTableId")
+        names_table = association.has("TransitGatewayRouteTableId") or association.has("TransitGatewayPolicyTableId")
         return cls(
             id=row.need("TransitGatewayAttachmentId"),
             gateway_id=row.need("TransitGatewayId"),
@@ -69,7 +69,7 @@ class Attachment:
             state=row.text("State"),
             table_id=association.text("TransitGatewayRouteTableId") if associated else "",
             policy_table_id=association.text("TransitGatewayPolicyTableId"),
-            table_unread=row.has("Association") and not named,
+            table_unread=row.has("Association") and not names_table,
             owner_id=row.text("TransitGatewayOwnerId"),
             resource_owner_id=row.text("ResourceOwnerId"),
         )
@@ -148,37 +148,45 @@ def choose_route(table: TransitTable, address: Address) -> TransitRoute | None:
     matches = [
         (cidr.bits, -_rank(route), route) for cidr, route in table.matches(address) if route.state in _USED_STATES
     ]
-    return max(matches, key=lambda match: match[:2])[2] if matches else None
+    if matches:
+        return max(matches, key=lambda match: match[:2])[2]
+    return None
 
 
 def references_across(
     gateway: TransitGateway | None, near: VpcAttachment, far: VpcAttachment, zones: Sequence[str]
 ) -> GroupReferences:
     """Ingress rules can name groups if the gateway and both attachments allow it; egress rules cannot."""
-    lost_at = near.gateway_id
-    options = (gateway.references_groups if gateway else None, near.references_groups, far.references_groups)
+    broken_at = near.gateway_id
+    gateway_option = gateway.references_groups if gateway else None
+    options = (gateway_option, near.references_groups, far.references_groups)
     if near.gateway_id != far.gateway_id:
         why = "reaches the other VPC through another transit gateway, where group references do not work"
     elif False in options:
         why = "has security group referencing disabled for itself or for an attachment"
     elif None in options:
-        return GroupReferences(ingress=None, egress=False, broken_at=lost_at)
+        return GroupReferences(ingress=None, egress=False, broken_at=broken_at)
     elif NO_REFERENCING_ZONE in zones:
         why = f"does not support security group referencing in {NO_REFERENCING_ZONE}"
     else:
         why = "supports security group referencing in ingress rules only"
-        return GroupReferences(ingress=True, egress=False, broken_at=lost_at, why=why)
-    return GroupReferences(ingress=False, egress=False, broken_at=lost_at, why=why)
+        return GroupReferences(ingress=True, egress=False, broken_at=broken_at, why=why)
+    return GroupReferences(ingress=False, egress=False, broken_at=broken_at, why=why)
 
 
 _USED_STATES = frozenset({"", "active", "blackhole"})
 
 
 def _rank(route: TransitRoute) -> int:
+    """The place of a route among those with equal prefixes; the lowest wins."""
     if route.kind != "propagated":
         return 1 if route.prefix_list else 0
-    kind = route.attachments[0][1] if route.attachments else ""
-    return 2 + (_PREFERENCE.index(kind) if kind in _PREFERENCE else len(_PREFERENCE))
+    first_propagated = 2
+    if route.attachments:
+        _, kind, _ = route.attachments[0]
+        if kind in _PREFERENCE:
+            return first_propagated + _PREFERENCE.index(kind)
+    return first_propagated + len(_PREFERENCE)
 
 
 _REFERENCING = "SecurityGroupReferencingSupport"
@@ -186,4 +194,6 @@ _REFERENCING = "SecurityGroupReferencingSupport"
 
 def _enabled(row: Row, option: str) -> bool | None:
     options = row.row("Options")
-    return options.text(option) == "enable" if options.has(option) else None
+    if options.has(option):
+        return options.text(option) == "enable"
+    return None

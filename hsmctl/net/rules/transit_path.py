@@ -48,15 +48,16 @@ def from_subnet(path: PacketPath, subnet: Subnet, route: Route) -> tuple[Subnet,
     """
     gateway_id = route.target
     near = path.snapshot.vpc_attachment(gateway_id, subnet.vpc_id)
-    lost = None if near is None else _cross_into(path, near, subnet)
-    path.add_hop(HopKind.TRANSIT_GATEWAY, gateway_id, via=True)
-    if near is None and route.state != "blackhole" and path.snapshot.vpc_attachments is not None:
-        path.add_findings(_hidden_attachment(path, subnet.vpc_id))
-        return ()
     if near is None:
-        path.add_findings(_not_attached(path, subnet.vpc_id, gateway_id))
+        path.add_hop(HopKind.TRANSIT_GATEWAY, gateway_id, via=True)
+        if route.state != "blackhole" and path.snapshot.vpc_attachments is not None:
+            path.add_findings(_hidden_attachment(path, subnet.vpc_id))
+        else:
+            path.add_findings(_not_attached(path, subnet.vpc_id, gateway_id))
         return ()
-    path.add_findings(*check_attachment(near, path.family, path.direction), lost)
+    zone_finding = _cross_into(path, near, subnet)
+    path.add_hop(HopKind.TRANSIT_GATEWAY, gateway_id, via=True)
+    path.add_findings(*check_attachment(near, path.family, path.direction), zone_finding)
     return _follow(path, gateway_id, near.id, _Entrance(near, subnet.zone))
 
 
@@ -69,13 +70,17 @@ def from_site(path: PacketPath, gateway: SiteGateway) -> tuple[Subnet, ...]:
 def _cross_into(path: PacketPath, near: VpcAttachment, subnet: Subnet) -> NetFinding | None:
     """A packet enters only in its own zone, through the inbound ACL rules of the attachment's subnet there."""
     subnets = path.snapshot.subnets
-    here = [subnets[each] for each in near.subnet_ids if each in subnets and subnets[each].zone == subnet.zone]
-    unread = [each for each in near.subnet_ids if each not in subnets]
-    if here:
-        path.cross_border(here[:1], egress=False)
+    subnets_in_zone = [
+        subnets[subnet_id]
+        for subnet_id in near.subnet_ids
+        if subnet_id in subnets and subnets[subnet_id].zone == subnet.zone
+    ]
+    unread_ids = [subnet_id for subnet_id in near.subnet_ids if subnet_id not in subnets]
+    if subnets_in_zone:
+        path.cross_border(subnets_in_zone[:1], egress=False)
         return None
-    if unread:
-        return not_read("Subnets", f"the zone of {unread[0]}", path.direction)
+    if unread_ids:
+        return not_read("Subnets", f"the zone of {unread_ids[0]}", path.direction)
     return not_in_zone(near, subnet.id, subnet.zone, path.direction)
 
 
@@ -107,19 +112,23 @@ def _look_up(path: PacketPath, gateway_id: str, attachment_id: str) -> TransitRo
     if attachment.table_unread:
         path.add_findings(not_read("TransitGatewayAttachments", f"the route table of {attachment.id}", path.direction))
         return None
-    if not attachment.table_id and attachment.owner_id not in (
-        "",
-        path.snapshot.account or attachment.resource_owner_id,
-    ):
+    our_account = path.snapshot.account or attachment.resource_owner_id
+    if not attachment.table_id and attachment.owner_id not in ("", our_account):
         path.add_findings(of_other_account(f"the route table of {attachment.id} at", gateway_id, path.direction))
         return None
     if not attachment.table_id:
-        others = (each.table_id for each in (path.snapshot.attachments or {}).values() if each.gateway_id == gateway_id)
-        path.add_findings(no_table(attachment, next(filter(None, others), "TABLE"), path.direction))
+        other_tables = (
+            other.table_id for other in (path.snapshot.attachments or {}).values() if other.gateway_id == gateway_id
+        )
+        path.add_findings(no_table(attachment, next(filter(None, other_tables), "TABLE"), path.direction))
         return None
     table = path.snapshot.transit_tables.get(attachment.table_id)
-    route = choose_route(table, path.destination.address) if table is not None else None
-    leads_to = route.attachments[0][2] if route and route.attachments else ""
+    route = None
+    if table is not None:
+        route = choose_route(table, path.destination.address)
+    leads_to = ""
+    if route and route.attachments:
+        _, _, leads_to = route.attachments[0]
     path.add_hop(HopKind.TRANSIT_GATEWAY_TABLE, attachment.table_id, leads_to)
     if table is None:
         path.add_findings(not_read("TgwRoutes", f"transit gateway route table {attachment.table_id}", path.direction))
@@ -135,7 +144,7 @@ def _look_up(path: PacketPath, gateway_id: str, attachment_id: str) -> TransitRo
 
 
 def _into_vpc(path: PacketPath, gateway_id: str, route: TransitRoute, entrance: _Entrance) -> tuple[Subnet, ...]:
-    vpc_id = route.attachments[0][2]
+    _, _, vpc_id = route.attachments[0]
     far = path.snapshot.vpc_attachment(gateway_id, vpc_id)
     if far is None:
         path.add_findings(_hidden_attachment(path, vpc_id))
@@ -149,80 +158,94 @@ def _into_vpc(path: PacketPath, gateway_id: str, route: TransitRoute, entrance: 
 def _continue_anyway(path: PacketPath, gateway_id: str, entrance: _Entrance) -> tuple[Subnet, ...]:
     """Continue as if the gateway had a route to the wanted VPC."""
     far = path.snapshot.vpc_attachment(gateway_id, path.destination.vpc_id)
-    return _come_out(path, far, entrance) if far else ()
+    if far:
+        return _come_out(path, far, entrance)
+    return ()
 
 
 def _come_out(path: PacketPath, far: VpcAttachment, entrance: _Entrance) -> tuple[Subnet, ...]:
     """A packet comes out in its own zone if the attachment has a subnet there, else (or in appliance mode) in any."""
     path.add_findings(*check_attachment(far, path.family, path.direction))
     subnets = path.snapshot.subnets
-    known = tuple(subnets[each] for each in far.subnet_ids if each in subnets)
+    exit_subnets = tuple(subnets[subnet_id] for subnet_id in far.subnet_ids if subnet_id in subnets)
     if far.vpc_id in path.snapshot.vpcs:
-        unread = (each for each in far.subnet_ids if each not in subnets)
-        path.add_findings(*(not_read("Subnets", f"subnet {each}", path.direction) for each in unread))
+        unread_ids = (subnet_id for subnet_id in far.subnet_ids if subnet_id not in subnets)
+        path.add_findings(*(not_read("Subnets", f"subnet {subnet_id}", path.direction) for subnet_id in unread_ids))
     if entrance.near is not None:
         gateway = path.snapshot.transit_gateways.get(entrance.near.gateway_id)
-        zones = (entrance.zone, path.destination.subnet.zone if path.destination.subnet else "")
+        destination_zone = path.destination.subnet.zone if path.destination.subnet else ""
+        zones = (entrance.zone, destination_zone)
         path.limit_references(references_across(gateway, entrance.near, far, zones))
-    own = tuple(subnet for subnet in known if subnet.zone == entrance.zone)
-    return own if own and not far.appliance_mode else known
+    subnets_in_zone = tuple(subnet for subnet in exit_subnets if subnet.zone == entrance.zone)
+    if subnets_in_zone and not far.appliance_mode:
+        return subnets_in_zone
+    return exit_subnets
 
 
 def _to_site(path: PacketPath, gateway_id: str, route: TransitRoute) -> None:
     """Leave AWS through the attachments of the route, which share the load."""
-    listed = path.snapshot.attachments or {}
+    attachments_by_key = path.snapshot.attachments or {}
     keys = [(gateway_id, attachment_id) for attachment_id, _, _ in route.attachments]
-    path.add_findings(*(_unread_attachment(path, *key) for key in keys if key not in listed))
-    attachments = tuple(listed[key] for key in keys if key in listed)
-    for found in attachments:
-        path.add_findings(*check_state(found.id, found.state, path.direction))
+    path.add_findings(*(_unread_attachment(path, *key) for key in keys if key not in attachments_by_key))
+    attachments = tuple(attachments_by_key[key] for key in keys if key in attachments_by_key)
+    for attachment in attachments:
+        path.add_findings(*check_state(attachment.id, attachment.state, path.direction))
     if attachments:
         path.follow_links(SiteGateway(gateway_id, attachments))
 
 
 def _leads_to_appliance(path: PacketPath, far: VpcAttachment) -> bool:
     """Whether the attachment's subnets send the packet to an appliance, as in an inspection VPC."""
-    tables = [path.snapshot.table_of(path.snapshot.subnets[s]) for s in far.subnet_ids if s in path.snapshot.subnets]
+    subnets = path.snapshot.subnets
+    tables = [path.snapshot.table_of(subnets[subnet_id]) for subnet_id in far.subnet_ids if subnet_id in subnets]
     choices = [choose_vpc_route(table, path.destination.address) for table in tables if table]
     return any(choice is not None and choice.route.kind in _MIDDLEBOXES for choice in choices)
 
 
 def _why_no_route(path: PacketPath, gateway_id: str, table_id: str) -> Iterator[NetFinding]:
     """What is missing if a table has no route: an attachment, a propagation, a static route, or a link."""
-    to = path.destination
-    if to.vpc_id:
+    destination = path.destination
+    if destination.vpc_id:
         yield _no_route_to_vpc(path, gateway_id, table_id)
         return
     attachments = (path.snapshot.attachments or {}).values()
-    sites = [found for found in attachments if found.gateway_id == gateway_id and found.kind in SITE_KINDS]
-    silent = [found for found in sites if not _propagates(path, table_id, found.id)]
-    if silent:
-        yield not_propagated(table_id, silent[0].id, path.direction)
+    sites = [
+        attachment
+        for attachment in attachments
+        if attachment.gateway_id == gateway_id and attachment.kind in SITE_KINDS
+    ]
+    not_propagating = [site for site in sites if not _propagates(path, table_id, site.id)]
+    if not_propagating:
+        yield not_propagated(table_id, not_propagating[0].id, path.direction)
         return
-    for site in sites[:1]:
-        yield from links_of(path.snapshot, SiteGateway(gateway_id, (site,)), to, path.flow.source).weigh(path.direction)
-    yield no_route(table_id, to.address, sites[0].id if sites else "ATTACHMENT", path.direction)
+    attachment_id = "ATTACHMENT"
+    if sites:
+        attachment_id = sites[0].id
+        links = links_of(path.snapshot, SiteGateway(gateway_id, (sites[0],)), destination, path.flow.source)
+        yield from links.weigh(path.direction)
+    yield no_route(table_id, destination.address, attachment_id, path.direction)
 
 
 def _no_route_to_vpc(path: PacketPath, gateway_id: str, table_id: str) -> NetFinding:
     """A VPC of a peered gateway needs a static route; VPCs of this gateway can propagate theirs."""
-    to = path.destination
-    far = path.snapshot.vpc_attachment(gateway_id, to.vpc_id)
+    destination = path.destination
+    far = path.snapshot.vpc_attachment(gateway_id, destination.vpc_id)
     if far is not None:
         if _propagates(path, table_id, far.id):
-            return no_route(table_id, to.address, far.id, path.direction)
+            return no_route(table_id, destination.address, far.id, path.direction)
         return not_propagated(table_id, far.id, path.direction)
-    for found in (path.snapshot.attachments or {}).values():
-        behind = found.gateway_id == gateway_id and found.kind in PEERINGS
-        if behind and path.snapshot.vpc_attachment(found.resource_id, to.vpc_id):
-            return needs_static(table_id, to.address, found, path.direction)
-    return _not_attached(path, to.vpc_id, gateway_id)
+    for attachment in (path.snapshot.attachments or {}).values():
+        leads_to_peer = attachment.gateway_id == gateway_id and attachment.kind in PEERINGS
+        if leads_to_peer and path.snapshot.vpc_attachment(attachment.resource_id, destination.vpc_id):
+            return needs_static(table_id, destination.address, attachment, path.direction)
+    return _not_attached(path, destination.vpc_id, gateway_id)
 
 
 def _propagates(path: PacketPath, table_id: str, attachment_id: str) -> bool:
     """Whether the attachment propagates to the table, or this is unknown; an unlisted table gets no routes."""
-    listed = path.snapshot.propagations
-    propagating = None if listed is None else listed.get(table_id, frozenset())
+    if path.snapshot.propagations is None:
+        return True
+    propagating = path.snapshot.propagations.get(table_id, frozenset())
     return propagating is None or attachment_id in propagating
 
 
@@ -247,5 +270,5 @@ def _unread_attachment(path: PacketPath, gateway_id: str, attachment_id: str) ->
 
 
 def _leads_elsewhere(path: PacketPath, route: TransitRoute) -> NetFinding:
-    to = path.destination
-    return leads_elsewhere(path.steps[-1].id, route, to.vpc_id or to.name, path.direction)
+    destination = path.destination
+    return leads_elsewhere(path.steps[-1].id, route, destination.vpc_id or destination.name, path.direction)

@@ -41,7 +41,8 @@ from hsmctl.net.rules.transit_path import from_site, from_subnet
 def follow_from_subnet(snapshot: Snapshot, flow: PacketFlow) -> PacketPath:
     """The path of a packet that starts in a subnet; within one subnet, routes and ACLs do not apply."""
     path = PacketPath(snapshot, flow)
-    start, end = flow.source.subnet, flow.destination.subnet
+    start = flow.source.subnet
+    end = flow.destination.subnet
     if start is not None and not (end is not None and start.id == end.id):
         path.cross_border((start,), egress=True)
         _follow_table(path, start)
@@ -50,12 +51,14 @@ def follow_from_subnet(snapshot: Snapshot, flow: PacketFlow) -> PacketPath:
 
 def follow_from_site(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
     """The path of a packet from an on-premises network: through the gateway that the reply uses, else the best one."""
-    gateways = (reply.site_gateway,) if reply.site_gateway else site_gateways(snapshot, flow.destination.vpc_id)
+    if reply.site_gateway:
+        return _through_gateway(snapshot, flow, reply.site_gateway)
+    gateways = site_gateways(snapshot, flow.destination.vpc_id)
     if not gateways:
         return _no_way_in(snapshot, flow, reply)
     order = list(NetVerdict)
-    trails = [_through_gateway(snapshot, flow, gateway) for gateway in gateways]
-    return min(trails, key=lambda path: order.index(verdict_of(path.findings)))
+    paths = [_through_gateway(snapshot, flow, gateway) for gateway in gateways]
+    return min(paths, key=lambda path: order.index(verdict_of(path.findings)))
 
 
 def follow_from_hidden_vpc(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
@@ -92,13 +95,16 @@ def _through_gateway(snapshot: Snapshot, flow: PacketFlow, gateway: SiteGateway)
 
 def _come_in(path: PacketPath, gateway_id: str) -> None:
     """Enter the VPC, through an appliance if the gateway has a route table (VPC guide, "Gateway route tables")."""
-    edge = path.snapshot.tables.get(gateway_id)
-    choice = choose_route(edge, path.destination.address) if edge else None
-    if edge is None or choice is None or choice.route.kind is TargetKind.LOCAL or path.destination.subnet is None:
+    gateway_table = path.snapshot.tables.get(gateway_id)
+    if gateway_table is None:
         _arrive(path)
         return
-    path.add_hop(HopKind.ROUTE_TABLE, edge.id, choice.route.target)
-    path.add_findings(*check_route_state(edge, choice, path.direction))
+    choice = choose_route(gateway_table, path.destination.address)
+    if choice is None or choice.route.kind is TargetKind.LOCAL or path.destination.subnet is None:
+        _arrive(path)
+        return
+    path.add_hop(HopKind.ROUTE_TABLE, gateway_table.id, choice.route.target)
+    path.add_findings(*check_route_state(gateway_table, choice, path.direction))
     _FOLLOW[choice.route.kind](path, path.destination.subnet, choice.route)
 
 
@@ -116,19 +122,20 @@ def _follow_table(path: PacketPath, subnet: Subnet) -> None:
         _arrive(path)
         return
     choice = choose_route(table, path.destination.address)
-    path.add_hop(HopKind.ROUTE_TABLE, table.id, choice.route.target if choice else "")
-    here = path.steps[-1]
-    undecided = [not_read("PrefixLists", f"prefix list {name}", path.direction) for name in unread_lists(table)]
+    leads_to = choice.route.target if choice else ""
+    path.add_hop(HopKind.ROUTE_TABLE, table.id, leads_to)
+    table_step = path.steps[-1]
+    uncertainties = [not_read("PrefixLists", f"prefix list {name}", path.direction) for name in unread_lists(table)]
     if choice is not None and choice.rival is not None:
-        undecided.append(ambiguous_prefix_lists(table, choice.cidr, (choice.route, choice.rival), path.direction))
-    if undecided or choice is None:
-        path.add_findings(*(undecided or missing_route(path, table, subnet)))
+        uncertainties.append(ambiguous_prefix_lists(table, choice.cidr, (choice.route, choice.rival), path.direction))
+    if uncertainties or choice is None:
+        path.add_findings(*(uncertainties or missing_route(path, table, subnet)))
         _arrive(path)
         return
     path.add_findings(*check_route_state(table, choice, path.direction))
     _FOLLOW[choice.route.kind](path, subnet, choice.route)
     if path.blocked:
-        here.findings.extend(shadowed(table, choice, path.direction))
+        table_step.findings.extend(shadowed(table, choice, path.direction))
 
 
 def _arrive(path: PacketPath) -> None:
@@ -158,16 +165,17 @@ def _come_out(path: PacketPath, subnets: tuple[Subnet, ...]) -> None:
 def _is_local(path: PacketPath, subnet: Subnet) -> bool:
     """Whether the subnet's route table certainly delivers the packet within the destination's VPC."""
     table = path.snapshot.table_of(subnet)
-    choice = choose_route(table, path.destination.address) if table else None
-    if table is None or choice is None or any(unread_lists(table)):
+    if table is None or any(unread_lists(table)):
+        return False
+    choice = choose_route(table, path.destination.address)
+    if choice is None:
         return False
     return choice.route.kind is TargetKind.LOCAL and subnet.vpc_id == path.destination.vpc_id
 
 
 def _deliver_locally(path: PacketPath, subnet: Subnet, _route: Route) -> None:
     if path.destination.vpc_id != subnet.vpc_id:
-        vpc = path.snapshot.vpcs.get(subnet.vpc_id)
-        cidr = vpc.cidr_of(path.destination.address) if vpc else None
+        cidr = path.snapshot.vpc_cidr_at(subnet.vpc_id, path.destination.address)
         path.add_findings(local_route_captures(subnet.vpc_id, cidr, path.destination, path.direction))
     _arrive(path)
 
@@ -214,7 +222,8 @@ def _over_vpn_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
 def _through_appliance(path: PacketPath, _subnet: Subnet, route: Route) -> None:
     """An appliance decides itself where it sends a packet, and through which of its interfaces."""
     interface = path.snapshot.interface_named(route.target)
-    path.add_hop(HopKind.APPLIANCE, interface.id if interface else route.target, via=True)
+    appliance_id = interface.id if interface else route.target
+    path.add_hop(HopKind.APPLIANCE, appliance_id, via=True)
     if interface is not None and interface.source_dest_check:
         path.add_findings(source_dest_check(interface.id, path.direction))
     _pass_unknown_device(path, route)
@@ -229,9 +238,9 @@ def _through_nat(path: PacketPath, subnet: Subnet, route: Route) -> None:
     path.add_hop(HopKind.APPLIANCE, route.target, via=True)
     _pass_unknown_device(path, route)
     path.has_new_source = True
-    behind = path.snapshot.subnets.get(path.snapshot.nat_subnets.get(route.target, ""))
-    if behind is not None:
-        _follow_table(path, behind)
+    nat_subnet = path.snapshot.subnets.get(path.snapshot.nat_subnets.get(route.target, ""))
+    if nat_subnet is not None:
+        _follow_table(path, nat_subnet)
     else:
         path.add_findings(not_read("NatGateways", f"the subnet of {route.target}", path.direction))
 
@@ -252,8 +261,9 @@ def _over_core_network(path: PacketPath, _subnet: Subnet, route: Route) -> None:
 
 
 def _to_unsuitable_target(path: PacketPath, subnet: Subnet, route: Route) -> None:
-    way, cidr = missing_route_target(path, subnet.vpc_id) or UNKNOWN_TARGET, missing_route_prefix(path)
-    path.add_findings(unsuitable_target(path.steps[-1].id, route, path.destination, cidr, way, path.direction))
+    target = missing_route_target(path, subnet.vpc_id) or UNKNOWN_TARGET
+    cidr = missing_route_prefix(path)
+    path.add_findings(unsuitable_target(path.steps[-1].id, route, path.destination, cidr, target, path.direction))
     _arrive(path)
 
 

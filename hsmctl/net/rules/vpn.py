@@ -60,8 +60,8 @@ class Vpn:
         targets = ("VpnGatewayId", "TransitGatewayId", "CoreNetworkArn", "GatewayAssociationState")
         if row.text("State") == "available" and not any(map(row.has, targets)):
             raise incomplete(row.place, "it has no gateway")
-        alive = [route for route in row.rows("Routes") if route.text("State") in ("", "available")]
-        routes = (route.cidr("DestinationCidrBlock") for route in alive)
+        available_routes = [route for route in row.rows("Routes") if route.text("State") in ("", "available")]
+        routes = (route.cidr("DestinationCidrBlock") for route in available_routes)
         return cls(
             id=row.need("VpnConnectionId"),
             vgw_id=row.text("VpnGatewayId"),
@@ -99,21 +99,23 @@ def _check_family(vpn: Vpn, family: int) -> Iterator[NetFinding]:
 
 def _check_tunnels(vpn: Vpn) -> Iterator[NetFinding]:
     """At least one tunnel must be up; "IPSEC IS UP" on a tunnel that is down means that only BGP is missing."""
-    rest = [tunnel for tunnel in vpn.tunnels if tunnel.status != "UP"]
-    outside = [tunnel.outside for tunnel in rest]
-    if not rest and vpn.tunnels:
+    not_up = [tunnel for tunnel in vpn.tunnels if tunnel.status != "UP"]
+    outside_addresses = [tunnel.outside for tunnel in not_up]
+    if not not_up and vpn.tunnels:
         return
-    if len(rest) < len(vpn.tunnels):
-        words = f"tunnel {outside[0]} of {vpn.id} is not up: the connection has no redundancy."
-        yield _finding(vpn, FindingCode.VPN_ONE_TUNNEL_DOWN, words, *outside)
-    elif not vpn.tunnels or any(tunnel.status != "DOWN" for tunnel in rest):
+    if len(not_up) < len(vpn.tunnels):
+        sentence = f"tunnel {outside_addresses[0]} of {vpn.id} is not up: the connection has no redundancy."
+        yield _finding(vpn, FindingCode.VPN_ONE_TUNNEL_DOWN, sentence, *outside_addresses)
+    elif not vpn.tunnels or any(tunnel.status != "DOWN" for tunnel in not_up):
         yield not_read("VpnConnections", f"the tunnel telemetry of {vpn.id}", Direction.BOTH)
-    elif not vpn.static and any("IPSEC IS UP" in tunnel.message for tunnel in rest):
-        words = f"IPsec of {vpn.id} is up and BGP is down on {', '.join(outside)}: no routes are exchanged."
-        yield _finding(vpn, FindingCode.VPN_BGP_DOWN, words, *outside)
+    elif not vpn.static and any("IPSEC IS UP" in tunnel.message for tunnel in not_up):
+        sentence = (
+            f"IPsec of {vpn.id} is up and BGP is down on {', '.join(outside_addresses)}: no routes are exchanged."
+        )
+        yield _finding(vpn, FindingCode.VPN_BGP_DOWN, sentence, *outside_addresses)
     else:
-        words = f"every tunnel of {vpn.id} is down: {', '.join(outside)}."
-        yield _finding(vpn, FindingCode.VPN_TUNNELS_ALL_DOWN, words, *outside)
+        sentence = f"every tunnel of {vpn.id} is down: {', '.join(outside_addresses)}."
+        yield _finding(vpn, FindingCode.VPN_TUNNELS_ALL_DOWN, sentence, *outside_addresses)
 
 
 def _check_routes(vpn: Vpn, site: Address) -> Iterator[NetFinding]:
@@ -122,11 +124,11 @@ def _check_routes(vpn: Vpn, site: Address) -> Iterator[NetFinding]:
         yield not_read("VpnConnections", f"the routing option of {vpn.id}", Direction.RETURN)
     elif vpn.static:
         if vpn.vgw_id and not any(cidr.holds(site) for cidr in vpn.static_routes):
-            known = ", ".join(map(str, vpn.static_routes)) or "none"
+            existing_routes = ", ".join(map(str, vpn.static_routes)) or "none"
             yield make_finding(
                 FindingCode.VPN_STATIC_ROUTE_MISSING,
                 Direction.RETURN,
-                f"static VPN {vpn.id} has no route to {site} (it has: {known}).",
+                f"static VPN {vpn.id} has no route to {site} (it has: {existing_routes}).",
                 evidence=(vpn.id,),
                 fix=aws_command(
                     *("ec2", "create-vpn-connection-route", "--vpn-connection-id", vpn.id),
@@ -134,18 +136,18 @@ def _check_routes(vpn: Vpn, site: Address) -> Iterator[NetFinding]:
                 ),
             )
         return
-    up = [tunnel for tunnel in vpn.tunnels if tunnel.status == "UP"]
-    if up and all(tunnel.accepted == 0 for tunnel in up):
-        words = f"BGP of {vpn.id} is up, but the customer's side advertises no route."
-        yield _finding(vpn, FindingCode.VPN_NO_ACCEPTED_ROUTES, words, direction=Direction.RETURN)
+    up_tunnels = [tunnel for tunnel in vpn.tunnels if tunnel.status == "UP"]
+    if up_tunnels and all(tunnel.accepted == 0 for tunnel in up_tunnels):
+        sentence = f"BGP of {vpn.id} is up, but the customer's side advertises no route."
+        yield _finding(vpn, FindingCode.VPN_NO_ACCEPTED_ROUTES, sentence, direction=Direction.RETURN)
 
 
 def _check_selectors(vpn: Vpn, selectors: tuple[Cidr, ...], address: Address) -> Iterator[NetFinding]:
     """The tunnels accept only packets that match their traffic selectors (`LocalIpv4NetworkCidr` and so on)."""
-    same = [cidr for cidr in selectors if cidr.family == address.family]
-    if same and not any(cidr.holds(address) for cidr in same):
-        words = f"the tunnels of {vpn.id} accept only {', '.join(map(str, same))}, not {address}."
-        yield _finding(vpn, FindingCode.VPN_SELECTOR_MISMATCH, words)
+    selectors_of_family = [cidr for cidr in selectors if cidr.family == address.family]
+    if selectors_of_family and not any(cidr.holds(address) for cidr in selectors_of_family):
+        sentence = f"the tunnels of {vpn.id} accept only {', '.join(map(str, selectors_of_family))}, not {address}."
+        yield _finding(vpn, FindingCode.VPN_SELECTOR_MISMATCH, sentence)
 
 
 def _finding(
@@ -164,5 +166,5 @@ _QUERY = "VpnConnections[].[State,VgwTelemetry,Routes]"
 
 
 def _selectors(options: Row, side: str) -> tuple[Cidr, ...]:
-    found = (options.cidr(f"{side}Ipv4NetworkCidr"), options.cidr(f"{side}Ipv6NetworkCidr"))
-    return tuple(cidr for cidr in found if cidr is not None)
+    selectors = (options.cidr(f"{side}Ipv4NetworkCidr"), options.cidr(f"{side}Ipv6NetworkCidr"))
+    return tuple(cidr for cidr in selectors if cidr is not None)
