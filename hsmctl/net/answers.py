@@ -28,7 +28,8 @@ from hsmctl.net.rules.aws_query import (
 )
 from hsmctl.net.rules.missing_data import ACTIONS
 
-_SECONDS, _SHARE = 60.0, 0.9
+_DEFAULT_TIME_LIMIT = 60.0
+_SHARE_OF_TIME_LIMIT = 0.9
 """The time for a snapshot: this share of a command's time limit, so that what was read is still shown."""
 
 
@@ -57,15 +58,18 @@ class CollectedAnswers:
         self._cache = connection.use(network_cache)
         self._scope = f"{caller.arn.split(':')[1]} {caller.account}"
         """Separates the cached answers of different accounts."""
-        self._deadline = self._clock.monotonic() + _SHARE * (connection.time_limit or _SECONDS)
+        self._deadline = self._clock.monotonic() + _SHARE_OF_TIME_LIMIT * (connection.time_limit or _DEFAULT_TIME_LIMIT)
         self._fresh = fresh
         self._answers: dict[NetworkQuery, NetworkAnswer | NetworkFailure] = {}
 
-    def ask(self, wants: set[NeededObject]) -> None:
+    def ask(self, needed: set[NeededObject]) -> None:
         """Send the queries of one round, all at once."""
-        queries = [*_new_queries(wants, self.asked)]
-        self.asked |= wants
-        self._answers |= {query: answer for query in queries if (answer := self._cached(query)) is not None}
+        queries = [*_new_queries(needed, self.asked)]
+        self.asked |= needed
+        for query in queries:
+            cached_answer = self._cached(query)
+            if cached_answer is not None:
+                self._answers[query] = cached_answer
         open_queries = [query for query in queries if query not in self._answers]
         for query, outcome in each(open_queries, self._reader.read, clock=self._clock, deadline=self._deadline):
             if isinstance(outcome, Failed):
@@ -102,10 +106,12 @@ class CollectedAnswers:
 
     def sections(self) -> dict[str, object]:
         """The snapshot so far; a section is null if nothing was requested or a query failed."""
-        return {
-            str(kind): self._rows_by_id(kind) if kind in READ_ONE_BY_ONE else self._joined_rows(kind)
-            for kind in NetworkKind
-        }
+        return {str(kind): self._section(kind) for kind in NetworkKind}
+
+    def _section(self, kind: NetworkKind) -> object:
+        if kind in READ_ONE_BY_ONE:
+            return self._rows_by_id(kind)
+        return self._joined_rows(kind)
 
     def _joined_rows(self, kind: NetworkKind) -> list[JsonObject] | None:
         answers = [answer for query, answer in self._answers.items() if query.kind is kind]
@@ -113,43 +119,57 @@ class CollectedAnswers:
             return None
         rows: list[JsonObject] = []
         for region, row in self.rows(kind):
-            marked = {**row, "_region": region} if kind is NetworkKind.VPCS else row
-            if marked not in rows:
-                rows.append(marked)
+            if kind is NetworkKind.VPCS:
+                row = {**row, "_region": region}  # AWS's row does not name the region
+            if row not in rows:
+                rows.append(row)
         return rows
 
     def _rows_by_id(self, kind: NetworkKind) -> Mapping[str, object] | None:
         """Rows by the id in their query; null if they could not be read."""
-        found = {
-            query.values[0]: None if isinstance(answer, NetworkFailure) else _relevant_values(kind, answer.rows)
-            for query, answer in self._answers.items()
-            if query.kind is kind
-        }
-        return found or None
+        rows_by_id: dict[str, object] = {}
+        for query, answer in self._answers.items():
+            if query.kind is not kind:
+                continue
+            object_id = query.values[0]
+            if isinstance(answer, NetworkFailure):
+                rows_by_id[object_id] = None
+            else:
+                rows_by_id[object_id] = _relevant_values(kind, answer.rows)
+        return rows_by_id or None
 
     def _answered(self) -> Iterator[tuple[NetworkQuery, NetworkAnswer]]:
         return ((query, answer) for query, answer in self._answers.items() if isinstance(answer, NetworkAnswer))
 
     def _cached(self, query: NetworkQuery) -> NetworkAnswer | None:
-        answer = None if self._fresh or self._cache is None else self._cache.answer(self._key(query))
+        if self._fresh or self._cache is None:
+            return None
+        answer = self._cache.answer(self._key(query))
         if answer is None:
             return None
         age = (self._clock.now() - answer.fetched_at).total_seconds()
-        oldest = MAX_TELEMETRY_AGE if query.kind in TELEMETRY else MAX_AGE
-        return answer if 0 <= age <= oldest.total_seconds() else None
+        max_age = MAX_TELEMETRY_AGE if query.kind in TELEMETRY else MAX_AGE
+        if 0 <= age <= max_age.total_seconds():
+            return answer
+        return None
 
     def _key(self, query: NetworkQuery) -> str:
         return " ".join((self._scope, query.kind, query.region, query.select_by, *query.values))
 
 
-def _new_queries(wants: set[NeededObject], asked: set[NeededObject]) -> Iterator[NetworkQuery]:
+def _new_queries(needed: set[NeededObject], asked: set[NeededObject]) -> Iterator[NetworkQuery]:
     """As few queries as possible for what was not requested yet."""
-    for (kind, region, chosen), group in groupby(sorted(wants - asked), key=lambda want: want[:3]):
+    for (kind, region, select_by), group in groupby(
+        sorted(needed - asked), key=lambda needed_object: needed_object[:3]
+    ):
         values = tuple(value for *_, value in group if value)
-        if chosen is SelectBy.BETWEEN_VPCS:  # a new VPC may be connected to one of an earlier query
-            values = tuple(sorted(value for *others, value in wants if others == [kind, region, chosen]))
-        for some in [(value,) for value in values] if kind in READ_ONE_BY_ONE else [values]:
-            yield NetworkQuery(kind=kind, region=region, select_by=chosen, values=some)
+        if select_by is SelectBy.BETWEEN_VPCS:  # a new VPC may be connected to one of an earlier query
+            values = tuple(sorted(value for *selection, value in needed if selection == [kind, region, select_by]))
+        if kind in READ_ONE_BY_ONE:
+            for value in values:
+                yield NetworkQuery(kind=kind, region=region, select_by=select_by, values=(value,))
+        else:
+            yield NetworkQuery(kind=kind, region=region, select_by=select_by, values=values)
 
 
 def _relevant_values(kind: NetworkKind, rows: tuple[JsonObject, ...]) -> list[JsonObject] | list[str]:

@@ -60,11 +60,15 @@ class Collection:
     @property
     def document(self) -> dict[str, object]:
         """The document that `net.explain` reads, ready for JSON; `_collection` says how it was collected."""
-        cluster, clients = self.ends.cluster, [_client_row(client, self.ends.families) for client in self.ends.clients]
-        return {
+        cluster = self.ends.cluster
+        clients = [_client_row(client, self.ends.families) for client in self.ends.clients]
+        document: dict[str, object] = {
             "cluster": {"ClusterId": cluster.cluster_id, "SecurityGroup": cluster.security_group},
             "client": clients[0],
-            **({"clients": clients} if len(clients) > 1 else {}),
+        }
+        if len(clients) > 1:
+            document["clients"] = clients
+        return document | {
             "hsm": _hsm_row(self.asked),
             "hsms": [_hsm_row(hsm) for hsm in self.ends.hsms],
             "port": self.port,
@@ -103,21 +107,21 @@ class NetCollector(Service):
             raise UsageError(
                 "no client to collect data for", "none is given or registered", "hsmctl net collect --client ID|IP|CIDR"
             )
-        asked = _selected_hsm(ends.cluster, hsm_id)
+        selected_hsm = _selected_hsm(ends.cluster, hsm_id)
         caller = self.account.caller()
         network = self.use(AwsNetwork)
         calls_before = network.calls
         answers = CollectedAnswers(self.connection, caller, fresh=fresh)
         _read_all(answers, ends)
-        sections, hidden = without_incomplete(answers.sections(), answers.asked, caller.account)
+        sections, hidden_data = without_incomplete(answers.sections(), answers.asked, caller.account)
         times = answers.times() or [self.clock.now()]
         return Collection(
             ends=ends,
-            asked=asked,
+            asked=selected_hsm,
             port=port,
             sections=sections,
             account=caller.account,
-            holes=(*answers.holes(), *hidden),
+            holes=(*answers.holes(), *hidden_data),
             calls=network.calls - calls_before,
             oldest=times[0],
             newest=times[-1],
@@ -130,23 +134,23 @@ class NetCollector(Service):
 
         The second collection uses the cached answers of the first.
         """
-        own = replace(ends, members=True)
-        first = self.collect(own, port=port, hsm_id=hsm_id, fresh=fresh)
+        with_members = replace(ends, members=True)
+        first = self.collect(with_members, port=port, hsm_id=hsm_id, fresh=fresh)
         registered = Registered(clients=ends.clients, hsms=ends.hsms)
-        extra = allowed_clients(first.snapshot, registered, tuple(PORTS))
-        if not extra:
+        other_sources = allowed_clients(first.snapshot, registered, tuple(PORTS))
+        if not other_sources:
             return first
-        everybody = replace(own, clients=(*ends.clients, *extra))
-        second = self.collect(everybody, port=port, hsm_id=hsm_id)
-        return replace(second, ends=own, calls=first.calls + second.calls)
+        with_all_sources = replace(with_members, clients=(*ends.clients, *other_sources))
+        second = self.collect(with_all_sources, port=port, hsm_id=hsm_id)
+        return replace(second, ends=with_members, calls=first.calls + second.calls)
 
 
 def _read_all(answers: CollectedAnswers, ends: Endpoints) -> None:
     """Send queries until the answers mention nothing new."""
-    wants = needed_objects(ends, _answers_so_far(answers))
-    while not wants <= answers.asked:
-        answers.ask(wants)
-        wants = needed_objects(ends, _answers_so_far(answers))
+    needed = needed_objects(ends, _answers_so_far(answers))
+    while not needed <= answers.asked:
+        answers.ask(needed)
+        needed = needed_objects(ends, _answers_so_far(answers))
     answers.keep()
 
 
@@ -157,23 +161,32 @@ def _answers_so_far(answers: CollectedAnswers) -> AnswersSoFar:
 
 def _selected_hsm(cluster: Cluster, hsm_id: str | None) -> Hsm:
     """The selected HSM, else the first one."""
-    found = [hsm for hsm in cluster.hsms if hsm_id in (None, hsm.hsm_id)]
-    if not found:
+    matching_hsms = [hsm for hsm in cluster.hsms if hsm_id in (None, hsm.hsm_id)]
+    if not matching_hsms:
         raise Conflict(
             f"no {hsm_id or 'HSM'} in {cluster.cluster_id}",
             f"its HSMs are {', '.join(hsm.hsm_id for hsm in cluster.hsms) or 'none'}",
             f"hsmctl hsm list {cluster.cluster_id}",
         )
-    return found[0]
+    return matching_hsms[0]
 
 
 def _client_row(client: Client, families: Sequence[int]) -> dict[str, object]:
     """The client as `net.explain` reads it; an address has only one family."""
-    where = client.address or client.cidr
-    name = {"addr": str(where)} if where else {"id": client.name}
-    vpc = {"vpc": client.vpc_id} if client.vpc_id else {}
-    platform = {"platform": client.platform} if client.platform else {}
-    return {"kind": str(client.kind), **name, **vpc, **platform, "family": where.family if where else families[0]}
+    row: dict[str, object] = {"kind": str(client.kind)}
+    address_or_range = client.address or client.cidr
+    if address_or_range:
+        row["addr"] = str(address_or_range)
+        family: int = address_or_range.family
+    else:
+        row["id"] = client.name
+        family = families[0]
+    if client.vpc_id:
+        row["vpc"] = client.vpc_id
+    if client.platform:
+        row["platform"] = client.platform
+    row["family"] = family
+    return row
 
 
 def _hsm_row(hsm: Hsm) -> dict[str, str]:

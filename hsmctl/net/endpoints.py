@@ -33,8 +33,8 @@ class Endpoints:
 
     def own(self, interface: Interface) -> bool:
         """Whether the interface belongs to an HSM or a client."""
-        is_hsms = any(hsm.eni_id == interface.id for hsm in self.hsms)
-        return is_hsms or any(is_interface_of(client, interface) for client in self.clients)
+        belongs_to_hsm = any(hsm.eni_id == interface.id for hsm in self.hsms)
+        return belongs_to_hsm or any(is_interface_of(client, interface) for client in self.clients)
 
 
 def without_absent_hsms(cluster: Cluster, keep: str | None = None) -> Cluster:
@@ -47,8 +47,8 @@ def without_absent_hsms(cluster: Cluster, keep: str | None = None) -> Cluster:
 
 
 def _is_absent(hsm: Hsm) -> bool:
-    changing = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS, HsmState.DELETED)
-    return hsm.state in changing or (hsm.state is HsmState.DEGRADED and not hsm.eni_id)
+    absent_states = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS, HsmState.DELETED)
+    return hsm.state in absent_states or (hsm.state is HsmState.DEGRADED and not hsm.eni_id)
 
 
 def is_interface_of(client: Client, interface: Interface) -> bool:
@@ -60,17 +60,17 @@ def is_interface_of(client: Client, interface: Interface) -> bool:
 
 def split_client(client: Client, family: int, snapshot: Snapshot) -> Iterator[Client]:
     """The client, if it can have an address of the family; a prefix is split where routes differ."""
-    own = client.address or client.cidr
-    if own is not None and own.family != family:
+    address_or_range = client.address or client.cidr
+    if address_or_range is not None and address_or_range.family != family:
         return
     if client.cidr is None:
         yield client
         return
     tables = [table.by_prefix for table in snapshot.tables.values()]
-    cuts = {cidr for table in tables for cidr in table.prefixes()}
-    cuts |= {cidr for table in snapshot.transit_tables.values() for cidr in table.prefixes()}
+    route_prefixes = {cidr for table in tables for cidr in table.prefixes()}
+    route_prefixes |= {cidr for table in snapshot.transit_tables.values() for cidr in table.prefixes()}
     try:
-        parts = split_range(client.cidr, cuts)
+        parts = split_range(client.cidr, route_prefixes)
     except TooFragmentedError:  # the check reports this, whatever else is read
         parts = (client.cidr,)
     yield from (replace(client, address=part.address) for part in parts)

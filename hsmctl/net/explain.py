@@ -48,7 +48,9 @@ class NetReport:
     @property
     def exit_code(self) -> ExitCode:
         """OK only if every pair is reachable; else blocked beats degraded beats unknown."""
-        verdicts = {pair.verdict for pair in (*self.pairs, *((self.asked,) if self.asked else ()))}
+        verdicts = {pair.verdict for pair in self.pairs}
+        if self.asked:
+            verdicts.add(self.asked.verdict)
         return next((verdict.exit_code for verdict in WORST_FIRST if verdict in verdicts), ExitCode.OK)
 
 
@@ -61,15 +63,19 @@ def load(document: object) -> Inquiry:
     row = row_of(document, "document")
     clients = row.rows("clients") or (row.row("client"),)
     platform = row.text("platform")
-    asked = _read_hsm(row.row("hsm")) if row.has("hsm") else None
-    hsms = tuple(map(_read_hsm, row.rows("hsms"))) or ((asked,) if asked else ())
+    selected_hsm = None
+    if row.has("hsm"):
+        selected_hsm = _read_hsm(row.row("hsm"))
+    hsms = tuple(map(_read_hsm, row.rows("hsms")))
+    if not hsms and selected_hsm:
+        hsms = (selected_hsm,)
     if not hsms:
         raise malformed(row.place, "it names no HSM in hsms or hsm")
     return Inquiry(
         snapshot=_read_snapshot(row.row("snapshot"), hsms),
         clients=tuple(_read_client(client, platform) for client in clients),
         hsms=hsms,
-        asked=asked,
+        asked=selected_hsm,
         ports=_read_ports(row),
         group_id=row.row("cluster").text("SecurityGroup"),
     )
@@ -77,38 +83,43 @@ def load(document: object) -> Inquiry:
 
 def explain(inquiry: Inquiry) -> NetReport:
     """The answers to an inquiry."""
-    known = OpenPaths(inquiry.snapshot)
+    open_paths = OpenPaths(inquiry.snapshot)
     pairs = tuple(
         pair
         for client in inquiry.clients
         for hsm in inquiry.hsms
         for family in _families(client, inquiry.families)
-        for pair in _explain_hsm(inquiry, client, hsm, family, known)
+        for pair in _explain_hsm(inquiry, client, hsm, family, open_paths)
     )
-    client, asked = inquiry.clients[0], inquiry.asked
-    single = _explain_hsm(inquiry, client, asked, _families(client, inquiry.families)[0])[0] if asked else None
-    return NetReport(pairs=pairs, asked=single)
+    first_client = inquiry.clients[0]
+    selected_pair = None
+    if inquiry.asked:
+        first_family = _families(first_client, inquiry.families)[0]
+        selected_pair = _explain_hsm(inquiry, first_client, inquiry.asked, first_family)[0]
+    return NetReport(pairs=pairs, asked=selected_pair)
 
 
 def _read_snapshot(row: Row, hsms: tuple[Hsm, ...]) -> Snapshot:
     """The snapshot; the account that read it is named there, else it is the owner of the HSMs' interfaces."""
     snapshot = read_snapshot(row.value)
+    if snapshot.account:
+        return snapshot
     interfaces = snapshot.interfaces or {}
     owners = (interfaces[hsm.eni_id].owner_id for hsm in hsms if hsm.eni_id in interfaces)
-    return snapshot if snapshot.account else replace(snapshot, account=next(owners, ""))
+    return replace(snapshot, account=next(owners, ""))
 
 
 def _explain_hsm(
-    inquiry: Inquiry, client: Client, hsm: Hsm, family: int, known: OpenPaths | None = None
+    inquiry: Inquiry, client: Client, hsm: Hsm, family: int, open_paths: OpenPaths | None = None
 ) -> tuple[PairResult, ...]:
     question = Question(hsm=hsm, ports=inquiry.ports, family=family, group_id=inquiry.group_id)
-    return explain_client(inquiry.snapshot, client, question, known)
+    return explain_client(inquiry.snapshot, client, question, open_paths)
 
 
 def _families(client: Client, families: tuple[int, ...]) -> tuple[int, ...]:
     """The address families to check; an address has only one."""
-    wanted = families or client.families or (client.family,)
-    return tuple(family for family in wanted if family in client.families) or wanted
+    requested_families = families or client.families or (client.family,)
+    return tuple(family for family in requested_families if family in client.families) or requested_families
 
 
 def _read_client(row: Row, platform: str) -> Client:
@@ -116,12 +127,21 @@ def _read_client(row: Row, platform: str) -> Client:
     kind = row.need("kind")
     if kind not in set(ClientKind):
         raise malformed(f"{row.place}.kind", f"it must be one of {', '.join(ClientKind)}")
-    by_address = kind in (ClientKind.IP, ClientKind.CIDR)
+    address = None
+    cidr = None
+    if kind == ClientKind.IP:
+        name = row.need("addr")
+        address = row.address("addr")
+    elif kind == ClientKind.CIDR:
+        name = row.need("addr")
+        cidr = row.cidr("addr")
+    else:
+        name = row.need("id")
     return Client(
         kind=ClientKind(kind),
-        name=row.need("addr" if by_address else "id"),
-        address=row.address("addr") if kind == ClientKind.IP else None,
-        cidr=row.cidr("addr") if kind == ClientKind.CIDR else None,
+        name=name,
+        address=address,
+        cidr=cidr,
         vpc_id=row.text("vpc"),
         platform=row.text("platform") or platform,
         family=_read_family(row),
@@ -143,10 +163,10 @@ def _read_hsm(row: Row) -> Hsm:
 
 
 def _read_ports(row: Row) -> tuple[int, ...]:
-    found = row.numbers("ports") or (row.number("port") or PORTS[0],)
-    if not all(0 < port < 65536 for port in found):
+    ports = row.numbers("ports") or (row.number("port") or PORTS[0],)
+    if not all(0 < port < 65536 for port in ports):
         raise malformed(f"{row.place}.port", "it is not a TCP port")
-    return found
+    return ports
 
 
 def _read_family(row: Row) -> int:

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.rules.aws_query import JsonObject, NetworkKind, SelectBy
 from hsmctl.net.rules.endpoint import Client, ClientKind, Interface
+from hsmctl.net.rules.security_group import Permission
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_gateway import Attachment
 
@@ -31,15 +32,15 @@ class AnswersSoFar:
 class NeededObjects:
     """The objects needed in one round; methods return whether any that they add was not requested before."""
 
-    def __init__(self, found: AnswersSoFar) -> None:
+    def __init__(self, answers: AnswersSoFar) -> None:
         self.all: set[NeededObject] = set()
-        self._found = found
+        self._answers = answers
 
-    def add(self, kind: NetworkKind, region: str, chosen: SelectBy, *values: str) -> bool:
+    def add(self, kind: NetworkKind, region: str, select_by: SelectBy, *values: str) -> bool:
         """Add objects by their values."""
-        wants = {(kind, region, chosen, value) for value in values}
-        self.all |= wants
-        return not all(want in self._found.asked for want in wants)
+        objects = {(kind, region, select_by, value) for value in values}
+        self.all |= objects
+        return not all(needed_object in self._answers.asked for needed_object in objects)
 
     def client(self, client: Client, region: str) -> None:
         """Where a client is: its interfaces or, for an address, the interface that has it."""
@@ -55,45 +56,52 @@ class NeededObjects:
         """A VPC with its subnets, route tables and network ACLs."""
         if not vpc_id:
             return False
-        asked = self.add(NetworkKind.VPCS, region, SelectBy.BY_ID, vpc_id)
+        any_new = self.add(NetworkKind.VPCS, region, SelectBy.BY_ID, vpc_id)
         for kind in (NetworkKind.SUBNETS, NetworkKind.ROUTE_TABLES, NetworkKind.NETWORK_ACLS):
-            asked |= self.add(kind, region, SelectBy.BY_VPC, vpc_id)
-        return asked
+            any_new |= self.add(kind, region, SelectBy.BY_VPC, vpc_id)
+        return any_new
 
     def members(self, interface: Interface, region: str) -> None:
         """The interfaces with a security group that an HSM's groups allow."""
         for group_id in interface.group_ids or ():
-            group = self._found.snapshot.groups.get(group_id)
-            for rule in group.ingress if group else ():
-                if rule.ports[0] <= PORTS[-1] and rule.ports[1] >= PORTS[0]:
+            group = self._answers.snapshot.groups.get(group_id)
+            if group is None:
+                continue
+            for rule in group.ingress:
+                if _concerns_hsm_ports(rule):
                     self.add(NetworkKind.INTERFACES, region, SelectBy.BY_GROUP, *rule.group_ids)
 
     def groups(self, interface: Interface, region: str) -> None:
         """The security groups of an interface, and the prefix lists in those rules that concern the HSM ports."""
         for group_id in interface.group_ids or ():
             self.add(NetworkKind.SECURITY_GROUPS, region, SelectBy.BY_ID, group_id)
-            group = self._found.snapshot.groups.get(group_id)
-            for rule in (*group.ingress, *group.egress) if group else ():
-                if rule.ports[0] <= PORTS[-1] and rule.ports[1] >= PORTS[0]:
+            group = self._answers.snapshot.groups.get(group_id)
+            if group is None:
+                continue
+            for rule in (*group.ingress, *group.egress):
+                if _concerns_hsm_ports(rule):
                     self.add(NetworkKind.PREFIX_LISTS, region, SelectBy.BY_ID, *rule.unread_lists)
 
     def transit_gateway(self, gateway_id: str, region: str) -> bool:
         """A transit gateway and its attachments."""
-        asked = self.add(NetworkKind.TRANSIT_GATEWAYS, region, SelectBy.BY_ID, gateway_id)
-        asked |= self.add(NetworkKind.TRANSIT_ATTACHMENTS, region, SelectBy.BY_GATEWAY, gateway_id)
-        return asked | self.add(NetworkKind.VPC_ATTACHMENTS, region, SelectBy.BY_GATEWAY, gateway_id)
+        any_new = self.add(NetworkKind.TRANSIT_GATEWAYS, region, SelectBy.BY_ID, gateway_id)
+        any_new |= self.add(NetworkKind.TRANSIT_ATTACHMENTS, region, SelectBy.BY_GATEWAY, gateway_id)
+        return any_new | self.add(NetworkKind.VPC_ATTACHMENTS, region, SelectBy.BY_GATEWAY, gateway_id)
 
     def transit_table(self, table_id: str, region: str) -> bool:
         """The routes of a transit gateway route table, and the attachments that propagate to it."""
-        asked = self.add(NetworkKind.TRANSIT_ROUTES, region, SelectBy.BY_ID, table_id)
-        return asked | self.add(NetworkKind.TRANSIT_PROPAGATIONS, region, SelectBy.BY_ID, table_id)
+        any_new = self.add(NetworkKind.TRANSIT_ROUTES, region, SelectBy.BY_ID, table_id)
+        return any_new | self.add(NetworkKind.TRANSIT_PROPAGATIONS, region, SelectBy.BY_ID, table_id)
 
     def vpn_gateway_links(self, gateway_id: str, region: str) -> None:
         """All links of a virtual private gateway: VPN and Direct Connect can replace each other."""
         self.add(NetworkKind.VPNS, region, SelectBy.BY_GATEWAY, gateway_id)
         self.add(NetworkKind.DX_ASSOCIATIONS, region, SelectBy.BY_GATEWAY, gateway_id)
-        associations = self._found.snapshot.dx_associations or ()
-        self._direct_connect(region, {a.gateway_id for a in associations if a.associated_id == gateway_id}, gateway_id)
+        associations = self._answers.snapshot.dx_associations or ()
+        dx_gateway_ids = {
+            association.gateway_id for association in associations if association.associated_id == gateway_id
+        }
+        self._direct_connect(region, dx_gateway_ids, gateway_id)
 
     def attachment_links(self, attachment: Attachment, region: str) -> None:
         """The links of a transit gateway's attachment to an on-premises network."""
@@ -105,7 +113,7 @@ class NeededObjects:
 
     def region_across(self, attachment: Attachment, region: str) -> str:
         """The region of the transit gateway behind a peering attachment, "" while it is unknown."""
-        for _, row in self._found.rows(NetworkKind.TRANSIT_PEERINGS):
+        for _, row in self._answers.rows(NetworkKind.TRANSIT_PEERINGS):
             for side in (row.get("RequesterTgwInfo"), row.get("AccepterTgwInfo")):
                 if isinstance(side, dict) and side.get("TransitGatewayId") == attachment.resource_id:
                     return text(side, "Region")
@@ -117,16 +125,20 @@ class NeededObjects:
         self.add(NetworkKind.VIRTUAL_INTERFACES, region, SelectBy.ALL, "")
         self.add(NetworkKind.DX_GATEWAYS, region, SelectBy.BY_ID, *gateway_ids)
         self.add(NetworkKind.DX_ATTACHMENTS, region, SelectBy.BY_ID, *gateway_ids)
-        for _, row in self._found.rows(NetworkKind.DX_ATTACHMENTS):
+        for _, row in self._answers.rows(NetworkKind.DX_ATTACHMENTS):
             if text(row, "directConnectGatewayId") in gateway_ids and text(row, "virtualInterfaceRegion"):
                 self.add(NetworkKind.VIRTUAL_INTERFACES, text(row, "virtualInterfaceRegion"), SelectBy.ALL, "")
-        for place, row in self._found.rows(NetworkKind.VIRTUAL_INTERFACES):
+        for interface_region, row in self._answers.rows(NetworkKind.VIRTUAL_INTERFACES):
             at_vgw = bool(vgw_id) and text(row, "virtualGatewayId") == vgw_id
             if at_vgw or text(row, "directConnectGatewayId") in gateway_ids:
-                self.add(NetworkKind.DX_CONNECTIONS, place, SelectBy.ALL, "")
+                self.add(NetworkKind.DX_CONNECTIONS, interface_region, SelectBy.ALL, "")
                 if _is_up(row):
-                    name = text(row, "virtualInterfaceId")
-                    self.add(NetworkKind.VIRTUAL_INTERFACE_ROUTES, place, SelectBy.BY_ID, name)
+                    interface_id = text(row, "virtualInterfaceId")
+                    self.add(NetworkKind.VIRTUAL_INTERFACE_ROUTES, interface_region, SelectBy.BY_ID, interface_id)
+
+
+def _concerns_hsm_ports(rule: Permission) -> bool:
+    return rule.ports[0] <= PORTS[-1] and rule.ports[1] >= PORTS[0]
 
 
 def _is_up(interface: JsonObject) -> bool:

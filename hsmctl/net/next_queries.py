@@ -21,27 +21,27 @@ from hsmctl.net.rules.transit_gateway import PEERINGS, Attachment
 from hsmctl.net.rules.transit_gateway import choose_route as choose_transit_route
 
 
-def needed_objects(ends: Endpoints, found: AnswersSoFar) -> set[NeededObject]:
+def needed_objects(ends: Endpoints, answers: AnswersSoFar) -> set[NeededObject]:
     """Everything that is needed; some of it may have been requested already."""
-    wants = NeededObjects(found)
-    wants.add(NetworkKind.INTERFACES, ends.region, SelectBy.BY_ID, *(hsm.eni_id for hsm in ends.hsms if hsm.eni_id))
+    needed = NeededObjects(answers)
+    needed.add(NetworkKind.INTERFACES, ends.region, SelectBy.BY_ID, *(hsm.eni_id for hsm in ends.hsms if hsm.eni_id))
     for client in ends.clients:
-        wants.client(client, ends.region)
-    if wants.all <= set(found.asked):
-        _Round(ends, found, wants).run()
-    return wants.all
+        needed.client(client, ends.region)
+    if needed.all <= set(answers.asked):
+        _Round(ends, answers, needed).run()
+    return needed.all
 
 
 class _Round:
     """One round; methods that follow a path return whether it leads to the destination, or may do so with more data."""
 
-    def __init__(self, ends: Endpoints, found: AnswersSoFar, wants: NeededObjects) -> None:
-        self._wants = wants
+    def __init__(self, ends: Endpoints, answers: AnswersSoFar, needed: NeededObjects) -> None:
+        self._needed = needed
         self._ends = ends
-        self._found = found
-        self._snapshot = found.snapshot
-        self._interfaces = found.snapshot.interfaces or {}
-        rows = (*found.rows(NetworkKind.INTERFACES), *found.rows(NetworkKind.SUBNETS))
+        self._answers = answers
+        self._snapshot = answers.snapshot
+        self._interfaces = answers.snapshot.interfaces or {}
+        rows = (*answers.rows(NetworkKind.INTERFACES), *answers.rows(NetworkKind.SUBNETS))
         self._regions = {text(row, "VpcId"): region for region, row in rows}
         self._hsms: list[Endpoint] = []
         """The HSMs that were found, for the current address family."""
@@ -51,14 +51,14 @@ class _Round:
     def run(self) -> None:
         """Look at both ends, then follow the paths between every two of them."""
         for vpc_id in (self._ends.cluster.vpc_id, *(client.vpc_id for client in self._ends.clients)):
-            self._wants.vpc(vpc_id, self._region(vpc_id))
-        for region, row in self._found.rows(NetworkKind.INTERFACES):
+            self._needed.vpc(vpc_id, self._region(vpc_id))
+        for region, row in self._answers.rows(NetworkKind.INTERFACES):
             interface = self._interfaces.get(text(row, "NetworkInterfaceId"))
             if interface is not None and self._ends.own(interface):
-                self._wants.vpc(text(row, "VpcId"), region)
-                self._wants.groups(interface, region)
+                self._needed.vpc(text(row, "VpcId"), region)
+                self._needed.groups(interface, region)
                 if self._ends.members and any(hsm.eni_id == interface.id for hsm in self._ends.hsms):
-                    self._wants.members(interface, region)
+                    self._needed.members(interface, region)
         for family in self._ends.families:
             located = [locate_hsm(self._snapshot, hsm, family).endpoint for hsm in self._ends.hsms]
             self._hsms = [endpoint for endpoint in located if endpoint is not None]
@@ -67,17 +67,17 @@ class _Round:
 
     def _follow_between(self, client: Client, family: int) -> None:
         """Follow the paths from every HSM to the client and back."""
-        for one in split_client(client, family, self._snapshot):
+        for client_part in split_client(client, family, self._snapshot):
             for hsm in self._hsms:
-                here = locate_client(self._snapshot, one, family, hsm).endpoint
-                if here is None:
+                client_end = locate_client(self._snapshot, client_part, family, hsm).endpoint
+                if client_end is None:
                     self._search_client(hsm, client)
-                elif here.interface is None and self._query_address_subnet(client):
+                elif client_end.interface is None and self._query_address_subnet(client):
                     continue
-                elif here.subnet is not None:
-                    self._follow_subnet(hsm.subnet, here)
-                    self._follow_subnet(here.subnet, hsm)
-                elif not self._follow_subnet(hsm.subnet, here) and not here.vpc_id:
+                elif client_end.subnet is not None:
+                    self._follow_subnet(hsm.subnet, client_end)
+                    self._follow_subnet(client_end.subnet, hsm)
+                elif not self._follow_subnet(hsm.subnet, client_end) and not client_end.vpc_id:
                     self._follow_site_gateways(hsm.vpc_id)
 
     def _search_client(self, hsm: Endpoint, client: Client) -> None:
@@ -85,181 +85,211 @@ class _Round:
         has_interface = any(is_interface_of(client, interface) for interface in self._interfaces.values())
         if has_interface or self._query_address_subnet(client):
             return
-        table = self._snapshot.table_of(hsm.subnet) if hsm.subnet else None
-        for route in table.routes if table else ():
+        if hsm.subnet is None:
+            return
+        table = self._snapshot.table_of(hsm.subnet)
+        if table is None:
+            return
+        for route in table.routes:
             for region in self._regions_behind(hsm.vpc_id, route.kind, route.target):
-                self._wants.client(client, region)
-                self._wants.vpc(client.vpc_id, region)
+                self._needed.client(client, region)
+                self._needed.vpc(client.vpc_id, region)
 
     def _query_address_subnet(self, client: Client) -> bool:
         """Ask whether an interface in the address's subnet has a prefix that contains it (EC2, "Prefix delegation")."""
-        asked = False
+        any_new = False
         for subnet in self._snapshot.subnets.values():
             if client.address is not None and any(cidr.holds(client.address) for cidr in subnet.cidrs):
                 region = self._region(subnet.vpc_id)
-                asked |= self._wants.add(NetworkKind.INTERFACES, region, SelectBy.BY_SUBNET, subnet.id)
-        return asked
+                any_new |= self._needed.add(NetworkKind.INTERFACES, region, SelectBy.BY_SUBNET, subnet.id)
+        return any_new
 
     def _regions_behind(self, vpc_id: str, kind: TargetKind, target: str) -> Iterator[str]:
         region = self._region(vpc_id)
         if kind is TargetKind.PEERING:
-            self._wants.add(NetworkKind.PEERINGS, region, SelectBy.BY_ID, target)
-            yield from filter(None, (self._far_region(vpc_id, target),))
+            self._needed.add(NetworkKind.PEERINGS, region, SelectBy.BY_ID, target)
+            far_region = self._far_region(vpc_id, target)
+            if far_region:
+                yield far_region
         elif kind is TargetKind.TRANSIT_GATEWAY:
-            self._wants.add(NetworkKind.TRANSIT_ATTACHMENTS, region, SelectBy.BY_GATEWAY, target)
+            self._needed.add(NetworkKind.TRANSIT_ATTACHMENTS, region, SelectBy.BY_GATEWAY, target)
             for attachment in self._peers_of(target):
-                yield from filter(None, (self._wants.region_across(attachment, region),))
+                far_region = self._needed.region_across(attachment, region)
+                if far_region:
+                    yield far_region
 
-    def _follow_subnet(self, subnet: Subnet | None, to: Endpoint) -> bool:
+    def _follow_subnet(self, subnet: Subnet | None, destination: Endpoint) -> bool:
         """Follow the route table of a subnet."""
-        table = self._snapshot.table_of(subnet) if subnet else None
-        if subnet is None or table is None:
+        if subnet is None:
             return True
-        place = (table.id, to.vpc_id, to.address)
-        if place not in self._followed:
-            self._followed[place] = False  # a path that returns here leads nowhere new
-            self._followed[place] = self._follow_table(table, subnet, to)
-        return self._followed[place]
+        table = self._snapshot.table_of(subnet)
+        if table is None:
+            return True
+        path_key = (table.id, destination.vpc_id, destination.address)
+        if path_key not in self._followed:
+            self._followed[path_key] = False  # a path that returns here leads nowhere new
+            self._followed[path_key] = self._follow_table(table, subnet, destination)
+        return self._followed[path_key]
 
-    def _follow_table(self, table: RouteTable, subnet: Subnet, to: Endpoint) -> bool:
+    def _follow_table(self, table: RouteTable, subnet: Subnet, destination: Endpoint) -> bool:
         region = self._region(subnet.vpc_id)
-        if self._wants.add(NetworkKind.PREFIX_LISTS, region, SelectBy.BY_ID, *unread_lists(table)):
+        if self._needed.add(NetworkKind.PREFIX_LISTS, region, SelectBy.BY_ID, *unread_lists(table)):
             return True
-        choice = choose_route(table, to.address)
+        choice = choose_route(table, destination.address)
         if choice is None or choice.route.kind is TargetKind.INTERNET:
-            if to.vpc_id:
-                self._query_connections(subnet.vpc_id, to.vpc_id)
+            if destination.vpc_id:
+                self._query_connections(subnet.vpc_id, destination.vpc_id)
             return False
         follow = _FOLLOW.get(choice.route.kind)
-        return follow is not None and follow(self, subnet, choice.route.target, to)
+        return follow is not None and follow(self, subnet, choice.route.target, destination)
 
-    def _query_connections(self, one: str, other: str) -> None:
+    def _query_connections(self, source_vpc_id: str, destination_vpc_id: str) -> None:
         """Ask what connects two VPCs, in case only a route is missing."""
-        self._wants.add(NetworkKind.PEERINGS, self._region(one), SelectBy.BETWEEN_VPCS, one, other)
-        for vpc_id in (one, other):
-            self._wants.add(NetworkKind.VPC_ATTACHMENTS, self._region(vpc_id), SelectBy.BY_VPC, vpc_id)
+        self._needed.add(
+            NetworkKind.PEERINGS, self._region(source_vpc_id), SelectBy.BETWEEN_VPCS, source_vpc_id, destination_vpc_id
+        )
+        for vpc_id in (source_vpc_id, destination_vpc_id):
+            self._needed.add(NetworkKind.VPC_ATTACHMENTS, self._region(vpc_id), SelectBy.BY_VPC, vpc_id)
 
-    def _over_peering(self, subnet: Subnet, target: str, to: Endpoint) -> bool:
-        if self._wants.add(NetworkKind.PEERINGS, self._region(subnet.vpc_id), SelectBy.BY_ID, target):
+    def _over_peering(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
+        if self._needed.add(NetworkKind.PEERINGS, self._region(subnet.vpc_id), SelectBy.BY_ID, target):
             return True
         peering = (self._snapshot.peerings or {}).get(target)
-        far = peering.far_side(subnet.vpc_id) if peering else None
-        if far is None or to.subnet or not any(cidr.holds(to.address) for cidr in far.cidrs):
+        if peering is None or destination.subnet:
             return False
-        return self._wants.vpc(far.vpc_id, far.region) or self._query_region(far.region, to)
+        far_side = peering.far_side(subnet.vpc_id)
+        if not any(cidr.holds(destination.address) for cidr in far_side.cidrs):
+            return False
+        return self._needed.vpc(far_side.vpc_id, far_side.region) or self._query_region(far_side.region, destination)
 
-    def _over_vpn_gateway(self, subnet: Subnet, target: str, to: Endpoint) -> bool:
+    def _over_vpn_gateway(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
         region = self._region(subnet.vpc_id)
-        self._wants.add(NetworkKind.VPN_GATEWAYS, region, SelectBy.BY_ID, target)
-        if not to.vpc_id:
-            self._wants.vpn_gateway_links(target, region)
+        self._needed.add(NetworkKind.VPN_GATEWAYS, region, SelectBy.BY_ID, target)
+        if not destination.vpc_id:
+            self._needed.vpn_gateway_links(target, region)
         return True
 
-    def _through_appliance(self, subnet: Subnet, target: str, to: Endpoint) -> bool:
-        chosen = SelectBy.BY_INSTANCE if target.startswith("i-") else SelectBy.BY_ID
-        self._wants.add(NetworkKind.INTERFACES, self._region(subnet.vpc_id), chosen, target)
-        behind = [each.subnet_id for each in self._interfaces.values() if target in (each.id, each.instance_id)]
-        return self._follow_subnet(self._snapshot.subnets.get(behind[0]) if behind else None, to)
+    def _through_appliance(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
+        select_by = SelectBy.BY_INSTANCE if target.startswith("i-") else SelectBy.BY_ID
+        self._needed.add(NetworkKind.INTERFACES, self._region(subnet.vpc_id), select_by, target)
+        for interface in self._interfaces.values():
+            if target in (interface.id, interface.instance_id):
+                return self._follow_subnet(self._snapshot.subnets.get(interface.subnet_id), destination)
+        return True  # the appliance's interface may still be read
 
-    def _through_nat(self, subnet: Subnet, target: str, to: Endpoint) -> bool:
-        self._wants.add(NetworkKind.NAT_GATEWAYS, self._region(subnet.vpc_id), SelectBy.BY_ID, target)
-        behind = self._snapshot.nat_subnets.get(target, "")
-        return self._follow_subnet(self._snapshot.subnets.get(behind), to)
+    def _through_nat(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
+        self._needed.add(NetworkKind.NAT_GATEWAYS, self._region(subnet.vpc_id), SelectBy.BY_ID, target)
+        nat_subnet_id = self._snapshot.nat_subnets.get(target, "")
+        return self._follow_subnet(self._snapshot.subnets.get(nat_subnet_id), destination)
 
-    def _over_transit_gateway(self, subnet: Subnet, target: str, to: Endpoint) -> bool:
+    def _over_transit_gateway(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
         region = self._region(subnet.vpc_id)
-        if self._wants.transit_gateway(target, region):
+        if self._needed.transit_gateway(target, region):
             return True
-        near = self._snapshot.vpc_attachment(target, subnet.vpc_id)
-        return near is not None and self._follow_attachment_table(target, near.id, to, region)
+        attachment = self._snapshot.vpc_attachment(target, subnet.vpc_id)
+        return attachment is not None and self._follow_attachment_table(target, attachment.id, destination, region)
 
-    def _follow_attachment_table(self, gateway_id: str, attachment_id: str, to: Endpoint, region: str) -> bool:
+    def _follow_attachment_table(self, gateway_id: str, attachment_id: str, destination: Endpoint, region: str) -> bool:
         """Follow the route table of the attachment through which a packet came in."""
         attachment = self._attachment(gateway_id, attachment_id)
-        place = (f"{gateway_id} {attachment_id}", to.vpc_id, to.address)
-        if attachment is not None and attachment.table_id and place not in self._followed:
-            self._followed[place] = False
-            self._followed[place] = self._follow_transit_table(attachment, to, region)
-        return self._followed.get(place, False)
+        path_key = (f"{gateway_id} {attachment_id}", destination.vpc_id, destination.address)
+        if attachment is not None and attachment.table_id and path_key not in self._followed:
+            self._followed[path_key] = False
+            self._followed[path_key] = self._follow_transit_table(attachment, destination, region)
+        return self._followed.get(path_key, False)
 
-    def _follow_transit_table(self, attachment: Attachment, to: Endpoint, region: str) -> bool:
-        if self._wants.transit_table(attachment.table_id, region):
+    def _follow_transit_table(self, attachment: Attachment, destination: Endpoint, region: str) -> bool:
+        if self._needed.transit_table(attachment.table_id, region):
             return True
         table = self._snapshot.transit_tables.get(attachment.table_id)
-        route = choose_transit_route(table, to.address) if table is not None else None
+        route = None
+        if table is not None:
+            route = choose_transit_route(table, destination.address)
         if route is None or route.state == "blackhole":
-            if to.vpc_id and self._snapshot.vpc_attachment(attachment.gateway_id, to.vpc_id) is None:
+            if destination.vpc_id and self._snapshot.vpc_attachment(attachment.gateway_id, destination.vpc_id) is None:
                 self._query_peered_gateways(attachment.gateway_id, region)
             return False
         hops = [self._attachment(attachment.gateway_id, attachment_id) for attachment_id, _, _ in route.attachments]
-        reached = [self._follow_attachment(hop, to, region) for hop in hops if hop is not None]
+        reached = [self._follow_attachment(hop, destination, region) for hop in hops if hop is not None]
         return any(reached)
 
-    def _follow_attachment(self, hop: Attachment, to: Endpoint, region: str) -> bool:
+    def _follow_attachment(self, hop: Attachment, destination: Endpoint, region: str) -> bool:
         """Leave a transit gateway: to a VPC, to an on-premises network, or over a peering to the next gateway."""
         if hop.kind == "vpc":
-            return self._into_vpc(hop, to, region)
-        if hop.kind in SITE_KINDS and not to.vpc_id:
+            return self._into_vpc(hop, destination, region)
+        if hop.kind in SITE_KINDS and not destination.vpc_id:
             self._to_site(hop, region)
             return True
         if hop.kind not in PEERINGS:
             return False
-        far = self._wants.region_across(hop, region)
-        if not far or self._wants.transit_gateway(hop.resource_id, far):
+        far_region = self._needed.region_across(hop, region)
+        if not far_region or self._needed.transit_gateway(hop.resource_id, far_region):
             return True
-        return self._follow_attachment_table(hop.resource_id, hop.id, to, far)
+        return self._follow_attachment_table(hop.resource_id, hop.id, destination, far_region)
 
-    def _into_vpc(self, hop: Attachment, to: Endpoint, region: str) -> bool:
-        if self._wants.vpc(hop.resource_id, region) or self._query_region(region, to):
+    def _into_vpc(self, hop: Attachment, destination: Endpoint, region: str) -> bool:
+        if self._needed.vpc(hop.resource_id, region) or self._query_region(region, destination):
             return True
-        far = self._snapshot.vpc_attachment(hop.gateway_id, hop.resource_id)
-        subnets = [self._snapshot.subnets.get(subnet_id) for subnet_id in (far.subnet_ids if far else ())]
-        reached = [self._follow_subnet(subnet, to) for subnet in subnets if subnet is not None]
+        vpc_attachment = self._snapshot.vpc_attachment(hop.gateway_id, hop.resource_id)
+        if vpc_attachment is None:
+            return False
+        subnets = [self._snapshot.subnets.get(subnet_id) for subnet_id in vpc_attachment.subnet_ids]
+        reached = [self._follow_subnet(subnet, destination) for subnet in subnets if subnet is not None]
         return any(reached)
 
     def _to_site(self, hop: Attachment, region: str) -> None:
         """Ask for the links to an on-premises network, and follow the packets that come in through them."""
-        self._wants.attachment_links(hop, region)
+        self._needed.attachment_links(hop, region)
         for hsm in self._hsms:
             self._follow_attachment_table(hop.gateway_id, hop.id, hsm, region)
 
     def _follow_site_gateways(self, vpc_id: str) -> None:
         """Ask whether an on-premises network could reach the VPC through any gateway, if no route shows one."""
         region = self._region(vpc_id)
-        self._wants.add(NetworkKind.VPN_GATEWAYS, region, SelectBy.BY_VPC, vpc_id)
-        self._wants.add(NetworkKind.VPC_ATTACHMENTS, region, SelectBy.BY_VPC, vpc_id)
-        for found in self._snapshot.vpc_attachments or ():
-            if found.vpc_id == vpc_id:
-                self._wants.transit_gateway(found.gateway_id, region)
+        self._needed.add(NetworkKind.VPN_GATEWAYS, region, SelectBy.BY_VPC, vpc_id)
+        self._needed.add(NetworkKind.VPC_ATTACHMENTS, region, SelectBy.BY_VPC, vpc_id)
+        for vpc_attachment in self._snapshot.vpc_attachments or ():
+            if vpc_attachment.vpc_id == vpc_id:
+                self._needed.transit_gateway(vpc_attachment.gateway_id, region)
         for gateway in site_gateways(self._snapshot, vpc_id):
             if not gateway.attachments:
-                self._wants.vpn_gateway_links(gateway.gateway_id, region)
+                self._needed.vpn_gateway_links(gateway.gateway_id, region)
             for attachment in gateway.attachments:
                 self._to_site(attachment, region)
 
     def _query_peered_gateways(self, gateway_id: str, region: str) -> None:
         """Ask whether a VPC without a route is attached to a transit gateway behind a peering."""
         for attachment in self._peers_of(gateway_id):
-            far = self._wants.region_across(attachment, region)
-            if far:
-                self._wants.add(NetworkKind.VPC_ATTACHMENTS, far, SelectBy.BY_GATEWAY, attachment.resource_id)
+            far_region = self._needed.region_across(attachment, region)
+            if far_region:
+                self._needed.add(NetworkKind.VPC_ATTACHMENTS, far_region, SelectBy.BY_GATEWAY, attachment.resource_id)
 
-    def _query_region(self, region: str, to: Endpoint) -> bool:
+    def _query_region(self, region: str, destination: Endpoint) -> bool:
         """Ask whether an address that no interface in the cluster's region has belongs to one in another region."""
-        if to.subnet or not region or all(to.address != client.address for client in self._ends.clients):
+        if (
+            destination.subnet
+            or not region
+            or all(destination.address != client.address for client in self._ends.clients)
+        ):
             return False
-        return self._wants.add(NetworkKind.INTERFACES, region, SelectBy.BY_ADDRESS, str(to.address))
+        return self._needed.add(NetworkKind.INTERFACES, region, SelectBy.BY_ADDRESS, str(destination.address))
 
     def _attachment(self, gateway_id: str, attachment_id: str) -> Attachment | None:
         return (self._snapshot.attachments or {}).get((gateway_id, attachment_id))
 
     def _peers_of(self, gateway_id: str) -> list[Attachment]:
         attachments = (self._snapshot.attachments or {}).values()
-        return [each for each in attachments if each.gateway_id == gateway_id and each.kind in PEERINGS]
+        return [
+            attachment
+            for attachment in attachments
+            if attachment.gateway_id == gateway_id and attachment.kind in PEERINGS
+        ]
 
     def _far_region(self, vpc_id: str, peering_id: str) -> str:
         peering = (self._snapshot.peerings or {}).get(peering_id)
-        return peering.far_side(vpc_id).region if peering else ""
+        if peering:
+            return peering.far_side(vpc_id).region
+        return ""
 
     def _region(self, vpc_id: str) -> str:
         return self._regions.get(vpc_id, self._ends.region)

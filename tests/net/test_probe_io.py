@@ -37,10 +37,10 @@ from hsmctl.host.io.client_hosts import HostConnections, LocalHost
 from hsmctl.host.io.ssh_config import SshAddress
 from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, ProbeMethod, ProbeResult, ProbeTarget
 from hsmctl.net.io.outer_tls import certificate_in_handshake
-from hsmctl.net.io.probe import Patience, TlsProber
+from hsmctl.net.io.probe import ProbeLimits, TlsProber
 
-PATIENT = Patience()
-QUICK = Patience(open=0.3, handshake=0.3)
+DEFAULT_LIMITS = ProbeLimits()
+QUICK = ProbeLimits(open=0.3, handshake=0.3)
 """For servers that do not answer."""
 HSM = "hsm-aaaaaaaaaaa"
 
@@ -84,8 +84,10 @@ def soon(seconds: float = 10.0) -> float:
     return time.monotonic() + seconds
 
 
-def probe(host: ClientHost, address: str, customer: Path | None = None, patience: Patience = PATIENT) -> ProbeResult:
-    return TlsProber(SystemClock(), customer, patience).probe(host, ProbeTarget(HSM, address, PORT), soon())
+def probe(
+    host: ClientHost, address: str, customer: Path | None = None, limits: ProbeLimits = DEFAULT_LIMITS
+) -> ProbeResult:
+    return TlsProber(SystemClock(), customer, limits).probe(host, ProbeTarget(HSM, address, PORT), soon())
 
 
 @pytest.mark.parametrize("verify", [ssl.CERT_OPTIONAL, ssl.CERT_REQUIRED], ids=["asks", "insists"])
@@ -155,7 +157,7 @@ def test_open_ports_without_a_working_tls_server_are_distinguished(
     host: ClientHost, serve: Serve, answer: ProbeAnswer
 ) -> None:
     with listening(serve) as address:
-        result = probe(host, address, patience=QUICK if serve is silence else PATIENT)
+        result = probe(host, address, limits=QUICK if serve is silence else DEFAULT_LIMITS)
     assert (result.answer, result.fingerprint) == (answer, None)
 
 
@@ -168,7 +170,7 @@ def test_a_refused_port_is_tried_once(host: ClientHost) -> None:
 def test_a_dropped_connection_is_tried_twice_and_then_timed_out(host: ClientHost) -> None:
     began = time.monotonic()
     with black_hole() as address:
-        result = probe(host, address, patience=QUICK)
+        result = probe(host, address, limits=QUICK)
     assert (result.answer, result.losses) == (ProbeAnswer.TIMED_OUT, 2)
     assert 0.6 <= time.monotonic() - began < 10
 
@@ -177,11 +179,11 @@ def test_a_dropped_connection_is_tried_twice_and_then_timed_out(host: ClientHost
 def test_a_connection_cut_by_the_deadline_is_not_reported_as_timed_out(
     host: ClientHost, port: Callable[[], AbstractContextManager[str]]
 ) -> None:
-    patient = TlsProber(SystemClock(), None, Patience(open=30, handshake=30))
+    prober = TlsProber(SystemClock(), None, ProbeLimits(open=30, handshake=30))
     with port() as address:
         began = time.monotonic()
         with pytest.raises(Unreachable, match="time limit was too short"):
-            patient.probe(host, ProbeTarget(HSM, address, PORT), soon(0.3))
+            prober.probe(host, ProbeTarget(HSM, address, PORT), soon(0.3))
     assert time.monotonic() - began < 20
 
 
@@ -189,13 +191,13 @@ def test_a_shell_on_the_host_tries_all_ports_at_once(host: ClientHost) -> None:
     with listening(silence) as opened, black_hole() as lost:
         targets = [ProbeTarget(HSM, address, PORT) for address in (lost, opened, new_address(), "255.255.255.255")]
         began = time.monotonic()
-        results = TlsProber(SystemClock(), None, Patience(open=1)).probe_by_command(host, targets, soon())
+        results = TlsProber(SystemClock(), None, ProbeLimits(open=1)).probe_by_command(host, targets, soon())
         took = time.monotonic() - began
     answers = [ProbeAnswer.TIMED_OUT, ProbeAnswer.OPEN, ProbeAnswer.REFUSED, ProbeAnswer.UNREACHABLE]
     assert [result.answer for result in results] == answers
     assert [result.target for result in results] == targets
     assert {result.method for result in results} == {ProbeMethod.COMMAND}
-    assert took < Patience().open
+    assert took < ProbeLimits().open
 
 
 class Liar:

@@ -37,9 +37,10 @@ class NetworkCache:
         """Store these answers for the next run and drop outdated ones."""
         now = self._clock.now()
         self._answers.update(answers)
-        young = {key: answer for key, answer in self._answers.items() if now - answer.fetched_at <= MAX_AGE}
+        recent_answers = {key: answer for key, answer in self._answers.items() if now - answer.fetched_at <= MAX_AGE}
         rows = {
-            key: {"fetched_at": answer.fetched_at.isoformat(), "rows": answer.rows} for key, answer in young.items()
+            key: {"fetched_at": answer.fetched_at.isoformat(), "rows": answer.rows}
+            for key, answer in recent_answers.items()
         }
         with suppress(OSError):
             write_private(self._path, json.dumps({"format": _FORMAT, "answers": rows}).encode())
@@ -57,7 +58,8 @@ class NetworkCache:
 
 def _read(entry: Mapping[str, Any]) -> NetworkAnswer:
     """Convert a stored answer; raises an error if it has another format."""
-    rows, fetched_at = entry["rows"], datetime.fromisoformat(entry["fetched_at"])
+    rows = entry["rows"]
+    fetched_at = datetime.fromisoformat(entry["fetched_at"])
     if fetched_at.tzinfo is None or not all(isinstance(row, dict) for row in rows):
         raise ValueError("not an answer")
     return NetworkAnswer(rows=tuple(rows), fetched_at=fetched_at)

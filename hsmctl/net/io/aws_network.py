@@ -21,7 +21,7 @@ from hsmctl.net.rules.endpoint import is_kms_description
 if TYPE_CHECKING:
     from botocore.client import BaseClient
 
-_TOKENS = ("NextToken", "nextToken")
+_PAGE_TOKEN_NAMES = ("NextToken", "nextToken")
 
 
 class AwsNetwork(Service):
@@ -59,13 +59,13 @@ class AwsNetwork(Service):
         while True:
             answer = self._call(client, source, {**source.fixed, **request, **token})
             yield from _kept_rows(answer, source)
-            following = {name: answer[name] for name in _TOKENS if answer.get(name)}
+            next_token = {name: answer[name] for name in _PAGE_TOKEN_NAMES if answer.get(name)}
             # Old versions of botocore return no token for SearchTransitGatewayRoutes, only a flag that there are more.
-            if not following and not answer.get("AdditionalRoutesAvailable"):
+            if not next_token and not answer.get("AdditionalRoutesAvailable"):
                 return
-            if not following or following == token:
+            if not next_token or next_token == token:
                 raise Unreachable(source.action, "AWS returned only part of the answer", "update boto3, then try again")
-            token = following
+            token = next_token
 
     def _call(self, client: BaseClient, source: AwsOperation, parameters: Request) -> Mapping[str, Any]:
         """One page.
@@ -88,13 +88,15 @@ class AwsNetwork(Service):
 
 def _kept_rows(answer: Mapping[str, Any], source: AwsOperation) -> Iterator[JsonObject]:
     """Rows of one page, reduced to the fields that the source keeps."""
-    found: list[Mapping[str, Any]] = [answer]
+    rows: list[Mapping[str, Any]] = [answer]
     for key in source.rows:
-        found = [inner for item in found for inner in item.get(key) or ()]
-    for row in found:
+        rows = [row for parent in rows for row in parent.get(key) or ()]
+    for row in rows:
+        field_names = source.kept
         # Descriptions can hold secrets, but that of an interface of KMS is the only sign of its owner.
-        of_kms = row.get("RequesterManaged") and is_kms_description(row.get("Description", ""))
-        yield _kept_fields(row, source.kept | {"Description"} if of_kms else source.kept)
+        if row.get("RequesterManaged") and is_kms_description(row.get("Description", "")):
+            field_names |= {"Description"}
+        yield _kept_fields(row, field_names)
 
 
 def _kept_fields(row: Mapping[str, object], names: frozenset[str]) -> dict[str, object]:
@@ -107,4 +109,6 @@ def _kept_value(value: object, names: frozenset[str]) -> object:
         return _kept_fields(value, names)
     if isinstance(value, list):
         return [_kept_value(inner, names) for inner in value]
-    return value.isoformat() if isinstance(value, datetime) else value
+    if isinstance(value, datetime):
+        return value.isoformat()
+    return value

@@ -59,7 +59,12 @@ def _by_filters(*names: str, parameter: str = "Filters") -> MakeRequests:
 
 def _one_call_each(parameter: str) -> MakeRequests:
     """One call per value, for operations that accept no list."""
-    return lambda values: ({parameter: value} for value in values)
+
+    def ask(values: Sequence[str]) -> Iterator[Request]:
+        for value in values:
+            yield {parameter: value}
+
+    return ask
 
 
 def _everything(_: Sequence[str]) -> Iterator[Request]:
@@ -78,7 +83,7 @@ def _by_gateway(values: Sequence[str]) -> Iterator[Request]:
     yield from _by_filters("transit-gateway-id")([value for value in values if not value.startswith("vgw-")])
 
 
-_PAIR = ("requester-vpc-info.vpc-id", "accepter-vpc-info.vpc-id")
+_BOTH_SIDES_OF_PEERING = ("requester-vpc-info.vpc-id", "accepter-vpc-info.vpc-id")
 _PERMISSION = """IpProtocol FromPort ToPort IpRanges CidrIp Ipv6Ranges CidrIpv6 PrefixListIds PrefixListId
     UserIdGroupPairs VpcId PeeringStatus VpcPeeringConnectionId"""
 _TARGETS = """GatewayId NatGatewayId TransitGatewayId VpcPeeringConnectionId NetworkInterfaceId InstanceId
@@ -155,7 +160,10 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
     NetworkKind.PEERINGS: AwsOperation(
         operation="DescribeVpcPeeringConnections",
         rows=("VpcPeeringConnections",),
-        ask={SelectBy.BY_ID: _by_filters("vpc-peering-connection-id"), SelectBy.BETWEEN_VPCS: _by_filters(*_PAIR)},
+        ask={
+            SelectBy.BY_ID: _by_filters("vpc-peering-connection-id"),
+            SelectBy.BETWEEN_VPCS: _by_filters(*_BOTH_SIDES_OF_PEERING),
+        },
         kept=_fields("""VpcPeeringConnectionId Status Code RequesterVpcInfo AccepterVpcInfo VpcId OwnerId Region
             CidrBlock CidrBlockSet Ipv6CidrBlockSet Ipv6CidrBlock"""),
     ),

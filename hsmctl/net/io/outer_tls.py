@@ -42,28 +42,32 @@ def do_handshake(
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE  # HSMs usually have a self-signed certificate; `classify_certificate` checks it
-    arriving, leaving, received = ssl.MemoryBIO(), ssl.MemoryBIO(), bytearray()
-    tls = context.wrap_bio(arriving, leaving)
+    incoming = ssl.MemoryBIO()
+    outgoing = ssl.MemoryBIO()
+    received = bytearray()
+    tls = context.wrap_bio(incoming, outgoing)
     while True:
         try:
             tls.do_handshake()
             return classify_certificate(tls.getpeercert(binary_form=True) or b"", anchors, now)
         except ssl.SSLWantReadError:
-            stream.send(leaving.read(), deadline)
+            stream.send(outgoing.read(), deadline)
         except ssl.SSLError as error:
             # The alert about a missing client certificate follows the server certificate: TLS 1.2 sends it in clear.
             reason = error.reason or str(error)
-            certificate = certificate_in_handshake(received) if "ALERT" in reason or "EOF" in reason else b""
-            return (
-                classify_certificate(certificate, anchors, now)
-                if certificate
-                else HandshakeResult(ProbeAnswer.OPEN_NO_TLS, reason.lower())
-            )
+            if "ALERT" in reason or "EOF" in reason:
+                certificate = certificate_in_handshake(received)
+                if certificate:
+                    return classify_certificate(certificate, anchors, now)
+            return HandshakeResult(ProbeAnswer.OPEN_NO_TLS, reason.lower())
         data = stream.receive(deadline)
         if data is None:
             return HandshakeResult(ProbeAnswer.OPEN_TLS_TIMED_OUT, f"the handshake stalled after {len(received)} bytes")
         received += data
-        arriving.write(data) if data else arriving.write_eof()
+        if data:
+            incoming.write(data)
+        else:
+            incoming.write_eof()
 
 
 def classify_certificate(der: bytes, anchors: Sequence[x509.Certificate], now: datetime) -> HandshakeResult:
@@ -87,18 +91,19 @@ def classify_certificate(der: bytes, anchors: Sequence[x509.Certificate], now: d
 
 def certificate_in_handshake(received: bytes | bytearray) -> bytes:
     """The server certificate (DER) from an unencrypted TLS 1.2 handshake (RFC 5246, 7.4.2); empty if there is none."""
-    messages, at = bytearray(), 0
-    while received[at : at + 1] == bytes([_HANDSHAKE_RECORD]):
-        length = int.from_bytes(received[at + 3 : at + 5])
-        messages += received[at + 5 : at + 5 + length]
-        at += 5 + length
-    at = 0
-    while at + 4 <= len(messages):
-        end = at + 4 + int.from_bytes(messages[at + 1 : at + 4])
-        if messages[at] == _CERTIFICATE and end <= len(messages):
-            chain = messages[at + 7 : end]  # after the length of the whole chain
+    messages = bytearray()
+    offset = 0
+    while received[offset : offset + 1] == bytes([_HANDSHAKE_RECORD]):
+        length = int.from_bytes(received[offset + 3 : offset + 5])
+        messages += received[offset + 5 : offset + 5 + length]
+        offset += 5 + length
+    offset = 0
+    while offset + 4 <= len(messages):
+        end = offset + 4 + int.from_bytes(messages[offset + 1 : offset + 4])
+        if messages[offset] == _CERTIFICATE and end <= len(messages):
+            chain = messages[offset + 7 : end]  # after the length of the whole chain
             return bytes(chain[3 : 3 + int.from_bytes(chain[:3])])
-        at = end
+        offset = end
     return b""
 
 

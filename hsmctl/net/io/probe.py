@@ -27,7 +27,7 @@ from hsmctl.net.io.outer_tls import HandshakeResult, do_handshake
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Patience:
+class ProbeLimits:
     """Time limits and number of attempts."""
 
     open: float = 5.0
@@ -40,7 +40,7 @@ class Patience:
     """Connections that may time out before the probe of this port ends."""
 
 
-_PATIENCE = Patience()
+_DEFAULT_LIMITS = ProbeLimits()
 
 
 class TlsProber:
@@ -51,15 +51,17 @@ class TlsProber:
         """The adapter of a connection."""
         return cls(connection.clock, connection.context.customer_ca)
 
-    def __init__(self, clock: Clock, customer_ca: Path | None, patience: Patience = _PATIENCE) -> None:
+    def __init__(self, clock: Clock, customer_ca: Path | None, limits: ProbeLimits = _DEFAULT_LIMITS) -> None:
         """Read the customer CA's certificates (PEM).
 
         Raises:
             UsageError: the file contains no certificate.
         """
         self._clock = clock
-        self._limits = patience
-        self._anchors = _certificates(customer_ca) if customer_ca else []
+        self._limits = limits
+        self._anchors: list[x509.Certificate] = []
+        if customer_ca:
+            self._anchors = _certificates(customer_ca)
 
     def probe(self, host: ClientHost, target: ProbeTarget, deadline: float) -> ProbeResult:
         """Probe one port, including TLS.
@@ -68,27 +70,30 @@ class TlsProber:
             Unreachable: the client host does not answer, or there is too little time left.
         """
         losses = 0
-        while isinstance(way := self._open(host, target, deadline), ConnectionFailure):
+        while isinstance(first_attempt := self._open(host, target, deadline), ConnectionFailure):
             losses += 1
-            if way.answer is not ProbeAnswer.TIMED_OUT or losses >= self._limits.losses:
-                return ProbeResult(target=target, answer=way.answer, detail=way.detail, losses=losses)
-        with closing(way.stream):
-            shown, seconds = self._do_handshake(host, target, way.stream, deadline)
-        opens = [way.seconds]
+            if first_attempt.answer is not ProbeAnswer.TIMED_OUT or losses >= self._limits.losses:
+                return ProbeResult(
+                    target=target, answer=first_attempt.answer, detail=first_attempt.detail, losses=losses
+                )
+        with closing(first_attempt.stream):
+            handshake, handshake_seconds = self._do_handshake(host, target, first_attempt.stream, deadline)
+        open_seconds = [first_attempt.seconds]
         for _ in range(self._limits.opens - 1):
-            if isinstance(again := self._open(host, target, deadline), ConnectionFailure):
+            attempt = self._open(host, target, deadline)
+            if isinstance(attempt, ConnectionFailure):
                 losses += 1
             else:
-                again.stream.close()
-                opens.append(again.seconds)
+                attempt.stream.close()
+                open_seconds.append(attempt.seconds)
         return ProbeResult(
             target=target,
-            answer=shown.answer,
-            detail=shown.detail,
-            opens=tuple(opens),
-            handshake=seconds,
+            answer=handshake.answer,
+            detail=handshake.detail,
+            opens=tuple(open_seconds),
+            handshake=handshake_seconds,
             losses=losses,
-            fingerprint=shown.fingerprint,
+            fingerprint=handshake.fingerprint,
         )
 
     def probe_by_command(
@@ -105,32 +110,34 @@ class TlsProber:
         if greeting != _GREETING:
             why = finished.stderr.decode(errors="backslashreplace").strip().rpartition("\n")[2] or "no answer"
             raise Unreachable(f"{host.name} cannot run the probe", why, "the host needs bash and timeout (coreutils)")
-        answers = {place: rest for place, _, rest in (line.partition("\t") for line in lines)}
-        return tuple(_parse_result(target, answers.get(str(place), "")) for place, target in enumerate(targets))
+        answers = {index: answer for index, _, answer in (line.partition("\t") for line in lines)}
+        return tuple(_parse_result(target, answers.get(str(index), "")) for index, target in enumerate(targets))
 
     def _open(self, host: ClientHost, target: ProbeTarget, deadline: float) -> _Opened | ConnectionFailure:
         """Open one connection; a time-out caused by the deadline is an error, not a result."""
         began = time.monotonic()
-        way = host.open_stream(target.address, target.port, min(deadline, began + self._limits.open))
+        stream_or_failure = host.open_stream(target.address, target.port, min(deadline, began + self._limits.open))
         ended = time.monotonic()
-        if isinstance(way, ExecProcess):
-            return _Opened(way, way.connect_seconds)
-        if not isinstance(way, ConnectionFailure):
-            return _Opened(way, max(0.0, ended - began - host.round_trip))
-        if way.answer is ProbeAnswer.TIMED_OUT and ended >= deadline:
+        if isinstance(stream_or_failure, ExecProcess):
+            return _Opened(stream_or_failure, stream_or_failure.connect_seconds)
+        if not isinstance(stream_or_failure, ConnectionFailure):
+            return _Opened(stream_or_failure, max(0.0, ended - began - host.round_trip))
+        if stream_or_failure.answer is ProbeAnswer.TIMED_OUT and ended >= deadline:
             raise _deadline_error(host, target)
-        return way
+        return stream_or_failure
 
     def _do_handshake(
         self, host: ClientHost, target: ProbeTarget, stream: ByteStream, deadline: float
     ) -> tuple[HandshakeResult, float]:
         """Do the TLS handshake; returns the result and the seconds it took."""
         began = time.monotonic()
-        shown = do_handshake(stream, self._anchors, self._clock.now(), min(deadline, began + self._limits.handshake))
+        handshake = do_handshake(
+            stream, self._anchors, self._clock.now(), min(deadline, began + self._limits.handshake)
+        )
         ended = time.monotonic()
-        if shown.answer is ProbeAnswer.OPEN_TLS_TIMED_OUT and ended >= deadline:
+        if handshake.answer is ProbeAnswer.OPEN_TLS_TIMED_OUT and ended >= deadline:
             raise _deadline_error(host, target)
-        return shown, ended - began
+        return handshake, ended - began
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,11 +186,13 @@ def _parse_result(target: ProbeTarget, line: str) -> ProbeResult:
             return ProbeResult(
                 target=target, answer=ProbeAnswer.OPEN, method=ProbeMethod.COMMAND, opens=_seconds(began, ended)
             )
-        case [status, _, _, said]:
-            late = ConnectionFailure(ProbeAnswer.TIMED_OUT, "timed out")
-            way = late if status == str(_TIMEOUT_STATUS) else closed(said)
+        case [status, _, _, message]:
+            if status == str(_TIMEOUT_STATUS):
+                failure = ConnectionFailure(ProbeAnswer.TIMED_OUT, "timed out")
+            else:
+                failure = closed(message)
             return ProbeResult(
-                target=target, answer=way.answer, detail=way.detail, method=ProbeMethod.COMMAND, losses=1
+                target=target, answer=failure.answer, detail=failure.detail, method=ProbeMethod.COMMAND, losses=1
             )
         case _:
             return ProbeResult(

@@ -26,7 +26,7 @@ from hsmctl.lab_client.values import LabFault, LabOptions
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.explain import explain, load
-from hsmctl.net.io.probe import Patience, TlsProber
+from hsmctl.net.io.probe import ProbeLimits, TlsProber
 from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.endpoint import parse_client
 from hsmctl.net.rules.finding import NetVerdict
@@ -68,7 +68,7 @@ class NetLab:
     def probed(self) -> dict[str, ProbeAnswer]:
         """The result of probing from the client host, for each zone."""
         hsmctl, cluster = self.hsmctl, self.live.cluster()
-        prober = TlsProber(hsmctl.clock, hsmctl.context.customer_ca, Patience(open=0.5, losses=1))
+        prober = TlsProber(hsmctl.clock, hsmctl.context.customer_ca, ProbeLimits(open=0.5, losses=1))
         hsmctl.outside[TlsProber] = prober
         probes = hsmctl.use(NetProbes)
         names = [entry.name for entry in hsmctl.context.clients if entry.host]
