@@ -11,7 +11,7 @@ from hsmctl.connection import Service
 from hsmctl.host.approval import SigningKey
 from hsmctl.key.certificates import KeyCertificates
 from hsmctl.key.rules.algorithm_options import SignatureOptions
-from hsmctl.key.signatures import KeyUse
+from hsmctl.key.signatures import KeySignatures
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 from hsmctl.token.rules.replica import Replica
@@ -48,7 +48,7 @@ class SigningKeyOpener(Service):
 
         def sign(digest: bytes) -> bytes:
             options = SignatureOptions(algorithm="ecdsa" if is_ec else "rsa-pkcs", der=is_ec, prehashed=True)
-            return self.use(KeyUse).sign((replica,), name, [digest], options, seconds=_SECONDS).signature
+            return self.use(KeySignatures).sign((replica,), name, [digest], options, seconds=_SECONDS).signature
 
         return SigningKey(public.decode(), sign)
 

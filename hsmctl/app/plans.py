@@ -27,7 +27,7 @@ _PLAYBOOKS: Mapping[str, tuple[str, str]] = {
     "cluster": ("hsmctl.initialization.playbook", "AllClusterSteps"),
     "cluster up": ("hsmctl.initialization.up_playbook", "UpSteps"),
     "integration": ("hsmctl.integration.plans", "IntegrationPlans"),
-    "key": ("hsmctl.key.playbook", "KeySteps"),
+    "key": ("hsmctl.key.playbook", "KeyPlaybook"),
     "kms": ("hsmctl.kms.playbook", "KmsSteps"),
     "mtls": ("hsmctl.access.mtls", "MutualTls"),
     "quorum": ("hsmctl.access.quorum", "Quorums"),

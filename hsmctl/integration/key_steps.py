@@ -24,7 +24,8 @@ from hsmctl.integration.rules.libraries import check_algorithm
 from hsmctl.integration.rules.options import KEY_TYPES, IntegrationOptions, check_form
 from hsmctl.integration.rules.steps import IntegrationAction
 from hsmctl.integration.service_keys import SECONDS, ServiceKeys, find_replicas, name_of
-from hsmctl.key.certificates import CertificateIssuer, KeyCertificates
+from hsmctl.key.certificate_issuer import CertificateIssuer
+from hsmctl.key.certificates import KeyCertificates
 from hsmctl.key.io.certificates import alternative_names
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.subjects import parse_subject

@@ -15,7 +15,7 @@ from hsmctl.token.rules.mechanism import Speed, TokenFacts
 from hsmctl.token.rules.replica import Replica
 
 
-class KeyBench(Service):
+class KeyBenchmark(Service):
     """Measures tokens."""
 
     def facts(self, replicas: Sequence[Replica], seconds: float) -> TokenFacts:

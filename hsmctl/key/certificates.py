@@ -16,15 +16,12 @@ from hsmctl.key.io.certificates import (
     self_signed_certificate,
     signing_request,
 )
-from hsmctl.key.io.issuing import CheckedRequest
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.key_pairs import known_public_key, named_alike, own_public_key, public_key_of, signer
-from hsmctl.key.rules.issuing import CertificateOrder, IssuedCertificate
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import CertificateFacts, Imported, Subject
 from hsmctl.token.rules.key_name import KeyName
-from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import find_one
 
@@ -197,37 +194,6 @@ class KeyCertificates(Service):
 
         facts = certificate_facts(bytes(certificate.template["value"]))
         return datetime.fromisoformat(facts.not_before) <= self.clock.now(), facts.not_after
-
-
-class CertificateIssuer(Service):
-    """A CA on a token. No certificate is returned before the journal has it."""
-
-    def issue(
-        self,
-        replicas: Sequence[Replica],
-        name: KeyName,
-        csr: bytes,
-        order: CertificateOrder,
-        *,
-        ca_file: bytes = b"",
-        seconds: float,
-    ) -> IssuedCertificate:
-        """Sign a request with the named key. `ca_file` holds the CA's certificate or chain; by default the token does.
-
-        Raises:
-            UsageError: A file holds something else, or a name is missing.
-            Conflict: The request is not valid, or the CA's certificate is another key's or does not permit it.
-        """
-        request, certificates = CheckedRequest(csr, order), self.use(KeyCertificates)
-        given = KeyFormats().certificates(ca_file) if ca_file else []
-        with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
-            key = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
-            own = certificates.own_certificate(token, key, given or certificates.stored_for(replica, token, key))
-            chain = [bytes(each.template["value"]) for each in (own, *given)]
-            issued = request.issue(chain, signer(token, key), self.clock.now())
-        fields = {"on": replica.name, "key": uri_of(key.identity), "profile": order.profile, "names": issued.names}
-        self.journal.append("certificate-issued", {**fields, "certificate": issued.facts})
-        return issued
 
 
 def _stored(token: Token, key: Key) -> StoredCertificate:

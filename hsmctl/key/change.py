@@ -24,7 +24,7 @@ from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
-from hsmctl.key.cluster_attributes import KeyAttributes
+from hsmctl.key.cluster_attributes import ClusterAttributes
 from hsmctl.key.lint import KeyLinter
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import (
@@ -293,7 +293,7 @@ class KeyChange(Service):
     ) -> Plan:
         """A plan that changes attributes: over PKCS#11, or for a cluster with cloudhsm-cli."""
         if replica.cluster_id:
-            steps, must = self.use(KeyAttributes).add_references(replica, steps)
+            steps, must = self.use(ClusterAttributes).add_references(replica, steps)
             return self.make_plan(title, scope, replica, steps, must, warnings)
         what = f"{replica.name} can change attributes over PKCS#11"
         offered = Precondition(what=what, holds=True, grade=Grade.INFERRED, why="it is not a CloudHSM")
@@ -316,7 +316,7 @@ class KeyChange(Service):
         if (reference := ChangeInputs.of(step.inputs).reference) is not None:
             replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
             self._record_change(step)
-            self.use(KeyAttributes).set(replica, reference, key.identity, wanted)
+            self.use(ClusterAttributes).set(replica, reference, key.identity, wanted)
         else:
             with self.use(PlannedTokens).opened_for(step, results) as (_, token):
                 self._record_change(step)

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
 
 
-class KeyAttributes(Service):
+class ClusterAttributes(Service):
     """Changes attributes with cloudhsm-cli."""
 
     def add_references(

@@ -47,7 +47,7 @@ from hsmctl.key.rules.copy_rules import (
     with_serials,
 )
 from hsmctl.key.rules.rights import as_words, restrictions_of
-from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap
+from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import ORDER_BYTES
 from hsmctl.token.rules.key import CLASS_NUMBERS, Key, ProofKind
@@ -126,8 +126,8 @@ class KeyCopy(Service):
         return {KeyAction.COPY_KEY: Runner(run=self._run, look=self._look, uses=token_uses, upgrade=with_serials)}
 
     @property
-    def _transport(self) -> KeyTransport:
-        return self.use(KeyTransport)
+    def _transport(self) -> TransportKeys:
+        return self.use(TransportKeys)
 
     def _seen(self, end: CopyEnd, name: str) -> tuple[TokenContent, dict[str, str]]:
         """The content of a token, and the inputs that identify it."""

@@ -15,7 +15,7 @@ from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.new_keys import check_name_is_free, narrowed
 from hsmctl.key.refusals import explained_use
 from hsmctl.key.rules.import_templates import KINDS, ImportOptions, import_attributes
-from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap
+from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_data import Peer, Value
@@ -57,7 +57,7 @@ class KeyDerive(Service):
     def _through_wrapping(self, replica: Replica, token: Token, key: Key, how: Mechanism, size: int) -> bytes:
         """On CloudHSM a derived key is always sensitive, so it is wrapped with a transport key of a known value."""
         self.connection.check_may_write()
-        transport, known = self.use(KeyTransport), secrets.token_bytes(32)
+        transport, known = self.use(TransportKeys), secrets.token_bytes(32)
         transport.delete_leftovers(replica, token)
         with transport.temporary(replica, token) as name:
             names: dict[str, Value] = {"label": name.label, "id": name.key_id}

@@ -17,7 +17,7 @@ from hsmctl.key.new_keys import check_name_is_free, narrowed
 from hsmctl.key.refusals import explain_unsupported_type, explained_storage, explained_use, missing_attributes_error
 from hsmctl.key.rules.algorithm_options import check_key_type
 from hsmctl.key.rules.import_templates import KINDS, ImportOptions, import_attributes, import_template, public_template
-from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap, by_token_name, parse_wrapped_file, wrapped_file
+from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap, by_token_name, parse_wrapped_file, wrapped_file
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import GCM_IV_BYTES, new_iv
 from hsmctl.token.rules.key import Key, KeyKind, ObjectClass
@@ -48,7 +48,7 @@ _KIND = ("class", "key_type")
 _EDWARDS, _MONTGOMERY = 0x40, 0x41
 
 
-class KeyMove(Service):
+class KeyImportExport(Service):
     """Moves single keys between files and a token."""
 
     def import_object(
@@ -68,7 +68,7 @@ class KeyMove(Service):
         def work(replica: Replica, token: Token) -> Key:
             check_name_is_free(token, replica, wanted, imported.object_class)
             _check_same_pair(replica, token, imported, wanted)
-            self.use(KeyTransport).delete_leftovers(replica, token)
+            self.use(TransportKeys).delete_leftovers(replica, token)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "class": imported.object_class}
             self.journal.append("key-import", {**fields, "algorithm": imported.says, "break_glass": break_glass})
             with (
@@ -201,7 +201,7 @@ class KeyMove(Service):
 
     def _unsealed(self, replica: Replica, token: Token, imported: Imported, template: Mapping[str, Value]) -> Key:
         """Wrap the key here with a temporary key pair of the token, and unwrap it there."""
-        facts, transport = token.objects.describe(), self.use(KeyTransport)
+        facts, transport = token.objects.describe(), self.use(TransportKeys)
         wrap, hash_name = aes_key_wrap(facts), oaep_hash(facts)
         kept = {name: value for name, value in template.items() if name not in imported.template or name in _KIND}
         with transport.temporary(replica, token) as name:

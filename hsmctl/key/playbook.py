@@ -6,20 +6,27 @@ from hsmctl.change.operations import Playbook
 from hsmctl.connection import Service
 from hsmctl.key.change import KeyChange
 from hsmctl.key.copy import KeyCopy
-from hsmctl.key.replicate import KeyReplication
+from hsmctl.key.replication import KeyReplication
 from hsmctl.key.replication_check import ReplicationCheck
-from hsmctl.key.rotation import KeyRotate
+from hsmctl.key.rotation import KeyRotation
 from hsmctl.key.share import KeyShare
 
 
-class KeySteps(Service):
+class KeyPlaybook(Service):
     """The steps of this area."""
 
     def playbook(self) -> Playbook:
         """The steps of all plans for keys."""
         use = self.use
-        parts = use(KeyChange), use(KeyCopy), use(ReplicationCheck), use(KeyReplication), use(KeyRotate), use(KeyShare)
+        parts = (
+            use(KeyChange),
+            use(KeyCopy),
+            use(ReplicationCheck),
+            use(KeyReplication),
+            use(KeyRotation),
+            use(KeyShare),
+        )
         return Playbook(
             {action: runner for part in parts for action, runner in part.runners.items()},
-            {**use(KeyChange).readers, **use(KeyRotate).readers},
+            {**use(KeyChange).readers, **use(KeyRotation).readers},
         )

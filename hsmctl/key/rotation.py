@@ -67,7 +67,7 @@ class _Access:
     warnings: tuple[str, ...] = ()
 
 
-class KeyRotate(Service):
+class KeyRotation(Service):
     """Plans and runs rotations."""
 
     def plan(self, scope: ChangeScope, name: KeyName, label: str, *, disable: bool, seconds: float) -> Plan:

@@ -45,7 +45,7 @@ class Signature:
     signature: bytes
 
 
-class KeyUse(Service):
+class KeySignatures(Service):
     """Makes and verifies signatures and MACs."""
 
     def sign(

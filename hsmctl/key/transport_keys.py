@@ -33,7 +33,7 @@ _KEY_WRAPS = ("CLOUDHSM_AES_KEY_WRAP_ZERO_PAD", "AES_KEY_WRAP_KWP", "AES_KEY_WRA
 _GONE = frozenset(f"CKR_{kind}_HANDLE_INVALID" for kind in ("OBJECT", "KEY", "WRAPPING_KEY", "UNWRAPPING_KEY"))
 
 
-class KeyTransport(Service):
+class TransportKeys(Service):
     """Creates and deletes transport keys."""
 
     def delete_leftovers(self, replica: Replica, token: Token) -> int:

@@ -21,7 +21,7 @@ from hsmctl.connection import Service
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import key_inputs, key_of_inputs
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
-from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap
+from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.kms.io.keys import AwsKmsKeys, ImportParameters
 from hsmctl.kms.keys import KEY_ID, KmsKeyInputs, KmsKeys, check_state, key_id_of, wait_step
 from hsmctl.kms.rules.actions import KmsAction
@@ -164,7 +164,7 @@ class KmsImport(Service):
 
     def _wrapped(self, at: Replica, token: Token, key: Key, kms: ImportParameters, hash_name: str) -> bytes:
         """The wrapped key; the temporary keys on the token are deleted, also after an interrupted run."""
-        transport, oaep = self.use(KeyTransport), Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)
+        transport, oaep = self.use(TransportKeys), Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)
         transport.delete_leftovers(at, token)
         with transport.temporary(at, token) as name:
             numbers = {"modulus": kms.modulus, "public_exponent": kms.exponent}

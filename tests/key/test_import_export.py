@@ -13,7 +13,7 @@ from support.world import aes, connected
 
 from hsmctl.base.errors import DeviceError
 from hsmctl.base.secret import Secret
-from hsmctl.key.import_export import KeyMove
+from hsmctl.key.import_export import KeyImportExport
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.io.agent_tokens import Token
@@ -59,8 +59,8 @@ class OneToken:
         yield cast("Token", self.token)
 
 
-def move(ckr: str = "") -> KeyMove:
-    return connected(tokens=OneToken(ckr)).use(KeyMove)
+def move(ckr: str = "") -> KeyImportExport:
+    return connected(tokens=OneToken(ckr)).use(KeyImportExport)
 
 
 @pytest.mark.parametrize("kind", ["x25519", "ed25519"])

@@ -12,7 +12,7 @@ from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.change import ChangeScope
-from hsmctl.key.rotation import KeyRotate
+from hsmctl.key.rotation import KeyRotation
 from hsmctl.token.rules.key_name import KeyName
 
 
@@ -54,7 +54,7 @@ def test_the_old_key_is_not_disabled_while_one_of_its_users_lacks_the_new_one(sh
     connection = world.hsmctl()
     replicas = connection.replicas(connection.account.only(None))
     scope = ChangeScope(replicas=replicas, cluster_id=CLUSTER, account="", region="")
-    plan = connection.use(KeyRotate).plan(scope, KeyName.parse("payments"), "next", disable=True, seconds=10)
+    plan = connection.use(KeyRotation).plan(scope, KeyName.parse("payments"), "next", disable=True, seconds=10)
     (planned,) = plan.steps[-1].preconditions
     (old,) = world.consoles.cluster.keys
     new_attributes = {"class": "secret-key", "id": f"0x{planned.inputs['new_id']}"}

@@ -13,7 +13,7 @@ from support.world import MemoryJournal, aes, connected
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.secret import Secret
-from hsmctl.key.transport_keys import KeyTransport, by_token_name, parse_wrapped_file, wrapped_file
+from hsmctl.key.transport_keys import TransportKeys, by_token_name, parse_wrapped_file, wrapped_file
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key
@@ -79,11 +79,11 @@ class Vault(FakeObjects):
         return replace(super().describe(), serial=self._serial)
 
 
-def command(journal: MemoryJournal, locks: Path, user: str = "app") -> KeyTransport:
-    return connected(folder=locks, journal=journal).as_user(Login(user, Secret("pin"))).use(KeyTransport)
+def command(journal: MemoryJournal, locks: Path, user: str = "app") -> TransportKeys:
+    return connected(folder=locks, journal=journal).as_user(Login(user, Secret("pin"))).use(TransportKeys)
 
 
-def left_on(vault: Vault, transport: KeyTransport, replica: Replica = ALPHA) -> None:
+def left_on(vault: Vault, transport: TransportKeys, replica: Replica = ALPHA) -> None:
     """Stop a run between creating and deleting a transport key."""
     with transport.reserved() as name:
         transport.begin(replica, vault.token, name)

@@ -15,7 +15,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.benchmark import KeyBench
+from hsmctl.key.benchmark import KeyBenchmark
 from hsmctl.key.commands.import_export import check_change_allowed
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.token.rules.benchmarks import BENCHES, Bench, percentile
@@ -100,7 +100,7 @@ def bench_token(
     A benchmark slows down other clients of the HSM, so it must be confirmed, except in a lab and on software tokens.
     """
     check_change_allowed(session, choice, break_glass)
-    service, replicas = session.connection.use(KeyBench), choice.single_token()
+    service, replicas = session.connection.use(KeyBenchmark), choice.single_token()
     facts = service.facts(replicas, choice.seconds)
     if session.connection.context.kind is not ContextKind.LAB and not is_software(facts):
         wanted = replicas[0].cluster_id[-6:] or replicas[0].name

@@ -26,7 +26,7 @@ from hsmctl.key.commands.import_export import (
     show_imported,
 )
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
-from hsmctl.key.import_export import KeyMove
+from hsmctl.key.import_export import KeyImportExport
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.io.agent_tokens import Token
@@ -178,7 +178,7 @@ def import_certificate(
             "specify the matching key with --key KEY",
         )
     wanted = ImportOptions(label=label.encode(errors="surrogateescape"), key_id=key_id, allow_duplicate=allow_duplicate)
-    made = connection.use(KeyMove).import_object(replicas, imported, wanted, seconds=choice.seconds)
+    made = connection.use(KeyImportExport).import_object(replicas, imported, wanted, seconds=choice.seconds)
     if len(found) > 1:
         session.out.say(f"note: the file has {len(found)} certificates; only the one that matches the key was stored")
     return show_imported(session, choice, CERTIFICATE_IMPORTED, made, imported.says)

@@ -28,8 +28,8 @@ from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.commands.key_table import COLUMNS, RANDOM_COLUMNS, filter_cells, key_row
 from hsmctl.key.commands.token_options import TokenChoice, token_name, with_token_options
 from hsmctl.key.copy import KeyCopy
-from hsmctl.key.replicate import LEFT_OUT, KeyReplication, Replication
-from hsmctl.key.rotation import KeyRotate
+from hsmctl.key.replication import LEFT_OUT, KeyReplication, Replication
+from hsmctl.key.rotation import KeyRotation
 from hsmctl.key.rules.copy_rules import CopyEnd
 from hsmctl.key.rules.share_checks import SharingWanted
 from hsmctl.key.share import KeyShare
@@ -275,7 +275,7 @@ def rotate_key(
 
     def plan() -> Plan:
         scope = _scope(choice, [name])
-        return session.connection.use(KeyRotate).plan(scope, name, label, disable=disable_old, seconds=choice.seconds)
+        return session.connection.use(KeyRotation).plan(scope, name, label, disable=disable_old, seconds=choice.seconds)
 
     return run_change(session, options, plan)
 

@@ -22,7 +22,7 @@ from hsmctl.key.commands.file_output import out_option, write_or_return, written
 from hsmctl.key.commands.generate import parse_id, suggest_after_creation
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
-from hsmctl.key.import_export import KeyMove
+from hsmctl.key.import_export import KeyImportExport
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.import_templates import ImportOptions
@@ -152,7 +152,9 @@ def import_key(
     if imported.purpose and not wanted.purpose and not wanted.attributes:
         wanted = replace(wanted, purpose=imported.purpose)
     check_change_allowed(session, choice, break_glass)
-    key = session.connection.use(KeyMove).import_object(choice.single_token(), imported, wanted, seconds=choice.seconds)
+    key = session.connection.use(KeyImportExport).import_object(
+        choice.single_token(), imported, wanted, seconds=choice.seconds
+    )
     _warn_about_copies(session, imported)
     return show_imported(session, choice, IMPORTED, key, imported.says, wanted)
 
@@ -180,7 +182,7 @@ def export_key(session: Session, choice: TokenChoice, key: str, encoding: str, o
     Private and secret keys leave an HSM only wrapped: use `key wrap`, or `key copy` for another token.
     """
     name = choice.key_name(key)
-    found, data = session.connection.use(KeyMove).public(
+    found, data = session.connection.use(KeyImportExport).public(
         choice.single_token(name.uri), name, encoding, seconds=choice.seconds
     )
     return session.show(

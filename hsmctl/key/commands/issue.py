@@ -14,7 +14,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.certificates import CertificateIssuer
+from hsmctl.key.certificate_issuer import CertificateIssuer
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_or_return
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options

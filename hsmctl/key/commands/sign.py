@@ -24,7 +24,7 @@ from hsmctl.key.commands.file_input import read_all, read_parts, time_for
 from hsmctl.key.commands.file_output import NEW_PATH
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.rules.algorithm_options import SignatureOptions
-from hsmctl.key.signatures import KeyUse
+from hsmctl.key.signatures import KeySignatures
 from hsmctl.token.rules.algorithms import HASHES, SIGNING
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.pkcs11_uri import uri_of
@@ -154,7 +154,7 @@ def verify_file(
     name = choice.key_name(key)
     replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
     raw = read_all(signature, "signature", choice.seconds)
-    why = session.connection.use(KeyUse).why_invalid(
+    why = session.connection.use(KeySignatures).why_invalid(
         replicas, name, read_parts(file, seconds), raw, options, seconds=seconds
     )
     checked = SignatureChecked(key=key, fits=why is None, why=why)
@@ -167,7 +167,9 @@ def _sign(
 
     name = choice.key_name(key)
     replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
-    made = session.connection.use(KeyUse).sign(replicas, name, read_parts(file, seconds), options, seconds=seconds)
+    made = session.connection.use(KeySignatures).sign(
+        replicas, name, read_parts(file, seconds), options, seconds=seconds
+    )
     if out is not None:
         write_output(out, NEW_FILE, made.signature)
     document = SignatureMade(

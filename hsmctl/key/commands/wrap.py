@@ -14,7 +14,7 @@ from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import NEW_PATH, parse_hex, write_file, written_view
 from hsmctl.key.commands.import_export import check_change_allowed, imported_view, show_imported, with_import_options
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
-from hsmctl.key.import_export import KeyMove
+from hsmctl.key.import_export import KeyImportExport
 from hsmctl.key.rules.algorithm_options import only_for
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.key import KeyKind
@@ -78,7 +78,7 @@ def wrap_key(
     """Export a key, wrapped with another key of the same token."""
     check_change_allowed(session, choice, break_glass)
     name, wrapping = choice.key_name(key), choice.key_name(by)
-    made = session.connection.use(KeyMove).wrap(
+    made = session.connection.use(KeyImportExport).wrap(
         choice.of(wrapping.uri).single_token(name.uri),
         name,
         wrapping,
@@ -117,7 +117,7 @@ def unwrap_key(
     check_change_allowed(session, choice, break_glass)
     data, unwrapping = read_all(file, "wrapped key", choice.seconds), choice.key_name(by)
     choice = choice.of(unwrapping.uri)
-    key = session.connection.use(KeyMove).unwrap(
+    key = session.connection.use(KeyImportExport).unwrap(
         choice.single_token(),
         data,
         unwrapping,

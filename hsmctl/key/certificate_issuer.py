@@ -1,0 +1,48 @@
+"""Issues certificates with the key of a CA on a token, and records each in the journal."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from hsmctl.connection import Service
+from hsmctl.key.certificates import KeyCertificates
+from hsmctl.key.io.issuing import CheckedRequest
+from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.key_pairs import signer
+from hsmctl.key.rules.issuing import CertificateOrder, IssuedCertificate
+from hsmctl.token.rules.key import ObjectClass
+from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.pkcs11_uri import uri_of
+from hsmctl.token.rules.replica import Replica
+from hsmctl.token.token_opener import find_one
+
+
+class CertificateIssuer(Service):
+    """A CA on a token. No certificate is returned before the journal has it."""
+
+    def issue(
+        self,
+        replicas: Sequence[Replica],
+        name: KeyName,
+        csr: bytes,
+        order: CertificateOrder,
+        *,
+        ca_file: bytes = b"",
+        seconds: float,
+    ) -> IssuedCertificate:
+        """Sign a request with the named key. `ca_file` holds the CA's certificate or chain; by default the token does.
+
+        Raises:
+            UsageError: A file holds something else, or a name is missing.
+            Conflict: The request is not valid, or the CA's certificate is another key's or does not permit it.
+        """
+        request, certificates = CheckedRequest(csr, order), self.use(KeyCertificates)
+        given = KeyFormats().certificates(ca_file) if ca_file else []
+        with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
+            key = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
+            own = certificates.own_certificate(token, key, given or certificates.stored_for(replica, token, key))
+            chain = [bytes(each.template["value"]) for each in (own, *given)]
+            issued = request.issue(chain, signer(token, key), self.clock.now())
+        fields = {"on": replica.name, "key": uri_of(key.identity), "profile": order.profile, "names": issued.names}
+        self.journal.append("certificate-issued", {**fields, "certificate": issued.facts})
+        return issued
