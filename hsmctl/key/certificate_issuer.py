@@ -36,7 +36,8 @@ class CertificateIssuer(Service):
             UsageError: A file holds something else, or a name is missing.
             Conflict: The request is not valid, or the CA's certificate is another key's or does not permit it.
         """
-        request, certificates = CheckedRequest(csr, order), self.use(KeyCertificates)
+        request = CheckedRequest(csr, order)
+        certificates = self.use(KeyCertificates)
         given = KeyFormats().certificates(ca_file) if ca_file else []
         with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
             key = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)

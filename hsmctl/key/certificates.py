@@ -198,7 +198,8 @@ class KeyCertificates(Service):
 
 def _stored(token: Token, key: Key) -> StoredCertificate:
 
-    der, key_id = token.objects.values(key).get("value", b""), key.identity.key_id
+    der = token.objects.values(key).get("value", b"")
+    key_id = key.identity.key_id
     try:
         facts = certificate_facts(der)
     except UsageError:

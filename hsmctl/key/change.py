@@ -158,7 +158,9 @@ class KeyChange(Service):
         """
         self._check_changeable(scope)
         replica, at, keys, chosen = self.chosen(scope, choose, seconds)
-        steps, uri, disabled = [], exact_uris(keys), disabled_keys(self.journal.records(), at.identity)
+        steps = []
+        uri = exact_uris(keys)
+        disabled = disabled_keys(self.journal.records(), at.identity)
         was_disabled = [key for key in chosen if disabled(key)]
         never_disabled = set(other_halves(was_disabled, keys))
         for key in chosen:
@@ -240,7 +242,8 @@ class KeyChange(Service):
 
         def look(replica: Replica, token: Token) -> ChosenKeys:
             keys = token.inventory().keys
-            identity, inputs = permanent_identity(replica, token), self.use(PlannedTokens).inputs(replica, token)
+            identity = permanent_identity(replica, token)
+            inputs = self.use(PlannedTokens).inputs(replica, token)
             at = ChangedToken(name=replica.name, identity=identity, inputs=inputs)
             return ChosenKeys(replica, at, keys, tuple(choose(keys)))
 
@@ -311,7 +314,8 @@ class KeyChange(Service):
         return None if self._find_same(step, results, key_of_inputs(step.inputs)) else {}
 
     def _change(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        key, wanted = key_of_inputs(step.inputs), attributes_of_inputs(step.inputs)
+        key = key_of_inputs(step.inputs)
+        wanted = attributes_of_inputs(step.inputs)
         yield f"setting {', '.join(wanted)}"
         if (reference := ChangeInputs.of(step.inputs).reference) is not None:
             replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
@@ -324,20 +328,20 @@ class KeyChange(Service):
         return {}
 
     def _record_change(self, step: Step) -> None:
-        key, wanted, change = (
-            key_of_inputs(step.inputs),
-            attributes_of_inputs(step.inputs),
-            ChangeInputs.of(step.inputs),
-        )
+        key = key_of_inputs(step.inputs)
+        wanted = attributes_of_inputs(step.inputs)
+        change = ChangeInputs.of(step.inputs)
         there = {} if change.place is None else {"place": change.place}
         if change.why:
-            at, uses = self.clock.now().isoformat(), " ".join(change.uses)
+            at = self.clock.now().isoformat()
+            uses = " ".join(change.uses)
             self.journal.append(f"key-{change.why}d", {**key_inputs(key), **there, "at": at, "uses": uses})
         if identity_after(key.identity, wanted) != key.identity:
             self.journal.append("key-renamed", {**rename_record(key, wanted), **there})
 
     def _look_changed(self, step: Step, results: StepResults) -> StepResults | None:
-        wanted, key = attributes_of_inputs(step.inputs), key_of_inputs(step.inputs)
+        wanted = attributes_of_inputs(step.inputs)
+        key = key_of_inputs(step.inputs)
         identity = identity_after(key.identity, wanted)
         same = self._find_same(step, results, Key(identity=identity, key_type="", material=key.material))
         flags = {name: value for name, value in wanted.items() if isinstance(value, bool)}
@@ -355,8 +359,11 @@ class KeyChange(Service):
 def _unchanged_halves(left: Sequence[Key], state: str, command: Callable[[Key], str] | None = None) -> str:
     """A warning about the halves of pairs that a plan leaves as they are."""
     if len(left) != 1:
-        return f"the other halves of {len(left)} pairs are {state}; --pair includes them" if left else ""
-    half, later = left[0].identity, f", or run: hsmctl key {command(left[0])}" if command else ""
+        if left:
+            return f"the other halves of {len(left)} pairs are {state}; --pair includes them"
+        return ""
+    half = left[0].identity
+    later = f", or run: hsmctl key {command(left[0])}" if command else ""
     return f"the {HALVES[half.object_class]} key {half} of this pair is {state}; --pair includes it{later}"
 
 
@@ -370,7 +377,9 @@ _ONE_WAY = {
 def _for_good(wanted: Mapping[str, bool | bytes]) -> str:
     """A warning about the changes that cannot be undone."""
     final = {name: value for name, value in wanted.items() if _ONE_WAY.get(name) is value}
-    return f"setting {_told(final)} cannot be undone" if final else ""
+    if final:
+        return f"setting {_told(final)} cannot be undone"
+    return ""
 
 
 def _told(wanted: Mapping[str, bool | bytes]) -> str:
@@ -383,4 +392,6 @@ def _count_or_name(keys: Sequence[Key]) -> str:
     first, *others = group_pairs(keys)
     if others:
         return f"{len(keys)} keys"
-    return f"both halves of {first.key.identity}" if first.public else str(first.key.identity)
+    if first.public:
+        return f"both halves of {first.key.identity}"
+    return str(first.key.identity)

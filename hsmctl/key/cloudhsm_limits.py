@@ -20,7 +20,9 @@ class CloudHsmLimits(Service):
 
     def for_replica(self, replica: Replica) -> CloudHsm | None:
         """The limits of a replica; None if it is another token."""
-        return CloudHsm(replica, lambda: self._is_fips(replica)) if is_cloudhsm(replica) else None
+        if is_cloudhsm(replica):
+            return CloudHsm(replica, lambda: self._is_fips(replica))
+        return None
 
     def _is_fips(self, replica: Replica) -> bool:
         """Only AWS knows the mode. Keys can be used without access to AWS, and then the library has to refuse."""

@@ -80,7 +80,9 @@ def _cli_value(name: str, value: Value) -> str:
     if not isinstance(value, bytes):
         return str(value).lower()
     try:
-        return f"0x{value.hex()}" if name == "id" else value.decode()
+        if name == "id":
+            return f"0x{value.hex()}"
+        return value.decode()
     except UnicodeDecodeError as error:
         raise UsageError(
             f"invalid label {text(value)}", "cloudhsm-cli accepts only UTF-8", "choose another label"
@@ -105,9 +107,13 @@ def _key_of_step(session: CliSession, step: Step) -> ReportedKey:
 
 def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:
     """Whether every HSM has the key, and its owner can change it without approvals."""
-    holds, why, fix = True, "", ""
+    holds = True
+    why = ""
+    fix = ""
     if reported.coverage != FULL:
-        holds, why, fix = False, f"its coverage is {reported.coverage}", "hsmctl sync check --via login"
+        holds = False
+        why = f"its coverage is {reported.coverage}"
+        fix = "hsmctl sync check --via login"
     elif reported.manage_quorum != 0:
         why = f"changing it needs approvals (its manage quorum is {reported.manage_quorum or 'unknown'})"
         fix = f"on a client host: cloudhsm-cli key set-attribute --filter key-reference={reported.reference} --approval"
@@ -133,7 +139,8 @@ def _cli_unavailable(replica: Replica, error: HsmctlError, steps: Sequence[Step]
 
 def _command(step: Step) -> str:
     """The cloudhsm-cli commands for the same change."""
-    key, wanted = key_of_inputs(step.inputs), attributes_of_inputs(step.inputs)
+    key = key_of_inputs(step.inputs)
+    wanted = attributes_of_inputs(step.inputs)
     which = f"attr.label={shell_word(text(key.identity.label))} attr.class={key.identity.object_class}"
     values = {name: text(value) if isinstance(value, bytes) else str(value).lower() for name, value in wanted.items()}
     return "; ".join(

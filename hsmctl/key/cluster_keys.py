@@ -111,7 +111,9 @@ class ClusterKeys(Service):
 def matching(key: Key, reports: Reports) -> Sequence[ReportedKey]:
     """The reports that may be about a key."""
     found = reports.get(key.identity, ())
-    return [each for each in found if _has_fingerprint(each, key.material)] if len(found) > 1 else found
+    if len(found) > 1:
+        return [each for each in found if _has_fingerprint(each, key.material)]
+    return found
 
 
 def _has_fingerprint(key: ReportedKey, material: Material | None) -> bool:

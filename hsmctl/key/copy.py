@@ -91,7 +91,8 @@ class KeyCopy(Service):
         Raises:
             Conflict: No key was chosen.
         """
-        (here, one), (there, other) = self._seen(source, "from"), self._seen(target, "to")
+        (here, one) = self._seen(source, "from")
+        (there, other) = self._seen(target, "to")
         chosen = tuple(choose(here.keys))
         if not chosen:
             raise Conflict("no key to copy", f"no key on {source.replica.name} matches", "hsmctl key list")
@@ -168,14 +169,17 @@ class KeyCopy(Service):
             arrived = _find_one(token, key)
         with self._opened(step, "from") as (source, token):
             listed = _find_unchanged(token, key, source)
-        same, secret = same_fingerprint(listed, arrived), key.identity.object_class in SECRET
+        same = same_fingerprint(listed, arrived)
+        secret = key.identity.object_class in SECRET
         proved = self._prove_equal(step, listed) if secret else None
         if same is False or proved == "":
             why = f"{target.name} has an object with the same class, id and label, but another value"
             raise Conflict(f"cannot copy {key.identity}", why, "hsmctl key show")
         with self._opened(step, "to") as (target, token):
             _check_copy(token, listed, arrived, delete=bool(same) or proved == _PROVED)
-        return _with_proof(results, listed, proved) if proved else {}
+        if proved:
+            return _with_proof(results, listed, proved)
+        return {}
 
     def _copy_secret(self, step: Step, key: Key) -> Wait[Key]:
         """Copy one private or secret key, and return it as the source lists it."""
@@ -221,7 +225,8 @@ class KeyCopy(Service):
 
     def _unwrap(self, target: Replica, token: Token, name: TransportName, wrapped: _WrappedKey) -> bool:
         """Unwrap the key with its original attributes; a copy that differs is deleted. False to try another hash."""
-        facts, listed = token.objects.describe(), wrapped.listed
+        facts = token.objects.describe()
+        listed = wrapped.listed
         _check_free(token, listed, target)
         try:
             between = self._transport.unwrap_aes_key(token, wrapped.sealed, wrapped.hash_name, name)
@@ -255,7 +260,8 @@ class KeyCopy(Service):
         """Give both keys one challenge. The result is a text, also if a key cannot answer; empty if they differ."""
         from hsmctl.token.io.ecdsa import SignatureVerifier
 
-        nonce, readings = secrets.token_bytes(NONCE_BYTES), []
+        nonce = secrets.token_bytes(NONCE_BYTES)
+        readings = []
         for end in ("from", "to"):
             with self._opened(step, end) as (replica, token):
                 readings.append(Reading(replica, Ok(only_related(token.prove(nonce, {listed.identity}), listed))))
@@ -275,12 +281,15 @@ def _with_proof(results: StepResults, key: Key, proved: str) -> StepResults:
     """The result of a proof. That of one key never hides that an earlier key was not proved."""
     if proved != _PROVED:
         return {"proved": proved, "not_proved": ", ".join(filter(None, (results.get("not_proved"), str(key.identity))))}
-    return {} if "not_proved" in results else {"proved": proved}
+    if "not_proved" in results:
+        return {}
+    return {"proved": proved}
 
 
 def _check_earlier_plan(step: Step, here: TokenFacts, there: TokenFacts) -> None:
     """Plans of earlier versions cannot identify a token without a serial number, so check the direction again."""
-    source, target = TokenInputs.at(step.inputs, "from"), TokenInputs.at(step.inputs, "to")
+    source = TokenInputs.at(step.inputs, "from")
+    target = TokenInputs.at(step.inputs, "to")
     if None in (source.token, target.token) and is_software(there) and not is_software(here):
         why = f"{target.name} is a software token"
         raise Conflict("keys of an HSM are not copied to software tokens", why, "abandon the operation")
@@ -289,7 +298,9 @@ def _check_earlier_plan(step: Step, here: TokenFacts, there: TokenFacts) -> None
 def _point_for_nss(token: Token, listed: Key) -> dict[str, Value]:
     """The point of an EC key, which NSS needs to unwrap it; it is the end of the SubjectPublicKeyInfo."""
     size = ORDER_BYTES.get(listed.curve or "") if listed.key_type == "EC" else None
-    return {"nss_db": public_key_of(token, listed)[-1 - 2 * size :]} if size else {}
+    if size:
+        return {"nss_db": public_key_of(token, listed)[-1 - 2 * size :]}
+    return {}
 
 
 def _template(token: Token, listed: Key) -> dict[str, Value]:

@@ -57,7 +57,8 @@ class KeyDerive(Service):
     def _through_wrapping(self, replica: Replica, token: Token, key: Key, how: Mechanism, size: int) -> bytes:
         """On CloudHSM a derived key is always sensitive, so it is wrapped with a transport key of a known value."""
         self.connection.check_may_write()
-        transport, known = self.use(TransportKeys), secrets.token_bytes(32)
+        transport = self.use(TransportKeys)
+        known = secrets.token_bytes(32)
         transport.delete_leftovers(replica, token)
         with transport.temporary(replica, token) as name:
             names: dict[str, Value] = {"label": name.label, "id": name.key_id}
@@ -83,10 +84,12 @@ class KeyDerive(Service):
                 if error.ckr not in _KEPT or "sensitive" not in key.attributes:
                     raise
                 if not (facts := token.objects.describe()).offers(how.name):
-                    what, why = f"{replica.name} does not support HKDF", explain_missing(facts, [how.name], DERIVES)
+                    what = f"{replica.name} does not support HKDF"
+                    why = explain_missing(facts, [how.name], DERIVES)
                     raise DeviceError(what, why, "hsmctl token show", ckr=error.ckr) from error
                 if "derive" not in key.attributes:
-                    why, fix = f"the key has no permission to derive ({error.ckr})", "hsmctl key set KEY derive=true"
+                    why = f"the key has no permission to derive ({error.ckr})"
+                    fix = "hsmctl key set KEY derive=true"
                     raise DeviceError(f"cannot derive with {key.identity}", why, fix, ckr=error.ckr) from error
                 why = f"{key.identity} is sensitive, so the derived secret cannot be read ({error.ckr})"
                 raise DeviceError(

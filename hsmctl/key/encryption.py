@@ -61,7 +61,8 @@ class KeyEncryption(Service):
                 made = _use(token, "encrypt", key, _whole(parts, how, GCM_MOST), how.gcm(_gcm_iv(token, how)))
                 yield made.iv + made.data
             else:
-                iv, run = new_iv(how.algorithm), cbc_encrypted if how.algorithm == "aes-cbc" else ctr_crypted
+                iv = new_iv(how.algorithm)
+                run = cbc_encrypted if how.algorithm == "aes-cbc" else ctr_crypted
                 yield iv
                 yield from run(parts, iv, _one_request(token, "encrypt", key))
 
@@ -94,7 +95,9 @@ def _limit(hsm: CloudHsm, use: str, how: CipherOptions) -> Limit | None:
     """Why CloudHSM cannot do it. Local padding needs only raw RSA."""
     if (use, how.algorithm) == ("encrypt", "aes-gcm") and how.iv_size != GCM_IV_BYTES:
         return _OWN_IV
-    return hsm.using(how.rsa()) if how.algorithm.startswith("rsa") and not how.local_padding else None
+    if how.algorithm.startswith("rsa") and not how.local_padding:
+        return hsm.using(how.rsa())
+    return None
 
 
 def _use(token: Token, use: str, key: Key, data: bytes, mechanism: Mechanism) -> KeyOutput:
@@ -171,7 +174,8 @@ def _binary(parts: Iterable[bytes]) -> Iterator[bytes]:
 
 def _split(parts: Iterable[bytes], size: int) -> tuple[bytes, Iterator[bytes]]:
     """The first `size` bytes, and the rest as it arrives."""
-    some, head = iter(parts), b""
+    some = iter(parts)
+    head = b""
     while len(head) < size:
         part = next(some, None)
         if part is None:

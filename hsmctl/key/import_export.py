@@ -45,7 +45,8 @@ _WRAPS = (ObjectClass.SECRET, ObjectClass.PUBLIC)
 _UNWRAPS = (ObjectClass.SECRET, ObjectClass.PRIVATE)
 
 _KIND = ("class", "key_type")
-_EDWARDS, _MONTGOMERY = 0x40, 0x41
+_EDWARDS = 0x40
+_MONTGOMERY = 0x41
 
 
 class KeyImportExport(Service):
@@ -201,8 +202,10 @@ class KeyImportExport(Service):
 
     def _unsealed(self, replica: Replica, token: Token, imported: Imported, template: Mapping[str, Value]) -> Key:
         """Wrap the key here with a temporary key pair of the token, and unwrap it there."""
-        facts, transport = token.objects.describe(), self.use(TransportKeys)
-        wrap, hash_name = aes_key_wrap(facts), oaep_hash(facts)
+        facts = token.objects.describe()
+        transport = self.use(TransportKeys)
+        wrap = aes_key_wrap(facts)
+        hash_name = oaep_hash(facts)
         kept = {name: value for name, value in template.items() if name not in imported.template or name in _KIND}
         with transport.temporary(replica, token) as name:
             values = transport.create_key_pair(token, name)

@@ -34,7 +34,9 @@ def known_public_key(token: Token, key: Key) -> bytes:
         return b""
     halves = [each for each in beside if each.identity.object_class is ObjectClass.PUBLIC]
     found = _all_shown(token, halves or beside)
-    return found[0] if len(found) == 1 else b""
+    if len(found) == 1:
+        return found[0]
+    return b""
 
 
 def public_key_of(token: Token, key: Key) -> bytes:
@@ -86,7 +88,9 @@ def signer(token: Token, private: Key) -> Sign:
         given = data if how.token_hashes else signature_input(how, [data], prehashed=False)
         with explained_use(token, "sign", private, how.mechanism):
             made = token.uses.use("sign", private, how.mechanism, given).data
-        return KeyFormats().der_signature(made) if how.algorithm == "ecdsa" else made
+        if how.algorithm == "ecdsa":
+            return KeyFormats().der_signature(made)
+        return made
 
     return sign
 
@@ -109,7 +113,9 @@ def _reported_public_key(token: Token, key: Key) -> bytes:
     """The public key that the token's own values join to a key that cannot sign."""
     _, public, joined_by = group_of(key, token.inventory().keys)
     is_sure = len(public) == 1 and joined_by in (JoinedBy.PUBLIC_VALUE, JoinedBy.CHECK_VALUE)
-    return shown_public_key(token, public[0]) if is_sure else b""
+    if is_sure:
+        return shown_public_key(token, public[0])
+    return b""
 
 
 def _proved(token: Token, private: Key, candidates: Iterable[bytes]) -> bytes:

@@ -26,7 +26,8 @@ class KeyLinter(Service):
 
     def judge(self, listing: Listing, replicas: Sequence[Replica], wanted: LintOptions) -> LintResult:
         """Check the keys in a listing; `replicas` are those on which they may have been created."""
-        replica, keys = listing.replica, listing.inventory.keys
+        replica = listing.replica
+        keys = listing.inventory.keys
         born = self.origins(replica, [each.name for each in replicas])
         beside = KeyRecords(now=self.clock.now(), births=born, beyond={} if replica.cluster_id else _NO_CLUSTER)
         alone = judge(keys, wanted, beside)

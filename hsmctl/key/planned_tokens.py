@@ -62,7 +62,8 @@ class PlannedTokens(Service):
         """
         with self.connection.token_opener.opened([self.replica(inputs, cluster_id, end)], seconds) as (replica, token):
             # Plans of earlier versions have the permanent identity, or only the name.
-            exact, permanent = TokenInputs.at(inputs, end).token, inputs.get("place")
+            exact = TokenInputs.at(inputs, end).token
+            permanent = inputs.get("place")
             for planned, identity in ((exact, exact_identity), (permanent, permanent_identity)):
                 if planned is not None and (now := identity(replica, token)) != planned:
                     why = f"the plan was made for {planned}, but it is now {now}"

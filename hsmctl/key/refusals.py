@@ -98,7 +98,8 @@ def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> 
 
 
 def _refused_parameters(facts: TokenFacts, use: str, mechanism: Mechanism) -> _Cause | None:
-    name, other_mask = mechanism.name, mechanism.mgf not in ("", mechanism.hash)
+    name = mechanism.name
+    other_mask = mechanism.mgf not in ("", mechanism.hash)
     local = "; or keep the options and add --local-padding" if use.endswith("crypt") else ""
     if not facts.offers(name) and not facts.offers(f"CLOUDHSM_{name}"):
         return f"the token does not support the mechanism {name}", "list the supported mechanisms: hsmctl token show"
@@ -114,7 +115,9 @@ def _refused_parameters(facts: TokenFacts, use: str, mechanism: Mechanism) -> _C
     if name == "AES_GCM":
         asked = f"an IV of {len(mechanism.iv) or 12} bytes with a tag of {mechanism.tag_bits} bits"
         return f"the token does not support {asked}", "the usual lengths are 12 bytes and 128 bits"
-    return _cloudhsm_setting(name) if facts.is_cloudhsm and use != "sign" else None
+    if facts.is_cloudhsm and use != "sign":
+        return _cloudhsm_setting(name)
+    return None
 
 
 def _cloudhsm_setting(mechanism: str) -> _Cause | None:
@@ -161,10 +164,8 @@ def explain_unsupported_type(replica: Replica, token: Token, kind: KeyKind | Non
     """
     facts = token.objects.describe()
     if kind is KeyKind.ED25519 and facts.is_cloudhsm:
-        why, hint = (
-            f"CloudHSM cannot import Ed25519 keys ({error.ckr})",
-            "create one there: hsmctl key generate ED25519",
-        )
+        why = f"CloudHSM cannot import Ed25519 keys ({error.ckr})"
+        hint = "create one there: hsmctl key generate ED25519"
         raise DeviceError(f"{replica.name} does not accept {kind} keys", why, hint, ckr=error.ckr) from error
     if kind is KeyKind.EC and error.ckr in _NO_CURVE:
         why = f"it does not support the key's curve ({error.ckr})"

@@ -73,8 +73,10 @@ class KeyReplication(Service):
         """
         if way.source == way.clone:
             raise UsageError("cannot replicate", f"--from and --to both mean {way.source}", "hsmctl cluster list")
-        source, clone = self._content(way, way.source), self._content(way, way.clone)
-        user, visible = self._login(way, way.source).user.lower(), list(source.keys.values())
+        source = self._content(way, way.source)
+        clone = self._content(way, way.clone)
+        user = self._login(way, way.source).user.lower()
+        visible = list(source.keys.values())
         chosen = rules.chosen_keys(visible, choose) if choose else visible
         if choose and not chosen:
             raise Conflict("no key to copy", f"no key on {way.source} matches", "hsmctl key list")
@@ -157,7 +159,8 @@ class KeyReplication(Service):
         """
         way = Replication.of(step.inputs)
         yield "listing the keys of both clusters"
-        source, clone = self._content(way, way.source), self._content(way, way.clone)
+        source = self._content(way, way.source)
+        clone = self._content(way, way.clone)
         rules.check_reached(clone).check()
         keys = [source.keys[name] for name in way.items if name in source.keys]
         if wrong := [key_name(key) for key in keys if not rules.is_replicated(key, clone)]:
@@ -173,7 +176,8 @@ class KeyReplication(Service):
         return results | ({"next": compare} if readable else {})
 
     def _content(self, way: Replication, cluster_id: str) -> ClusterContent:
-        cluster, login = self.account.anywhere(cluster_id), self._login(way, cluster_id)
+        cluster = self.account.anywhere(cluster_id)
+        login = self._login(way, cluster_id)
         with self._console(way, cluster_id) as console:
             users = {user.name: user for user in console.users()}
             keys: Sequence[ReportedKey] = ()
@@ -201,7 +205,8 @@ class KeyReplication(Service):
     @contextmanager
     def _both(self, way: Replication) -> Iterator[CliSession]:
         """A session that is logged in to both clusters. The passwords can differ."""
-        role, clusters = Role.ADMIN if way.admin else Role.CRYPTO_USER, (way.source, way.clone)
+        role = Role.ADMIN if way.admin else Role.CRYPTO_USER
+        clusters = (way.source, way.clone)
         if way.admin:
             here, there = (self._admin_login(way, name) for name in clusters)
         else:

@@ -67,7 +67,8 @@ class ReplicationCheck(Service):
             Conflict: The HSM that the keys were copied to does not list them.
             Partial: Another HSM does not list them in time, or cannot be read, or evidence that is needed is missing.
         """
-        inputs, service = _CheckInputs.of(step.inputs), self.use(Keys)
+        inputs = _CheckInputs.of(step.inputs)
+        service = self.use(Keys)
         cluster_id = inputs.to_cluster
         first = self.connection.replica(inputs.to, cluster_id)
         replicas = self.connection.replicas(self.account.cluster(cluster_id))
@@ -80,7 +81,8 @@ class ReplicationCheck(Service):
             why = f"present on {', '.join(seen.seen_on) or 'none'}; timed out waiting for {', '.join(seen.missing_on)}"
             raise Partial(what, why, f"hsmctl sync check {cluster_id}")
         # Being listed is a report by the HSM, not a proof.
-        results, coverage = {"seen_on": f"{', '.join(seen.seen_on)} (reported)"}, seen.coverage
+        results = {"seen_on": f"{', '.join(seen.seen_on)} (reported)"}
+        coverage = seen.coverage
         if coverage is None:
             return results
         if seen.late or (inputs.needed_for and not coverage.everywhere):

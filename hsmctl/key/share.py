@@ -54,10 +54,12 @@ class KeyShare(Service):
             why = f"only CloudHSM shares keys between users, and {scope.replicas[0].name} names no cluster"
             raise UsageError(f"cannot {wanted.verb} keys", why, "hsmctl token list")
         replica, at, keys, chosen = self.use(KeyChange).chosen(scope, choose, seconds)
-        owner, named = self.connection.login(replica).user.lower(), set(chosen)
+        owner = self.connection.login(replica).user.lower()
+        named = set(chosen)
         halves = [each for key, public, _ in group_pairs(keys) if key in named for each in public if each not in named]
         with self.use(ClusterKeys).session(replica, seconds) as (console, session):
-            users, connected = console.users(), len(console.hsms())
+            users = console.users()
+            connected = len(console.hsms())
             reports = [only_report(session, key) for key in chosen]
             reports += [
                 each[0] for key in halves if len(each := _reports(session, key)) == 1 and owner in each[0].owners
@@ -91,7 +93,8 @@ class KeyShare(Service):
 
     def _run(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """A token is valid only in its session, which therefore has no time limit as a whole."""
-        inputs, shared = ShareInputs.of(step.inputs), step.action == KeyAction.SHARE_KEY
+        inputs = ShareInputs.of(step.inputs)
+        shared = step.action == KeyAction.SHARE_KEY
         replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
         login = self.connection.login(replica)
         yield f"logging in as {login.user}"
@@ -110,7 +113,8 @@ class KeyShare(Service):
                 path=inputs.bundle,
                 key_reference=key.reference,
             )
-            needed, able = approvals(key.manage_quorum or 0), key_approvers(key, console.users())
+            needed = approvals(key.manage_quorum or 0)
+            able = key_approvers(key, console.users())
             approval = yield from self.use(Approvals).collect(session, request, needed, able)
             (session.share_key if shared else session.unshare_key)(key.reference, inputs.with_user, approval)
             if not is_as_wanted(by_reference(session, key.reference), inputs.with_user, shared=shared):
@@ -139,7 +143,9 @@ def _uses(step: Step, results: StepResults) -> Uses:
 
 def _reports(session: CliSession, key: Key) -> Sequence[ReportedKey]:
     is_key = key.identity.object_class in _KEYS
-    return matching(key, {key.identity: reported_keys(session, key.identity)}) if is_key else ()
+    if is_key:
+        return matching(key, {key.identity: reported_keys(session, key.identity)})
+    return ()
 
 
 def only_report(session: CliSession, key: Key) -> ReportedKey:

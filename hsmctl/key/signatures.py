@@ -108,11 +108,9 @@ class KeySignatures(Service):
                 return None
         if forms and _form(how) not in forms:
             return f"it was made with other options: {forms[0].options}"
-        return (
-            "the data differs from what was signed"
-            if forms
-            else "wrong key or hash, or the data or signature was modified"
-        )
+        if forms:
+            return "the data differs from what was signed"
+        return "wrong key or hash, or the data or signature was modified"
 
     def _check_mask(self, replicas: Sequence[Replica], what: str, options: SignatureOptions) -> None:
         pss = Mechanism(name="RSA_PKCS_PSS", hash=options.digest, mgf=options.mgf)
@@ -158,8 +156,11 @@ def _token_input(
             raise UsageError("the data is too long", why, "use the file's checksum instead: sha256sum FILE")
         return data
     some = iter(parts)
-    first, second = next(some, b""), next(some, None)
-    return first if second is None else chain((first, second), some)
+    first = next(some, b"")
+    second = next(some, None)
+    if second is None:
+        return first
+    return chain((first, second), some)
 
 
 def _longest_input(token: Token, how: Signing) -> int:
@@ -175,13 +176,17 @@ def _signature_size(key: Key, how: Signing) -> int:
         return ((key.bits or 0) + 7) // 8
     if how.algorithm == "hmac":
         return hash_size(how.hash)
-    return BLOCK if how.algorithm == "cmac" else 2 * ORDER_BYTES.get(key.curve or "", 0)
+    if how.algorithm == "cmac":
+        return BLOCK
+    return 2 * ORDER_BYTES.get(key.curve or "", 0)
 
 
 def _rsa_forms(token: Token, key: Key, signature: bytes) -> list[SignatureForm]:
     values = token.objects.values(key) if key.key_type == "RSA" else {}
     modulus, exponent = (int.from_bytes(values.get(name, b"")) for name in ("modulus", "public_exponent"))
-    return signature_forms(modulus, exponent, signature) if modulus else []
+    if modulus:
+        return signature_forms(modulus, exponent, signature)
+    return []
 
 
 def _form(how: Signing) -> SignatureForm:

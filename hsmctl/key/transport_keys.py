@@ -189,7 +189,9 @@ def by_token_name(facts: TokenFacts, mechanism: Mechanism) -> Mechanism:
 
 def wrapped_file(mechanism: Mechanism, made: KeyOutput) -> bytes:
     """The file content for a wrapped key: for standard GCM the IV comes first, as in CloudHSM's own mechanism."""
-    return made.iv + made.data if mechanism.name == "AES_GCM" else made.data
+    if mechanism.name == "AES_GCM":
+        return made.iv + made.data
+    return made.data
 
 
 def parse_wrapped_file(mechanism: Mechanism, data: bytes) -> tuple[Mechanism, bytes]:

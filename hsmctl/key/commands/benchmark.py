@@ -100,7 +100,8 @@ def bench_token(
     A benchmark slows down other clients of the HSM, so it must be confirmed, except in a lab and on software tokens.
     """
     check_change_allowed(session, choice, break_glass)
-    service, replicas = session.connection.use(KeyBenchmark), choice.single_token()
+    service = session.connection.use(KeyBenchmark)
+    replicas = choice.single_token()
     facts = service.facts(replicas, choice.seconds)
     if session.connection.context.kind is not ContextKind.LAB and not is_software(facts):
         wanted = replicas[0].cluster_id[-6:] or replicas[0].name

@@ -167,7 +167,9 @@ def import_certificate(
     )
     name = None if key is None else choice.key_name(key)
     choice = choice.of(name.uri) if name else choice
-    replicas, key_id, imported = choice.single_token(), b"", found[0]
+    replicas = choice.single_token()
+    key_id = b""
+    imported = found[0]
     if name:
         owner, imported = connection.use(KeyCertificates).of_key(replicas, name, found, seconds=choice.seconds)
         key_id = owner.identity.key_id
@@ -193,7 +195,8 @@ def import_certificate(
 @with_token_options
 def export_certificate(session: Session, choice: TokenChoice, key: str, encoding: str, out: Path | None) -> int:
     """Export a certificate from the token."""
-    name, connection = choice.key_name(key), session.connection
+    name = choice.key_name(key)
+    connection = session.connection
     classes = (ObjectClass.CERTIFICATE,)
 
     def look(at: Replica, token: Token) -> bytes:
@@ -242,7 +245,9 @@ def _list_lines(found: CertificateList, page: Page) -> Iterator[str]:
 
 
 def _issuer(shown: TokenCertificateRow) -> str:
-    return "self-signed" if shown.issuer == shown.subject else brief(shown.issuer)
+    if shown.issuer == shown.subject:
+        return "self-signed"
+    return brief(shown.issuer)
 
 
 CERTIFICATES: View[CertificateList] = View(
@@ -253,7 +258,8 @@ CERTIFICATES: View[CertificateList] = View(
     items=lambda found: found.certificates,
     nothing="no certificates are visible to this user",
 )
-REQUESTED, SELFSIGNED = written_view("key.csr@1"), written_view("key.selfsign@1")
+REQUESTED = written_view("key.csr@1")
+SELFSIGNED = written_view("key.selfsign@1")
 CERTIFICATE_EXPORTED = written_view("key.cert.export@1")
 CERTIFICATE_IMPORTED = imported_view("key.cert.import@1")
 

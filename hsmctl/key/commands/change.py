@@ -409,13 +409,17 @@ def _one_key(name: KeyName, keys: Sequence[Key]) -> Key:
 def _whole_key(name: KeyName, keys: Sequence[Key]) -> Key:
     """As `_one_key`, but the public key of a pair stands for its private key."""
     key = _one_key(name, keys)
-    return key if name.names_one_half else group_of(key, keys).key
+    if name.names_one_half:
+        return key
+    return group_of(key, keys).key
 
 
 def _one_of_equal_keys(name: KeyName, keys: Sequence[Key]) -> Key:
     """As `_one_key`; of keys that nothing distinguishes, any: a new label is what tells them apart."""
     matching = [each for each in keys if name.fits(each)]
-    return matching[0] if matching and name.uri.is_shared and name.uri.object_class else _one_key(name, keys)
+    if matching and name.uri.is_shared and name.uri.object_class:
+        return matching[0]
+    return _one_key(name, keys)
 
 
 def _token_of_all(choice: TokenChoice, names: Sequence[KeyName]) -> TokenChoice:

@@ -140,7 +140,8 @@ def derive_secret(
         raise UsageError(
             "cannot choose an output", "choose either a file or, with HKDF, a new key", "--out FILE, or --label NAME"
         )
-    name, connection = choice.key_name(key), session.connection
+    name = choice.key_name(key)
+    connection = session.connection
     replicas = choice.single_token(name.uri)
     connection.break_glass = break_glass
     if peer:

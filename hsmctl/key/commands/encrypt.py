@@ -113,7 +113,8 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
     The default time limit grows by a second for each MiB.
     """
     name = choice.key_name(key)
-    replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
+    replicas = choice.single_token(name.uri)
+    seconds = time_for(file, choice.seconds)
     made = session.connection.use(KeyEncryption).encrypt(
         replicas, name, read_parts(file, seconds), how, seconds=seconds
     )
@@ -136,7 +137,8 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
 def decrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out: Path, how: CipherOptions) -> int:
     """Decrypt a file. The output file (mode 0600) appears only when decryption is complete."""
     name = choice.key_name(key)
-    replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
+    replicas = choice.single_token(name.uri)
+    seconds = time_for(file, choice.seconds)
     made = session.connection.use(KeyEncryption).decrypt(
         replicas, name, read_parts(file, seconds), how, seconds=seconds
     )

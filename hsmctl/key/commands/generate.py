@@ -103,7 +103,8 @@ def generate_key(
     allow_duplicate: bool,
 ) -> int:
     """Create a key for one purpose, and check that every HSM has it."""
-    kind_of_key, told = KeyKind(kind.lower()), parse_attributes(named)
+    kind_of_key = KeyKind(kind.lower())
+    told = parse_attributes(named)
     attributes = attributes_for(kind_of_key, Purpose(purpose) if purpose else None, told)
     spec = _spec(kind_of_key, size, label, key_id, attributes, extractable=extractable)
     session.connection.break_glass = break_glass
@@ -166,7 +167,9 @@ def parse_id(text: str | None) -> bytes:
     Raises:
         UsageError: The value is not hexadecimal.
     """
-    return parse_hex("--id", text) if text else secrets.token_bytes(8)
+    if text:
+        return parse_hex("--id", text)
+    return secrets.token_bytes(8)
 
 
 def created_document(made: CreatedKeys) -> KeyMade:

@@ -248,5 +248,6 @@ def imported_view(schema: str) -> View[ImportedKey]:
     return View(schema=schema, document=ImportedKey, lines=_imported_lines, names=lambda brought: [brought.key.uri])
 
 
-IMPORTED, EXPORTED = imported_view("key.import@1"), written_view("key.export@1")
+IMPORTED = imported_view("key.import@1")
+EXPORTED = written_view("key.export@1")
 verbs = (import_key, export_key)

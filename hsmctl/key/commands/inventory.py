@@ -52,7 +52,8 @@ class KeyInventory:
 def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
     """Count the objects on a token by type. With -o csv or cyclonedx, export every object."""
     listing = session.connection.use(Keys).list(choice.replicas(), seconds=choice.seconds)
-    label, seen = choice.label(listing.replica), listing.inventory
+    label = choice.label(listing.replica)
+    seen = listing.inventory
     found = KeyInventory(
         replica=listing.replica.name,
         user=seen.user,

@@ -107,7 +107,8 @@ def issue_certificate(
     Only the public key, the subject and the alternative names are taken from the request; --for decides what the
     certificate permits. It never expires after its CA, and it is recorded in the journal.
     """
-    name, profile = choice.key_name(key), CertificateProfile(purpose)
+    name = choice.key_name(key)
+    profile = CertificateProfile(purpose)
     order = CertificateOrder(
         profile=profile, days=days, subject=subject, hosts=hosts, path_length=path_length, hash=digest or ""
     )

@@ -138,4 +138,6 @@ def key_table(keys: Sequence[KeyRow], page: Page, sharing: Mapping[str, KeyShari
 
 def fingerprint(shown: KeyRow) -> str:
     """The fingerprint's kind and value, or a dash."""
-    return f"{shown.fingerprint_kind} {shown.fingerprint.hex()}" if shown.fingerprint else "–"
+    if shown.fingerprint:
+        return f"{shown.fingerprint_kind} {shown.fingerprint.hex()}"
+    return "–"

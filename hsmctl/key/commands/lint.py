@@ -201,7 +201,9 @@ def _step_lines(steps: str) -> Iterator[str]:
 def _shared_step(rule: RuleRow, rows: Sequence[LintRow]) -> str:
     """The next step that these keys share, or the rule's own with KEY as a placeholder."""
     steps = {shown.fix for shown in rows}
-    return steps.pop() if len(steps) == 1 else RULES[rule.rule].fix
+    if len(steps) == 1:
+        return steps.pop()
+    return RULES[rule.rule].fix
 
 
 def _mark(found: KeyLint) -> Mark:

@@ -182,7 +182,9 @@ def _key_or_pair(token: Token, name: KeyName, where: str) -> Key:
 def _with_other_half(shown: KeyShown, key: Key, keys: Sequence[Key]) -> KeyShown:
     private, public, joined_by = group_of(key, keys)
     others = [private] if key in public else public
-    return replace(shown, other_half=exact_uris(keys)(others[0]), joined_by=joined_by) if len(others) == 1 else shown
+    if len(others) == 1:
+        return replace(shown, other_half=exact_uris(keys)(others[0]), joined_by=joined_by)
+    return shown
 
 
 def _sharing(
@@ -212,7 +214,8 @@ def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, shar
     keys = sorted(inventory.keys, key=_SORTS[sort])
     rows = key_rows(keys, label)
     kept = [each for each in rows if wanted.keeps(searchable(filter_cells(each)))] if wanted else rows
-    known, why = None, None
+    known = None
+    why = None
     if kept and listing.replica.cluster_id and (sharing or choice.session.out.format is Format.WIDE):
         known, why = _sharing(choice, listing.replica, keys, rows)
         known = known and {row.uri: known[row.uri] for row in kept[:limit] if row.uri in known}
@@ -255,7 +258,9 @@ def _shown_lines(found: KeyShown, page: Page) -> list[str]:
 
 
 def _short(value: bytes, width: int | None) -> str:
-    return value.hex() if width is None else shortened(value.hex(), width)
+    if width is None:
+        return value.hex()
+    return shortened(value.hex(), width)
 
 
 def _names(keys: Sequence[KeyRow]) -> list[str]:

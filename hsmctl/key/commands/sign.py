@@ -152,7 +152,8 @@ def verify_file(
 ) -> int:
     """Check a signature or MAC with the key on the token. Exit code 1 if it is not valid."""
     name = choice.key_name(key)
-    replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
+    replicas = choice.single_token(name.uri)
+    seconds = time_for(file, choice.seconds)
     raw = read_all(signature, "signature", choice.seconds)
     why = session.connection.use(KeySignatures).why_invalid(
         replicas, name, read_parts(file, seconds), raw, options, seconds=seconds
@@ -166,7 +167,8 @@ def _sign(
 ) -> int:
 
     name = choice.key_name(key)
-    replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
+    replicas = choice.single_token(name.uri)
+    seconds = time_for(file, choice.seconds)
     made = session.connection.use(KeySignatures).sign(
         replicas, name, read_parts(file, seconds), options, seconds=seconds
     )

@@ -82,11 +82,13 @@ class TokenDoctor:
 @with_token_options
 def list_tokens(session: Session, choice: TokenChoice) -> int:
     """List the tokens of the context. In a lab, its HSMs are listed too."""
-    replicas, clock = choice.all(), session.connection.clock
+    replicas = choice.all()
+    clock = session.connection.clock
     for replica in replicas:  # prompts do not count for the time limit
         with suppress(UsageError, Conflict, Unreachable):  # the token's row names the cause
             session.connection.login(replica)
-    end, last = clock.monotonic() + choice.seconds, len(replicas) - 1
+    end = clock.monotonic() + choice.seconds
+    last = len(replicas) - 1
     rows = tuple(_row(session, each, time_share(end, clock, last - index)) for index, each in enumerate(replicas))
     failed = any(shown.error for shown in rows)
     return session.show(TOKENS, rows, code=ExitCode.PARTIAL if failed else ExitCode.OK)

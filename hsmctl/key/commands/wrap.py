@@ -77,7 +77,8 @@ def wrap_key(
 ) -> int:
     """Export a key, wrapped with another key of the same token."""
     check_change_allowed(session, choice, break_glass)
-    name, wrapping = choice.key_name(key), choice.key_name(by)
+    name = choice.key_name(key)
+    wrapping = choice.key_name(by)
     made = session.connection.use(KeyImportExport).wrap(
         choice.of(wrapping.uri).single_token(name.uri),
         name,
@@ -115,7 +116,8 @@ def unwrap_key(
 ) -> int:
     """Import a wrapped key. It becomes sensitive, and extractable only with --extractable."""
     check_change_allowed(session, choice, break_glass)
-    data, unwrapping = read_all(file, "wrapped key", choice.seconds), choice.key_name(by)
+    data = read_all(file, "wrapped key", choice.seconds)
+    unwrapping = choice.key_name(by)
     choice = choice.of(unwrapping.uri)
     key = session.connection.use(KeyImportExport).unwrap(
         choice.single_token(),
@@ -135,5 +137,6 @@ def _mechanism(algorithm: str, digest: str, mgf: str | None, label: str) -> Mech
     return Mechanism(name=WRAPS[algorithm], hash=digest, mgf=mgf or "", label=parse_hex("--oaep-label", label))
 
 
-WRAPPED, UNWRAPPED = written_view("key.wrap@1"), imported_view("key.unwrap@1")
+WRAPPED = written_view("key.wrap@1")
+UNWRAPPED = imported_view("key.unwrap@1")
 verbs = (wrap_key, unwrap_key)

@@ -131,7 +131,8 @@ def self_signed_certificate(
     public: bytes, subject: Subject, sign: Sign, hash_name: str, now: datetime, days: int, *, ca: bool
 ) -> bytes:
     """A self-signed certificate, PEM."""
-    key, name = key_on_token(public, sign), parse_subject(subject.name)
+    key = key_on_token(public, sign)
+    name = parse_subject(subject.name)
     builder = (
         new_certificate(name, key.public_key(), now, now + timedelta(days=days))
         .issuer_name(name)
@@ -151,7 +152,8 @@ def cluster_certificate(public: bytes, csr: str, anchor: str, sign: Sign, now: d
             the key was not used.
     """
     key = key_on_token(public, sign)
-    issuer, request = check_anchor(anchor, now), requested(csr)
+    issuer = check_anchor(anchor, now)
+    request = requested(csr)
     if key.public_key() != issuer.public_key():
         what = f"the CA certificate {issuer.subject.rfc4514_string()}"
         raise Conflict(what, "it does not match the key on the token", "give the certificate of this key")

@@ -24,7 +24,8 @@ class CertificateChain:
     @classmethod
     def of(cls, first: x509.Certificate, others: Sequence[x509.Certificate], now: datetime) -> CertificateChain:
         """Of several certificates of one issuer it takes a valid one, cross-signed rather than self-signed."""
-        path, left = [first], [each for each in dict.fromkeys(others) if each != first]
+        path = [first]
+        left = [each for each in dict.fromkeys(others) if each != first]
         while not is_root(path[-1]) and (issuers := [each for each in left if _signed_by(path[-1], each)]):
             best = max(issuers, key=lambda one: (_is_valid(one, now), not is_root(one), one.not_valid_after_utc))
             path.append(best)
@@ -39,7 +40,9 @@ class CertificateChain:
     @property
     def missing(self) -> str:
         """The name of the issuer at which it breaks off; empty if it ends in a root."""
-        return "" if is_root(self.path[-1]) else printable(self.path[-1].issuer.rfc4514_string())
+        if is_root(self.path[-1]):
+            return ""
+        return printable(self.path[-1].issuer.rfc4514_string())
 
     def fault(self, now: datetime, new_levels: int = 0) -> str:
         """Why clients refuse it; `new_levels` is 1 if the first certificate issues one, and 2 if that is for a CA."""
@@ -47,7 +50,8 @@ class CertificateChain:
         if self.missing and any(each.subject == top.issuer for each in self.unused):
             return f"{_name(top)} was not signed by the key of the given {self.missing}"
         for place, issuer in enumerate(self.path[1:]):
-            constraints, usage = extension(issuer, x509.BasicConstraints), extension(issuer, x509.KeyUsage)
+            constraints = extension(issuer, x509.BasicConstraints)
+            usage = extension(issuer, x509.KeyUsage)
             if not _is_valid(issuer, now):
                 span = f"from {issuer.not_valid_before_utc:%Y-%m-%d} to {issuer.not_valid_after_utc:%Y-%m-%d}"
                 return f"the issuer {_name(issuer)} is valid only {span}"
@@ -75,8 +79,10 @@ def _signed_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
     if certificate.issuer != issuer.subject:
         return False
     try:
-        key, signed = issuer.public_key(), (certificate.signature, certificate.tbs_certificate_bytes)
-        scheme, digest = certificate.signature_algorithm_parameters, certificate.signature_hash_algorithm
+        key = issuer.public_key()
+        signed = (certificate.signature, certificate.tbs_certificate_bytes)
+        scheme = certificate.signature_algorithm_parameters
+        digest = certificate.signature_hash_algorithm
         if isinstance(key, rsa.RSAPublicKey) and isinstance(scheme, padding.AsymmetricPadding) and digest:
             key.verify(*signed, scheme, digest)
         elif isinstance(key, ec.EllipticCurvePublicKey) and isinstance(scheme, ec.ECDSA):

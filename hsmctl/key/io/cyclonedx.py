@@ -95,7 +95,9 @@ def _material(key: Key, uri: str, index: int, algorithm: Component) -> Component
 
 def _primitive(key: Key) -> str:
     """CycloneDX's name for the key's use. Some tokens list X25519 keys as Edwards keys, but they cannot sign."""
-    return "key-agree" if key.curve == "X25519" else _PRIMITIVES.get(key.key_type, "unknown")
+    if key.curve == "X25519":
+        return "key-agree"
+    return _PRIMITIVES.get(key.key_type, "unknown")
 
 
 def _algorithm(key: Key, known: dict[str, Component]) -> Component:

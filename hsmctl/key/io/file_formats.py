@@ -50,7 +50,11 @@ _LABELS = {
     "PKCS12": Content.PKCS12,
 }
 """By the end of a PEM label."""
-_INTEGER, _BITS, _OCTETS, _OID, _SEQUENCE = 2, 3, 4, 6, 16
+_INTEGER = 2
+_BITS = 3
+_OCTETS = 4
+_OID = 6
+_SEQUENCE = 16
 _SHAPES = {
     (_SEQUENCE, _BITS): Content.PUBLIC,
     (_INTEGER, _INTEGER): Content.PUBLIC,
@@ -157,7 +161,9 @@ def _der_object(der: bytes) -> list[FilePart]:
         signed = [tag for tag, _ in _members(members[0][1])]
         content = Content.REQUEST if len(signed) <= 4 else Content.CERTIFICATE
         return [FilePart(content if _TIMES.isdisjoint(signed) else Content.REVOCATIONS, der)]
-    return [FilePart(_SHAPES[shape], der)] if shape in _SHAPES else []
+    if shape in _SHAPES:
+        return [FilePart(_SHAPES[shape], der)]
+    return []
 
 
 def _members(der: bytes) -> Iterator[tuple[int, bytes]]:

@@ -139,7 +139,8 @@ def _read_request(data: bytes) -> x509.CertificateSigningRequest:
 def _check_request(request: x509.CertificateSigningRequest) -> None:
     what = "certificate signing request refused"
     try:
-        public, digest = request.public_key(), request.signature_hash_algorithm
+        public = request.public_key()
+        digest = request.signature_hash_algorithm
         list(request.subject), list(request.extensions)  # parsed only when they are read
     except (
         KeyError,
@@ -168,7 +169,8 @@ def _check_request(request: x509.CertificateSigningRequest) -> None:
 
 def _check_issuer(issuer: x509.Certificate, order: CertificateOrder, now: datetime) -> None:
     what = f"cannot issue with the certificate {issuer.subject.rfc4514_string()}"
-    constraints, usage = extension(issuer, x509.BasicConstraints), extension(issuer, x509.KeyUsage)
+    constraints = extension(issuer, x509.BasicConstraints)
+    usage = extension(issuer, x509.KeyUsage)
     if constraints is None or not constraints.ca or (usage and not usage.key_cert_sign):
         raise Conflict(what, "it is not a CA certificate", "for a root CA: hsmctl key selfsign --ca")
     if not issuer.not_valid_before_utc <= now < issuer.not_valid_after_utc:

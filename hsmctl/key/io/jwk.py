@@ -38,7 +38,8 @@ def parse_jwk(data: bytes, kid: str = "", kind: str = "auto") -> Imported:
     Raises:
         UsageError: The data is not one JWK, or tokens do not support its type.
     """
-    what, hint = "cannot read the JSON Web Key", "check it against RFC 7517"
+    what = "cannot read the JSON Web Key"
+    hint = "check it against RFC 7517"
     try:
         raw = _chosen(json_document(data), kid)
         lost = "tokens cannot keep the key's restriction to PSS" if str(raw.get("alg")).startswith("PS") else ""
@@ -77,7 +78,8 @@ def _key(raw: Mapping[str, Any], kind: str) -> Imported:
 
 def _purpose(raw: Mapping[str, Any]) -> Purpose | None:
     """What `use`, `key_ops` or `alg` say that the key is for, where that is not the default of its type."""
-    operations, algorithm = set(raw.get("key_ops") or ()), str(raw.get("alg"))
+    operations = set(raw.get("key_ops") or ())
+    algorithm = str(raw.get("alg"))
     encrypts = raw.get("use") == "enc" or algorithm.startswith(("RSA", "ECDH")) or operations - {"sign", "verify"}
     if raw["kty"] == "oct":
         return Purpose.KEK if re.fullmatch(r"A\d+(GCM)?KW", algorithm) else None
@@ -115,7 +117,8 @@ def write_jwk(public: PublicKey) -> dict[str, str]:
         raise UsageError(
             f"cannot write a {name} key as JWK", f"RFC 7518 defines only {', '.join(_JWK_CURVES)}", "--format pem"
         )
-    size, point = (public.curve.key_size + 7) // 8, public.public_numbers()
+    size = (public.curve.key_size + 7) // 8
+    point = public.public_numbers()
     return {"kty": "EC", "crv": name, "x": _url(point.x.to_bytes(size)), "y": _url(point.y.to_bytes(size))}
 
 

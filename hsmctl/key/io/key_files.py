@@ -64,7 +64,9 @@ class KeyFormats:
             raise UsageError("--kid", "the file is not a JWK set", "omit it")
         if kind in _LENGTHS and not parts:
             value = secret_bytes(data, encoding, _LENGTHS[kind])
-            return parse_secret(value, kind) if kind in ("aes", "generic") else parse_raw_private(value, kind)
+            if kind in ("aes", "generic"):
+                return parse_secret(value, kind)
+            return parse_raw_private(value, kind)
         part = _only_part(_opened(parts, passphrase) if kind in _CONTENTS else parts, kind)
         if part.content is Content.CERTIFICATE:
             return _of_kind(parse_certificate(part.data), kind)
@@ -94,7 +96,9 @@ class KeyFormats:
             return _encoded_certificate(values["value"], encoding)
         if key.key_type == "ML-DSA" and encoding in ("pem", "der"):
             der = ml_dsa_public_key(values.get("value", b""))
-            return der if encoding == "der" else PemBlock("PUBLIC KEY", der).pem
+            if encoding == "der":
+                return der
+            return PemBlock("PUBLIC KEY", der).pem
         return _encoded_key(public_key(key, values), encoding)
 
     def encoded(self, public: bytes, encoding: str) -> bytes:

@@ -18,7 +18,8 @@ from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.key_data import Imported
 
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey | x25519.X25519PrivateKey
-_GENERIC, _AES = 0x10, 0x1F
+_GENERIC = 0x10
+_AES = 0x1F
 AES_BYTES = (16, 24, 32)
 """Valid lengths of AES keys."""
 _GENERIC_MOST = 800

@@ -71,7 +71,8 @@ def _load_pkcs12(data: bytes, passphrase: Callable[[], Secret]) -> pkcs12.PKCS12
         try:
             return pkcs12.load_pkcs12(data, passphrase().reveal().encode())
         except (InternalError, ValueError) as error:
-            why, hint = "the passphrase is wrong, or it is damaged", "check it: openssl pkcs12 -noout -in FILE"
+            why = "the passphrase is wrong, or it is damaged"
+            hint = "check it: openssl pkcs12 -noout -in FILE"
             raise UsageError("cannot open the PKCS#12 keystore", why, hint) from error
 
 

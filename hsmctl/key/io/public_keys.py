@@ -20,7 +20,10 @@ PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519Public
 Values = dict[str, bool | int | bytes]
 """PKCS#11 attributes by name."""
 
-_RSA, _EC, _EDWARDS, _MONTGOMERY = 0x00, 0x03, 0x40, 0x41
+_RSA = 0x00
+_EC = 0x03
+_EDWARDS = 0x40
+_MONTGOMERY = 0x41
 EC_CURVES: Mapping[str, ec.EllipticCurve] = {
     "P-224": ec.SECP224R1(),
     "P-256": ec.SECP256R1(),
@@ -54,7 +57,8 @@ def public_key(key: Key, values: Mapping[str, bytes]) -> PublicKey:
             kind = x25519.X25519PublicKey if key.curve == "X25519" else ed25519.Ed25519PublicKey
             return kind.from_public_bytes(values["ec_point"][-_EDWARDS_BYTES:])
         curve = EC_CURVES[CURVES[values["ec_params"].hex()]]
-        size, point = (curve.key_size + 7) // 8, values["ec_point"]
+        size = (curve.key_size + 7) // 8
+        point = values["ec_point"]
         length = 1 + (2 * size if len(point) > 2 * size else size)  # a short point is compressed
         return ec.EllipticCurvePublicKey.from_encoded_point(curve, point[-length:])
     except (KeyError, ValueError, UnsupportedAlgorithm) as error:
@@ -178,7 +182,9 @@ def verified(public_der: bytes, how: Signing, given: bytes, signature: bytes) ->
     public = load_public_key(public_der)
     if not isinstance(public, rsa.RSAPublicKey | ec.EllipticCurvePublicKey):
         return signed_by(public, given, signature, "")
-    digest, prehashed, half = given.removeprefix(how.prefix), Prehashed(HASH_CLASSES[how.hash]()), len(signature) // 2
+    digest = given.removeprefix(how.prefix)
+    prehashed = Prehashed(HASH_CLASSES[how.hash]())
+    half = len(signature) // 2
     try:
         if isinstance(public, rsa.RSAPublicKey):
             public.verify(signature, digest, _padding(how.mechanism), prehashed)

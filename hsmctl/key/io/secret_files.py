@@ -28,7 +28,9 @@ def secret_bytes(data: bytes, encoding: str, lengths: Sequence[int] = ()) -> byt
     text = text_of(data).strip()
     if encoding == "auto":
         is_text = text.isascii() and "".join(text.split()).isprintable() and len(text) >= 4
-        return _recognized(data, text, lengths) if is_text else data
+        if is_text:
+            return _recognized(data, text, lengths)
+        return data
     found = from_hex(text) if encoding == "hex" else from_base64(text)
     if not found:
         raise UsageError(f"--encoding {encoding}", f"the file is not {encoding} text", "check the file")

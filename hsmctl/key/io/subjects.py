@@ -64,13 +64,15 @@ def _parts(text: str, separator: str) -> Iterator[str]:
     """The parts of a name in the form of RFC 4514. A plus sign joins two attributes only before NAME=."""
     end = rf"{separator}|\+(?=\s*[\w.]+\s*=)|\Z"
     attribute = re.compile(rf'([^={separator}]*)=\s*(?:"((?:\\.|[^"\\])*)"\s*|((?:\\.|.)*?))({end})', re.DOTALL)
-    rest, joined = text, list[str]()
+    rest = text
+    joined = list[str]()
     while rest := rest.lstrip(f"{separator} \t\r\n"):
         if not (found := attribute.match(rest)):
             why = f"'{rest.partition(separator)[0].strip()}' is not NAME=VALUE"
             raise _invalid(text, f"{why}; put a value with '{separator}' in double quotes, or write \\{separator}")
         name, quoted, plain, after = found.groups()
-        oid, value = _oid(text, name.strip()), _escaped(plain if quoted is None else quoted, separator)
+        oid = _oid(text, name.strip())
+        value = _escaped(plain if quoted is None else quoted, separator)
         joined += [f"{oid}={value}"] if value else []
         if after != "+":
             yield "+".join(joined)
@@ -93,7 +95,9 @@ def _escaped(value: str, separator: str) -> str:
     value = re.sub(r"(?<!\\)\s+\Z", "", value.lstrip())
     value = re.sub(r'\\.|[,+;"<>]', lambda found: {"\\/": "/"}.get(found[0], found[0].rjust(2, "\\")), value)
     is_der = separator == "," and re.fullmatch(r"#([0-9A-Fa-f]{2})+", value)
-    return f"\\{value}" if value.startswith("#") and not is_der else value
+    if value.startswith("#") and not is_der:
+        return f"\\{value}"
+    return value
 
 
 def _invalid(text: str, why: str, fix: str = _EXAMPLE) -> UsageError:

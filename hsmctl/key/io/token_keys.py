@@ -107,7 +107,9 @@ def signature_hash(key: SigningKeyOnToken, name: str = "") -> Any:  # noqa: ANN4
     """The hash of this name, by default one that fits the key; None for Ed25519, which has its own."""
     if isinstance(key, _EdwardsKey):
         return None
-    return HASH_CLASSES[name]() if name else _matching_hash(key)
+    if name:
+        return HASH_CLASSES[name]()
+    return _matching_hash(key)
 
 
 def _matching_hash(key: SigningKeyOnToken) -> hashes.SHA256 | hashes.SHA384 | hashes.SHA512:
@@ -115,4 +117,6 @@ def _matching_hash(key: SigningKeyOnToken) -> hashes.SHA256 | hashes.SHA384 | ha
     if isinstance(key, _EcKey) and key.key_size > 384:
         return hashes.SHA512()
     weaker = 256 if isinstance(key, _EcKey) else 2048
-    return hashes.SHA256() if key.key_size <= weaker else hashes.SHA384()
+    if key.key_size <= weaker:
+        return hashes.SHA256()
+    return hashes.SHA384()

@@ -49,15 +49,14 @@ def label_check(keys: Sequence[Key]) -> RuleCheck:
     having = Counter((key.identity.object_class, key.identity.label) for key in keys)
 
     def see(key: Key) -> RuleCheckResult:
-        object_class, label = key.identity.object_class, key.identity.label
+        object_class = key.identity.object_class
+        label = key.identity.label
         if not label:
             return Broken("has no label")
         same = having[object_class, label]
-        return (
-            Broken(f"has the same label as {same - 1} other {object_class}{'s' if same > 2 else ''}")
-            if same > 1
-            else None
-        )
+        if same > 1:
+            return Broken(f"has the same label as {same - 1} other {object_class}{'s' if same > 2 else ''}")
+        return None
 
     return RuleCheck(classes=_ANY_KEY, see=see)
 
@@ -70,7 +69,9 @@ def _was_outside_hsm(key: Key) -> RuleCheckResult:
     if not is_named_like_ca(key):
         return None
     lacks = [said for name, said in _ORIGIN.items() if name not in key.attributes | key.unknown]
-    return Broken(", ".join(lacks)) if lacks else _unreported(key, *_ORIGIN)
+    if lacks:
+        return Broken(", ".join(lacks))
+    return _unreported(key, *_ORIGIN)
 
 
 _ORIGIN = {
@@ -90,7 +91,9 @@ def _is_trusted_and_extractable(key: Key) -> RuleCheckResult:
     if {"trusted", "extractable"} <= key.attributes:
         return Broken("is trusted and extractable")
     certain = any(name not in key.attributes | key.unknown for name in ("trusted", "extractable"))
-    return None if certain else _unreported(key, "trusted", "extractable")
+    if certain:
+        return None
+    return _unreported(key, "trusted", "extractable")
 
 
 def _is_weak(key: Key) -> RuleCheckResult:
@@ -101,22 +104,29 @@ def _is_weak(key: Key) -> RuleCheckResult:
         return _on_curve(key)
     least = _LEAST_BITS.get(kind)
     if least is None:
-        return None if kind in _SOUND else Doubt(f"hsmctl does not know the key type {kind}", "hsmctl key show KEY")
+        if kind in _SOUND:
+            return None
+        return Doubt(f"hsmctl does not know the key type {kind}", "hsmctl key show KEY")
     if key.bits is None:
         return Doubt("the token does not report its length", "hsmctl key show KEY")
-    return Broken(f"has {key.bits} bits; a {kind} key needs {least}") if key.bits < least else None
+    if key.bits < least:
+        return Broken(f"has {key.bits} bits; a {kind} key needs {least}")
+    return None
 
 
 def _on_curve(key: Key) -> RuleCheckResult:
     if not key.curve:
         return Doubt("its curve is unknown", "hsmctl key show KEY")
-    return None if key.curve in _APPROVED_CURVES else Broken(f"uses the curve {key.curve}")
+    if key.curve in _APPROVED_CURVES:
+        return None
+    return Broken(f"uses the curve {key.curve}")
 
 
 def _combines_uses(key: Key) -> RuleCheckResult:
     if pairs := [pair for pair in _CONFLICTS if {*pair} <= key.attributes]:
         moved = dict.fromkeys(second for _, second in pairs)
-        kind, purpose = "RSA" if key.key_type == "RSA" else "AES", "kek" if [*moved] == ["unwrap"] else "data"
+        kind = "RSA" if key.key_type == "RSA" else "AES"
+        purpose = "kek" if [*moved] == ["unwrap"] else "data"
         second = f"hsmctl key generate {kind} --for {purpose} --label NEW, for a second key"
         ended = " ".join(f"{use}=false" for use in moved)
         return Broken(f"may {pairs[0][0]} and {pairs[0][1]}", f"{second}; hsmctl key set KEY {ended}")
@@ -126,7 +136,9 @@ def _combines_uses(key: Key) -> RuleCheckResult:
 
 
 def _is_transport_key(key: Key) -> RuleCheckResult:
-    return Broken("is a leftover transport key") if key.identity.label.startswith(PREFIX) else None
+    if key.identity.label.startswith(PREFIX):
+        return Broken("is a leftover transport key")
+    return None
 
 
 def _unreported(key: Key, *names: str) -> Doubt | None:

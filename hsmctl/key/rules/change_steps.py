@@ -140,7 +140,8 @@ def change_step(key: Key, at: ChangedToken, wanted: Mapping[str, bool | bytes], 
 def attributes_of_half(half: Key, wanted: Mapping[str, bool | bytes]) -> dict[str, bool | bytes]:
     """Those of the wanted attributes that belong to this half of a pair."""
     is_public = half.identity.object_class is ObjectClass.PUBLIC
-    public, both = POSSIBLE_USES[ObjectClass.PUBLIC], ("label", "modifiable", "copyable", "destroyable")
+    public = POSSIBLE_USES[ObjectClass.PUBLIC]
+    both = ("label", "modifiable", "copyable", "destroyable")
     return {name: value for name, value in wanted.items() if name in both or (name in public) is is_public}
 
 
@@ -154,7 +155,8 @@ def attributes_of_inputs(inputs: Mapping[str, str]) -> dict[str, bool | bytes]:
 
 def identity_after(identity: Identity, wanted: Mapping[str, object]) -> Identity:
     """An object's identity after these attributes are set."""
-    label, key_id = wanted.get("label"), wanted.get("id")
+    label = wanted.get("label")
+    key_id = wanted.get("id")
     return identity._replace(
         label=label if isinstance(label, bytes) else identity.label,
         key_id=key_id if isinstance(key_id, bytes) else identity.key_id,
@@ -177,7 +179,8 @@ def disabled_keys(records: Iterable[Mapping[str, Any]], token: str) -> Callable[
     for record in (each for each in records if each.get("place", token) == token):
         called = tuple(record.get(name) for name in names)
         if record.get("kind") == "key-disabled":
-            at, uses = datetime.fromisoformat(str(record["at"])), tuple(str(record["uses"]).split())
+            at = datetime.fromisoformat(str(record["at"]))
+            uses = tuple(str(record["uses"]).split())
             known[called] = Disabled(at=at, uses=uses)
         elif record.get("kind") == "key-enabled":
             known.pop(called, None)

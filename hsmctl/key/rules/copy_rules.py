@@ -75,7 +75,8 @@ def check_direction(
     source: CopyEnd, target: CopyEnd, here: TokenContent, there: TokenContent
 ) -> tuple[Precondition, ...]:
     """Whether keys may be copied from this token to that one."""
-    facts, soft = there.facts, is_software(there.facts) or target.lab
+    facts = there.facts
+    soft = is_software(there.facts) or target.lab
     guarded = not (is_software(here.facts) or source.lab)
     pinned = target.cluster_id is not None or (target.serial and target.serial == facts.serial)
     same = (here.facts.serial, source.replica.cluster_id) == (facts.serial, target.replica.cluster_id)
@@ -142,12 +143,15 @@ def check_keys(keys: Sequence[Key], there: Sequence[Key]) -> tuple[Precondition,
         if key.identity.object_class not in SECRET:
             continue
         if "extractable" not in key.attributes:
-            why, fix = "it is not extractable", _ANEW
+            why = "it is not extractable"
+            fix = _ANEW
         elif "wrap_with_trusted" in key.attributes:
-            why, fix = "only a trusted key may wrap it, and hsmctl cannot mark keys as trusted", _BY_HAND
+            why = "only a trusted key may wrap it, and hsmctl cannot mark keys as trusted"
+            fix = _BY_HAND
         else:
             continue
-        what, problem = f"{key.identity} can be copied", f"cannot copy {key.identity}"
+        what = f"{key.identity} can be copied"
+        problem = f"cannot copy {key.identity}"
         found.append(Precondition(what=what, problem=problem, holds=False, why=why, fix=fix))
     return tuple(found)
 
@@ -161,7 +165,8 @@ def public_keys_of(chosen: Sequence[Key], keys: Sequence[Key]) -> tuple[Key, ...
 
 def check_copyable(chosen: Sequence[Key], keys: Sequence[Key]) -> Iterator[Precondition]:
     """Whether hsmctl copies objects of their kinds, and whether their names are unique, as those of the copies are."""
-    named, uri = Counter(key.identity for key in keys), exact_uris(keys)
+    named = Counter(key.identity for key in keys)
+    uri = exact_uris(keys)
     for key in chosen:
         what = f"{key.identity} can be copied"
         if key.key_type not in _TYPES and key.identity.object_class is not ObjectClass.CERTIFICATE:
@@ -170,10 +175,8 @@ def check_copyable(chosen: Sequence[Key], keys: Sequence[Key]) -> Iterator[Preco
                 what=what, problem=f"cannot copy {key.identity}", holds=False, why=why, fix="use the token's own tool"
             )
         elif named[key.identity] > 1:
-            why, fix = (
-                "another object has the same class, id and label",
-                f"hsmctl key rename {shell_word(uri(key))} NEW",
-            )
+            why = "another object has the same class, id and label"
+            fix = f"hsmctl key rename {shell_word(uri(key))} NEW"
             yield Precondition(what=what, problem=f"cannot copy {key.identity}", holds=False, why=why, fix=fix)
 
 
@@ -228,7 +231,8 @@ def proof_in(reading: Reading, listed: Key) -> Proof:
 
 def same_fingerprint(one: Key, other: Key) -> bool | None:
     """Whether two objects have the same fingerprint; None if their fingerprints cannot be compared."""
-    mine, theirs = one.material, other.material
+    mine = one.material
+    theirs = other.material
     if mine is None or theirs is None or (mine.kind, mine.by) != (theirs.kind, theirs.by):
         return None
     return mine.digest == theirs.digest

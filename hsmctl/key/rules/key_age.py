@@ -18,7 +18,8 @@ from hsmctl.key.rules.attribute_checks import SECRET_CLASSES, RuleCheck, RuleChe
 from hsmctl.key.rules.lint_rules import Broken, Doubt
 from hsmctl.token.rules.key import PAIRED, Identity, Key, ObjectClass, text
 
-_SIGNS, _REST = timedelta(days=3 * 365), timedelta(days=2 * 365)
+_SIGNS = timedelta(days=3 * 365)
+_REST = timedelta(days=2 * 365)
 """Maximum cryptoperiods (NIST SP 800-57 part 1, 5.3.6): private signature keys, and all other keys."""
 _UNKNOWN = Doubt(
     "the key's age is unknown (tokens store no creation date, and this machine has no record)",
@@ -77,7 +78,8 @@ def journal_origins(
     known: dict[Identity, KeyOrigin] = {}
     begun: dict[object, tuple[Identity, datetime]] = {}
     for record in records:
-        kind, label = record.get("kind"), record.get("label")
+        kind = record.get("kind")
+        label = record.get("label")
         if kind == "key-generate" and _is_here(record, cluster_id, replica_names):
             spec = record["spec"]
             begun[spec["label"]] = _created_identity(spec), datetime.fromisoformat(str(record["at"]))
@@ -116,7 +118,8 @@ def age_check(known: KeyOrigins | Doubt, keys: Sequence[Key], periods: Sequence[
         birth = known.get(key.identity)
         if birth is None or having[key.identity] > 1:
             return _SHARED if birth else _UNKNOWN
-        longest, age = _longest(key, periods), now - birth.at
+        longest = _longest(key, periods)
+        age = now - birth.at
         if age > longest:
             least = "" if birth.made else "at least "
             return Broken(f"is {least}{age.days:,} days old; the limit is {longest.days:,} ({birth.source})")

@@ -94,7 +94,8 @@ def judge(keys: Sequence[Key], wanted: LintOptions, beside: KeyRecords) -> LintR
     )
     looks = {rule: look for rule, look in _applicable_checks(whole, wanted, beside).items() if rule in wanted.rules}
     seen = list(_results(whole, looks, wanted))
-    findings, unjudged = _violations(whole, seen), tuple(_unjudged(seen))
+    findings = _violations(whole, seen)
+    unjudged = tuple(_unjudged(seen))
     classes = Counter(key.identity.object_class for key in whole)
     rules = (
         RuleResult(

@@ -88,7 +88,8 @@ def obstacles(keys: Sequence[ReportedKey], source: ClusterContent, clone: Cluste
     for key in keys:
         copy = clone.keys.get(key.reference)
         if key.differing or {key.coverage, *key.shared.values()} != {FULL}:
-            why, fix = f"it differs between the HSMs of {source.cluster_id}", f"hsmctl sync check {source.cluster_id}"
+            why = f"it differs between the HSMs of {source.cluster_id}"
+            fix = f"hsmctl sync check {source.cluster_id}"
         elif copy and (other := differences(key, copy)):
             why = f"{clone.cluster_id} has it with different {', '.join(other)}"
             fix = "change it on one of the clusters; hsmctl never overwrites a key"
@@ -127,7 +128,8 @@ def check_clusters(source: ClusterContent, clone: ClusterContent) -> Iterator[Pr
 
 def check_reached(content: ClusterContent) -> Precondition:
     """Whether the client host reaches every HSM: cloudhsm-cli reads and changes only those that it does."""
-    cluster, active = content.cluster, len(content.cluster.active_hsms)
+    cluster = content.cluster
+    active = len(content.cluster.active_hsms)
     ready = cluster.state is ClusterState.ACTIVE
     return Precondition(
         what=f"{content.host} reaches every HSM of {cluster.cluster_id}",
@@ -171,7 +173,9 @@ def _torn(user: HsmUser) -> bool:
 
 
 def _in_region(content: ClusterContent, source: ClusterContent) -> str:
-    return "" if content.cluster.region == source.cluster.region else f"--region {content.cluster.region} "
+    if content.cluster.region == source.cluster.region:
+        return ""
+    return f"--region {content.cluster.region} "
 
 
 def check_admin(name: str, content: ClusterContent) -> Precondition:

@@ -39,7 +39,9 @@ def _origin(key: Key, origins: KeyOrigins) -> KeyOrigin | None:
     """The journal has a key pair under the name of its private key."""
     is_public = key.identity.object_class is ObjectClass.PUBLIC
     pair = origins.get(key.identity._replace(object_class=ObjectClass.PRIVATE)) if is_public else None
-    return pair if pair and pair.made else origins.get(key.identity)
+    if pair and pair.made:
+        return pair
+    return origins.get(key.identity)
 
 
 def _is_in_backup(origin: KeyOrigin | None, taken: datetime) -> bool | None:
@@ -53,11 +55,9 @@ def _is_in_backup(origin: KeyOrigin | None, taken: datetime) -> bool | None:
 def _expiry(backup: Backup, taken: datetime, retention_days: int | None) -> str:
     if backup.never_expires:
         return "does not expire"
-    return (
-        f"expires on {taken + timedelta(days=retention_days):%Y-%m-%d}"
-        if retention_days
-        else "is kept until someone deletes it"
-    )
+    if retention_days:
+        return f"expires on {taken + timedelta(days=retention_days):%Y-%m-%d}"
+    return "is kept until someone deletes it"
 
 
 def _names(keys: Sequence[Key]) -> str:

@@ -57,7 +57,9 @@ class SharingWanted:
 
 def is_as_wanted(key: ReportedKey, user: str, *, shared: bool) -> bool:
     """Whether every connected HSM shares the key with the user, or none does."""
-    return key.shared.get(user) == FULL if shared else user not in key.shared
+    if shared:
+        return key.shared.get(user) == FULL
+    return user not in key.shared
 
 
 def key_approvers(key: ReportedKey, users: Sequence[HsmUser]) -> tuple[str, ...]:
@@ -67,7 +69,8 @@ def key_approvers(key: ReportedKey, users: Sequence[HsmUser]) -> tuple[str, ...]
 
 def user_check(user: HsmUser, owner: str, *, shared: bool) -> Precondition:
     """Whether keys can be shared with a user."""
-    what, problem = f"{user.name} is another crypto user", f"cannot change sharing with {user.name}"
+    what = f"{user.name} is another crypto user"
+    problem = f"cannot change sharing with {user.name}"
     if user.role != Role.CRYPTO_USER or user.name == owner:
         why = "it is the user of this context" if user.name == owner else f"its role is {user.role}"
         return _failed(what, problem, why, "hsmctl user list")
@@ -110,8 +113,10 @@ def key_checks(key: ReportedKey, owner: str, wanted: SharingWanted, users: Seque
 def _quorum_checks(
     key: ReportedKey, name: str, wanted: SharingWanted, users: Sequence[HsmUser]
 ) -> Iterator[Precondition]:
-    needed, able = approvals(key.manage_quorum or 0), key_approvers(key, users)
-    most, left = max(needed, approvals(key.use_quorum or 0)), [each for each in able if each not in wanted.users]
+    needed = approvals(key.manage_quorum or 0)
+    able = key_approvers(key, users)
+    most = max(needed, approvals(key.use_quorum or 0))
+    left = [each for each in able if each not in wanted.users]
     register = "hsmctl quorum register USER --key FILE"
     if len(able) < needed:
         why = f"{name} needs {needed} approvals; its registered approvers: {', '.join(able) or 'none'}"

@@ -56,7 +56,9 @@ def sharing_check(reports: Reports | Doubt, few: int, guarded: Sequence[str]) ->
         users = sorted(told[0].shared)
         if len(users) > few:
             return Broken(f"is shared with {len(users)} users: {', '.join(users)}", _unshare(told[0]))
-        return _check_approvals(told[0]) if _needs_approval(key, guarded) else None
+        if _needs_approval(key, guarded):
+            return _check_approvals(told[0])
+        return None
 
     return RuleCheck(classes=SECRET_CLASSES, see=see)
 
@@ -70,7 +72,9 @@ def _check_approvals(key: ReportedKey) -> RuleCheckResult:
     if key.use_quorum is None or key.manage_quorum is None:
         return _NO_VALUES
     most = max(key.use_quorum, key.manage_quorum)
-    return None if most >= _APPROVALS else Broken("can be used and changed without approvals", _QUORUM_STEP)
+    if most >= _APPROVALS:
+        return None
+    return Broken("can be used and changed without approvals", _QUORUM_STEP)
 
 
 def _needs_approval(key: Key, guarded: Sequence[str]) -> bool:
