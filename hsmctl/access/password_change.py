@@ -235,7 +235,7 @@ class PasswordChanges(Service):
         except PinRefused as error:
             why = "both the old and the new password were rejected; the change may have reached only some HSMs"
             if user.sink:
-                why += f". The new one is in {self._new_place(step)}"
+                why += f", and the new one is in {self._new_place(step)}"
             fix = f"abandon the operation, then: hsmctl user change-password {shell_word(user.name)} --admin OTHER"
             raise Denied(f"user {user.name}", why, fix) from error
 

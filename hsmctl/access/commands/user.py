@@ -128,6 +128,8 @@ def change_password(session: Session, name: str, sink: str, reach: AdminOptions,
     """Set a user's password on every HSM. An approver must register again afterwards.
 
     If the context says where the user's password is kept, a new one is generated, and replaces the old one there.
+    That is refused while another cluster reads the same place. An admin's old password is kept for backups; see
+    `hsmctl help unattended`.
     """
     return run_change(session, options, lambda: _users(session).plan_password(*reach.found(session), name, sink))
 

@@ -41,7 +41,7 @@ class Effect(StrEnum):
     """What a step does outside hsmctl."""
 
     WAIT = "wait"
-    """Reads, waits or works on this machine only; it can be repeated."""
+    """Reads, waits, works on this machine only, or saves a password that nothing uses yet; it can be repeated."""
     CHANGE = "change"
     DESTROY = "destroy"
     """Cannot be undone; resuming it needs a new confirmation."""
