@@ -20,7 +20,6 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.answers import MissingData
 from hsmctl.net.collect import Collection, NetCollector
 from hsmctl.net.commands import options as ask
@@ -99,29 +98,29 @@ def collect(
     -o names the file here; to choose the output format, put -o before the noun: hsmctl -o json net collect.
     """
     question = ask.NetOptions(cluster=cluster, words=words, hsm=hsm, ports=ports, family=family, fresh=fresh)
-    here = ask.cluster_of(session, question)
-    ends, _ = ask.endpoints_of(session, here, question)
+    target_cluster = ask.cluster_of(session, question)
+    ends, _ = ask.endpoints_of(session, target_cluster, question)
     if exposure:
-        port = ports[0] if ports else PORTS[0]
-        found = session.connection.use(NetCollector).collect_exposure(ends, port=port, hsm_id=hsm, fresh=fresh)
+        collector = session.connection.use(NetCollector)
+        collection = collector.collect_exposure(ends, port=question.first_port, hsm_id=hsm, fresh=fresh)
     else:
-        found = ask.collect_snapshot(session, ends, question)
-    write_output(file, _SNAPSHOT, json.dumps(found.document, indent=1).encode() + b"\n")
-    code = ExitCode.PARTIAL if found.holes else ExitCode.OK
-    return session.show(COLLECT, _document(file, found), region=here.region, code=code)
+        collection = ask.collect_snapshot(session, ends, question)
+    write_output(file, _SNAPSHOT, json.dumps(collection.document, indent=1).encode() + b"\n")
+    code = ExitCode.PARTIAL if collection.holes else ExitCode.OK
+    return session.show(COLLECT, _document(file, collection), region=target_cluster.region, code=code)
 
 
-def _document(file: Path, found: Collection) -> NetCollected:
+def _document(file: Path, collection: Collection) -> NetCollected:
     return NetCollected(
         file=str(file),
-        cluster=found.ends.cluster.cluster_id,
-        clients=tuple(client.name for client in found.ends.clients),
-        hsms=tuple(hsm.hsm_id for hsm in found.ends.hsms),
-        calls=found.calls,
-        oldest=found.oldest,
-        newest=found.newest,
-        consistent=found.consistent,
-        unreadable=tuple(map(_row, found.holes)),
+        cluster=collection.ends.cluster.cluster_id,
+        clients=tuple(client.name for client in collection.ends.clients),
+        hsms=tuple(hsm.hsm_id for hsm in collection.ends.hsms),
+        calls=collection.calls,
+        oldest=collection.oldest,
+        newest=collection.newest,
+        consistent=collection.consistent,
+        unreadable=tuple(map(_row, collection.holes)),
     )
 
 
@@ -138,8 +137,8 @@ def _row(hole: MissingData) -> HoleRow:
 
 def _lines(document: NetCollected, page: Page) -> Iterator[str]:
     mark = Mark.UNREADABLE if document.unreadable else Mark.REPORTED
-    ends = f"{counted(len(document.clients), 'client')}, {counted(len(document.hsms), 'HSM')}"
-    yield f"{mark.glyph} {document.file}: {ends}, {counted(document.calls, 'call')}"
+    endpoints = f"{counted(len(document.clients), 'client')}, {counted(len(document.hsms), 'HSM')}"
+    yield f"{mark.glyph} {document.file}: {endpoints}, {counted(document.calls, 'call')}"
     if not document.consistent:
         yield f"{Mark.ATTENTION.glyph} some data was read more than 30 s apart; add --fresh to read it all again"
     if document.unreadable:
@@ -148,13 +147,18 @@ def _lines(document: NetCollected, page: Page) -> Iterator[str]:
 
 
 def _holes(document: NetCollected, page: Page) -> list[str]:
+    def reason(row: HoleRow) -> str:
+        if row.denied and not page.wide:
+            return "denied"
+        return row.why
+
     columns: tuple[Column[HoleRow], ...] = (
         Column(title="", cell=lambda _: Mark.UNREADABLE.glyph),
         Column(title="NOT READ", cell=lambda row: row.kind),
         Column(title="IDS", cell=lambda row: " ".join(row.ids), shrinks=True),
         Column(title="REGION", cell=lambda row: row.region or "", wide=True),
         Column(title="NEEDS", cell=lambda row: row.action),
-        Column(title="WHY", cell=lambda row: "denied" if row.denied and not page.wide else row.why),
+        Column(title="WHY", cell=reason),
     )
     return table(columns, document.unreadable, wide=page.wide, width=page.width)
 

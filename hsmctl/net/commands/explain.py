@@ -17,6 +17,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Page, View
 from hsmctl.net.commands import options as ask
 from hsmctl.net.commands.matrix_output import matrix, worst
+from hsmctl.net.commands.monitoring_line import monitoring_line
 from hsmctl.net.commands.path_output import PairRow, draw_pairs, needed_fix, pair_row, remarks
 from hsmctl.net.explain import NetReport
 from hsmctl.net.explain import explain as explained
@@ -24,8 +25,6 @@ from hsmctl.net.rules.finding import WORST_FIRST, NetVerdict, summary
 
 _MAX_DRAWN = 10
 """Most kinds of problems to draw below the table; the rest is counted."""
-_MAX_NAMED = 3
-"""Most pairs to name in a monitoring line."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,20 +73,24 @@ def explain(
     question = ask.NetOptions(
         cluster=cluster, words=words, hsm=hsm, ports=ports, family=family, file=from_snapshot, fresh=fresh
     )
-    found = ask.load_inquiry(session, question)
-    report = explained(found.inquiry)
-    return found.show(session, EXPLAIN, document(report, found.names), report.exit_code)
+    loaded = ask.load_inquiry(session, question)
+    report = explained(loaded.inquiry)
+    return loaded.show(session, EXPLAIN, document(report, loaded.names), report.exit_code)
 
 
 def document(report: NetReport, names: Mapping[str, str]) -> NetExplained:
     """Convert the report for output."""
-    verdicts = [pair.verdict for pair in (*report.pairs, *([report.asked] if report.asked else []))]
+    verdicts = [pair.verdict for pair in report.pairs]
+    selected_row = None
+    if report.asked:
+        verdicts.append(report.asked.verdict)
+        selected_row = pair_row(report.asked, names.get(report.asked.client))
     return NetExplained(
         verdict=worst(verdicts),
         says=summary([pair.verdict for pair in report.pairs]),
         exit=report.exit_code,
         pairs=tuple(pair_row(pair, names.get(pair.client)) for pair in report.pairs),
-        asked=pair_row(report.asked, names.get(report.asked.client)) if report.asked else None,
+        asked=selected_row,
     )
 
 
@@ -95,23 +98,35 @@ def _lines(document: NetExplained, page: Page) -> Iterator[str]:
     if document.verdict == NetVerdict.REACHABLE and not page.wide:
         clients = list(dict.fromkeys(row.called for row in document.pairs))
         hsms = counted(len({row.hsm for row in document.pairs}), "HSM")
-        allowed = f"The AWS configuration lets {some(clients)} reach {hsms}"
-        yield f"{NetVerdict(document.verdict).mark.glyph} {allowed}. To test it: hsmctl net probe"
+        sentence = f"The AWS configuration lets {some(clients)} reach {hsms}"
+        yield f"{NetVerdict(document.verdict).mark.glyph} {sentence}. To test it: hsmctl net probe"
         yield from remarks(document.pairs, page.width)
         return
     yield f"{NetVerdict(document.verdict).mark.glyph} {document.says}"
     yield ""
     yield from matrix(document.pairs, page)
-    groups = [[row] for row in document.pairs] if page.wide else _group_by_fix(_not_reachable(document.pairs))
-    for group in groups[: None if page.wide else _MAX_DRAWN]:
+    if page.wide:
+        for row in document.pairs:
+            yield ""
+            yield from draw_pairs([row], page.width, wide=True)
+    else:
+        yield from _problem_lines(document.pairs, page.width)
+
+
+def _problem_lines(rows: Sequence[PairRow], width: int | None) -> Iterator[str]:
+    """One drawn path for each fix that is needed, then the remarks about all paths."""
+    groups = _group_by_fix(_not_reachable(rows))
+    for group in groups[:_MAX_DRAWN]:
         yield ""
-        yield from draw_pairs(group, page.width, wide=page.wide)
-    if hidden := [] if page.wide else groups[_MAX_DRAWN:]:
+        yield from draw_pairs(group, width, wide=False)
+    undrawn_count = sum(map(len, groups[_MAX_DRAWN:]))
+    if undrawn_count:
         yield ""
-        yield f"{counted(sum(map(len, hidden)), 'more path')} not reachable: -o wide shows them"
-    if told := [] if page.wide else list(remarks(document.pairs, page.width)):
+        yield f"{counted(undrawn_count, 'more path')} not reachable: -o wide shows them"
+    remark_lines = list(remarks(rows, width))
+    if remark_lines:
         yield ""
-        yield from told
+        yield from remark_lines
 
 
 def _group_by_fix(rows: Sequence[PairRow]) -> list[list[PairRow]]:
@@ -125,8 +140,8 @@ def _group_by_fix(rows: Sequence[PairRow]) -> list[list[PairRow]]:
 def _not_reachable(rows: Sequence[PairRow]) -> list[PairRow]:
     """The pairs that are not reachable, worst first."""
     order = list(map(str, WORST_FIRST))
-    found = [row for row in rows if row.verdict != NetVerdict.REACHABLE]
-    return sorted(found, key=lambda row: order.index(NetVerdict(row.verdict)))
+    unreachable = [row for row in rows if row.verdict != NetVerdict.REACHABLE]
+    return sorted(unreachable, key=lambda row: order.index(NetVerdict(row.verdict)))
 
 
 def _name(row: PairRow) -> str:
@@ -134,26 +149,27 @@ def _name(row: PairRow) -> str:
 
 
 def _check(document: NetExplained) -> Check:
-    broken = _not_reachable(document.pairs)
-    named = [f"{row.called} to {row.hsm} tcp/{row.port} {_codes(row)}" for row in broken[:_MAX_NAMED]]
-    more = [f"{len(broken) - _MAX_NAMED} more"] if len(broken) > _MAX_NAMED else []
+    unreachable = _not_reachable(document.pairs)
+    problems = [f"{row.called} to {row.hsm} tcp/{row.port} {_codes(row)}" for row in unreachable]
     counts = Counter(row.verdict for row in document.pairs)
     return Check(
         level=NetVerdict(document.verdict).level,
-        says=": ".join([document.says, ", ".join([*named, *more])]).rstrip(": "),
+        says=monitoring_line(document.says, problems),
         figures={"pairs": len(document.pairs), **{str(verdict): counts[verdict] for verdict in WORST_FIRST}},
         cases=[_case(row) for row in document.pairs],
     )
 
 
 def _codes(row: PairRow) -> str:
-    return "+".join(dict.fromkeys(found.code for found in row.deciding))
+    return "+".join(dict.fromkeys(finding.code for finding in row.deciding))
 
 
 def _case(row: PairRow) -> Case:
-    told = [line for found in row.deciding for line in (f"{found.code}: {found.sentence}", f"fix: {found.fix}")]
+    lines = [
+        line for finding in row.deciding for line in (f"{finding.code}: {finding.sentence}", f"fix: {finding.fix}")
+    ]
     labels = {"client": row.called, "hsm": row.hsm, "port": str(row.port), "family": f"ipv{row.family}"}
-    return Case(labels=labels, level=NetVerdict(row.verdict).level, says="\n".join(told))
+    return Case(labels=labels, level=NetVerdict(row.verdict).level, says="\n".join(lines))
 
 
 EXPLAIN: View[NetExplained] = View(

@@ -21,18 +21,19 @@ from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.commands import options as ask
+from hsmctl.net.commands.monitoring_line import monitoring_line
 from hsmctl.net.commands.path_output import NetFindingRow, finding_row
 from hsmctl.net.explain import Inquiry, load
 from hsmctl.net.rules.endpoint import named_client
 from hsmctl.net.rules.exposure import AccessFound, Exposure, Registered, find_exposure
 from hsmctl.net.rules.json_row import row_of
 
-_OPEN, _UNKNOWN, _CLOSED = "exposed", "unknown", "closed"
+_OPEN = "exposed"
+_UNKNOWN = "unknown"
+_CLOSED = "closed"
 _LEVELS: Mapping[str, Level] = {_OPEN: Level.CRITICAL, _UNKNOWN: Level.UNKNOWN, _CLOSED: Level.OK}
 _MARKS: Mapping[str, Mark] = {_OPEN: Mark.BAD, _UNKNOWN: Mark.UNREADABLE, _CLOSED: Mark.REPORTED}
 _EXITS: Mapping[str, ExitCode] = {_OPEN: ExitCode.NO, _UNKNOWN: ExitCode.UNKNOWN, _CLOSED: ExitCode.OK}
-_MAX_NAMED = 3
-"""Most sources to name in a monitoring line."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,12 +103,15 @@ def exposure(
     With --from-snapshot, the clients in the file count as registered.
     """
     question = ask.NetOptions(cluster=cluster, words=words, ports=ports, file=from_snapshot, fresh=fresh)
-    found, members_known = _from_file(question) if from_snapshot else _from_aws(session, question)
-    inquiry = found.inquiry
+    if from_snapshot:
+        loaded, members_known = _from_file(question)
+    else:
+        loaded, members_known = _from_aws(session, question)
+    inquiry = loaded.inquiry
     registered = Registered(clients=inquiry.clients, hsms=inquiry.hsms)
-    result = find_exposure(inquiry.snapshot, registered, ports or tuple(PORTS), members_known=members_known)
-    document = _document(result, tuple(found.names.get(client.name, client.name) for client in inquiry.clients))
-    return found.show(session, EXPOSURE, document, document.exit)
+    exposed = find_exposure(inquiry.snapshot, registered, ports or tuple(PORTS), members_known=members_known)
+    document = _document(exposed, tuple(loaded.names.get(client.name, client.name) for client in inquiry.clients))
+    return loaded.show(session, EXPOSURE, document, document.exit)
 
 
 def reaching(session: Session, cluster: str) -> tuple[str, ...]:
@@ -116,31 +120,33 @@ def reaching(session: Session, cluster: str) -> tuple[str, ...]:
     Raises:
         HsmctlError: the network cannot be read.
     """
-    found, members_known = _from_aws(
+    loaded, members_known = _from_aws(
         session, ask.NetOptions(cluster=cluster, words=(), ports=None, file=None, fresh=True)
     )
-    inquiry = found.inquiry
+    inquiry = loaded.inquiry
     registered = Registered(clients=inquiry.clients, hsms=inquiry.hsms)
-    result = find_exposure(inquiry.snapshot, registered, tuple(PORTS), members_known=members_known)
-    return (*(each.source.name for each in result.opened), *(f"unknown: {each.code}" for each in result.gaps))
+    exposed = find_exposure(inquiry.snapshot, registered, tuple(PORTS), members_known=members_known)
+    sources = [access.source.name for access in exposed.opened]
+    gaps = [f"unknown: {gap.code}" for gap in exposed.gaps]
+    return (*sources, *gaps)
 
 
 def _from_file(question: ask.NetOptions) -> tuple[ask.LoadedInquiry, bool]:
     """Read the file. If hsmctl made it, it says whether all members of the security groups are in it; else they are."""
     document = ask.read_json(question.file or Path())
-    found = ask.LoadedInquiry(inquiry=load(document))
-    clients = (*found.inquiry.clients, *map(named_client, question.words))
+    loaded = ask.LoadedInquiry(inquiry=load(document))
+    clients = (*loaded.inquiry.clients, *map(named_client, question.words))
     provenance = row_of(document, "document").row("snapshot").row("_collection")
     members_known = not provenance.value or provenance.flag("members") is True
-    return ask.with_clients(found, clients), members_known
+    return ask.with_clients(loaded, clients), members_known
 
 
 def _from_aws(session: Session, question: ask.NetOptions) -> tuple[ask.LoadedInquiry, bool]:
     cluster = ask.cluster_of(session, question)
     ends, names = ask.endpoints_of(session, cluster, ask.NetOptions(), also=question.words)
-    found = session.connection.use(NetCollector).collect_exposure(ends, fresh=question.fresh)
+    collection = session.connection.use(NetCollector).collect_exposure(ends, fresh=question.fresh)
     inquiry = Inquiry(
-        snapshot=found.snapshot,
+        snapshot=collection.snapshot,
         clients=ends.clients,
         hsms=ends.hsms,
         asked=None,
@@ -151,35 +157,46 @@ def _from_aws(session: Session, question: ask.NetOptions) -> tuple[ask.LoadedInq
     return ask.LoadedInquiry(inquiry=inquiry, names=names, region=cluster.region), True
 
 
-def _document(result: Exposure, registered: tuple[str, ...]) -> NetExposure:
-    sources = sorted(map(_source_row, result.opened), key=lambda row: list(_LEVELS).index(row.verdict))
+def _document(exposed: Exposure, registered: tuple[str, ...]) -> NetExposure:
+    sources = sorted(map(_source_row, exposed.opened), key=lambda row: list(_LEVELS).index(row.verdict))
     open_count = sum(row.verdict == _OPEN for row in sources)
-    unknown = len(sources) - open_count + len(result.gaps)
-    verdict = _OPEN if open_count else _UNKNOWN if unknown else _CLOSED
-    told = [f"{counted(open_count, 'unregistered source')} can reach the HSMs"] if open_count else []
-    told += [f"{counted(unknown, 'item')} unknown"] if unknown else []
+    unknown_count = len(sources) - open_count + len(exposed.gaps)
+    if open_count:
+        verdict = _OPEN
+    elif unknown_count:
+        verdict = _UNKNOWN
+    else:
+        verdict = _CLOSED
+    clauses = []
+    if open_count:
+        clauses.append(f"{counted(open_count, 'unregistered source')} can reach the HSMs")
+    if unknown_count:
+        clauses.append(f"{counted(unknown_count, 'item')} unknown")
     return NetExposure(
         verdict=verdict,
-        says=", ".join(told) or "only registered clients can reach the HSMs",
+        says=", ".join(clauses) or "only registered clients can reach the HSMs",
         exit=_EXITS[verdict],
         registered=registered,
         sources=tuple(sources),
-        unknown=tuple(map(finding_row, result.gaps)),
+        unknown=tuple(map(finding_row, exposed.gaps)),
     )
 
 
-def _source_row(opened: AccessFound) -> SourceRow:
-    group_ids = opened.group_ids
+def _source_row(access: AccessFound) -> SourceRow:
+    group_ids = access.group_ids
+    uncertainty = None
+    if access.why:
+        uncertainty = finding_row(access.why)
     return SourceRow(
-        kind=opened.source.kind.value,
-        name=opened.source.name,
-        place=opened.source.place or None,
-        verdict=_OPEN if opened.sure else _UNKNOWN,
-        hsms=tuple(dict.fromkeys(hsm for hsm, _ in opened.reaches)),
-        ports=tuple(dict.fromkeys(port for _, port in opened.reaches)),
+        kind=access.source.kind.value,
+        name=access.source.name,
+        place=access.source.place or None,
+        verdict=_OPEN if access.sure else _UNKNOWN,
+        hsms=tuple(dict.fromkeys(hsm for hsm, _ in access.reaches)),
+        ports=tuple(dict.fromkeys(port for _, port in access.reaches)),
         let_in_by=group_ids,
         fix=f"aws ec2 describe-security-group-rules --filters Name=group-id,Values={','.join(group_ids)}",
-        why=finding_row(opened.why) if opened.why else None,
+        why=uncertainty,
     )
 
 
@@ -194,7 +211,7 @@ def _lines(document: NetExposure, page: Page) -> Iterator[str]:
         yield "  " + toml_hint("register expected clients", "name", "source", table="clients")
     if document.unknown:
         yield ""
-        yield from (f"{Mark.UNREADABLE.glyph} {found.code}: {found.sentence}" for found in document.unknown)
+        yield from (f"{Mark.UNREADABLE.glyph} {gap.code}: {gap.sentence}" for gap in document.unknown)
 
 
 def _table(document: NetExposure, page: Page) -> list[str]:
@@ -206,17 +223,19 @@ def _table(document: NetExposure, page: Page) -> list[str]:
         Column(title="PORTS", cell=lambda row: " ".join(map(str, row.ports))),
         Column(title="ALLOWED BY", cell=lambda row: " ".join(row.let_in_by), shrinks=True),
         Column(title="HSM IDS", cell=lambda row: " ".join(row.hsms), wide=True),
-        Column(title="WHY", cell=lambda row: row.why.sentence if row.why else ""),
+        Column(title="WHY", cell=_why_cell),
     )
     return table(columns, document.sources, wide=page.wide, width=page.width)
 
 
+def _why_cell(row: SourceRow) -> str:
+    return row.why.sentence if row.why else ""
+
+
 def _check(document: NetExposure) -> Check:
-    named = [row.name for row in document.sources[:_MAX_NAMED]]
-    more = [f"{len(document.sources) - _MAX_NAMED} more"] if len(document.sources) > _MAX_NAMED else []
     return Check(
         level=_LEVELS[document.verdict],
-        says=": ".join([document.says, ", ".join([*named, *more])]).rstrip(": "),
+        says=monitoring_line(document.says, [row.name for row in document.sources]),
         figures={"sources": len(document.sources), "unknown": len(document.unknown)},
         cases=[*map(_case, document.sources), *map(_gap_case, document.unknown)],
     )
@@ -227,8 +246,8 @@ def _case(row: SourceRow) -> Case:
     return Case(labels={"source": row.name, "place": row.place or ""}, level=_LEVELS[row.verdict], says=says)
 
 
-def _gap_case(found: NetFindingRow) -> Case:
-    return Case(labels={"source": found.sentence, "place": ""}, level=Level.UNKNOWN, says=found.sentence)
+def _gap_case(gap: NetFindingRow) -> Case:
+    return Case(labels={"source": gap.sentence, "place": ""}, level=Level.UNKNOWN, says=gap.sentence)
 
 
 EXPOSURE: View[NetExposure] = View(

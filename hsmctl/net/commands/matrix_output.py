@@ -45,19 +45,24 @@ def matrix(rows: Sequence[PairRow], page: Page) -> Iterator[str]:
     """One row per client and one numbered column per HSM, then a list of the numbers."""
     hsms = list(dict.fromkeys(row.hsm for row in rows))
     lines = sorted(_matrix_rows(rows), key=lambda line: WORST_FIRST.index(NetVerdict(line.verdict)))
-    broken = sum(line.verdict != NetVerdict.REACHABLE for line in lines)
-    shown = lines if page.wide else lines[: max(broken, _MAX_GOOD_ROWS)]
+    problem_count = sum(line.verdict != NetVerdict.REACHABLE for line in lines)
+    shown_lines = lines
+    if not page.wide:
+        shown_lines = lines[: max(problem_count, _MAX_GOOD_ROWS)]
     columns: list[Column[_MatrixRow]] = [
         Column(title="CLIENT \\ HSM", cell=lambda line: line.client, shrinks=True),
         Column(title="PORT", cell=lambda line: line.port),
     ]
-    apart = len(hsms) <= _MAX_COLUMNS
-    columns += [_column(number, hsm) for number, hsm in enumerate(hsms, 1)] if apart else [_joined_column(hsms)]
-    yield from table(columns, shown, wide=page.wide, width=page.width)
-    if len(lines) > len(shown):
-        yield f"and {counted(len(lines) - len(shown), 'more row')} without a problem: -o wide shows all"
+    column_per_hsm = len(hsms) <= _MAX_COLUMNS
+    if column_per_hsm:
+        columns += [_column(number, hsm) for number, hsm in enumerate(hsms, 1)]
+    else:
+        columns.append(_joined_column(hsms))
+    yield from table(columns, shown_lines, wide=page.wide, width=page.width)
+    if len(lines) > len(shown_lines):
+        yield f"and {counted(len(lines) - len(shown_lines), 'more row')} without a problem: -o wide shows all"
     yield ""
-    yield from _legend(hsms, rows, whole=apart or page.wide)
+    yield from _legend(hsms, rows, list_all=column_per_hsm or page.wide)
 
 
 def _matrix_rows(rows: Sequence[PairRow]) -> list[_MatrixRow]:
@@ -65,11 +70,15 @@ def _matrix_rows(rows: Sequence[PairRow]) -> list[_MatrixRow]:
     cells: dict[tuple[str, int, int], dict[str, str]] = {}
     for row in rows:
         line = cells.setdefault((row.called, row.family, row.port), {})
-        line[row.hsm] = worst([row.verdict, line[row.hsm]]) if row.hsm in line else row.verdict
+        earlier_verdict = line.get(row.hsm, row.verdict)
+        line[row.hsm] = worst([row.verdict, earlier_verdict])
     ports: dict[tuple[str, int, tuple[tuple[str, str], ...]], list[int]] = {}
     for (client, family, port), line in cells.items():
         ports.setdefault((client, family, tuple(line.items())), []).append(port)
-    return [_MatrixRow(client, tuple(found), family, dict(line)) for (client, family, line), found in ports.items()]
+    return [
+        _MatrixRow(client, tuple(same_ports), family, dict(line))
+        for (client, family, line), same_ports in ports.items()
+    ]
 
 
 def _column(number: int, hsm: str) -> Column[_MatrixRow]:
@@ -87,13 +96,15 @@ def _joined_column(hsms: Sequence[str]) -> Column[_MatrixRow]:
 
 
 def _symbol(line: _MatrixRow, hsm: str) -> str:
-    return NetVerdict(line.cells[hsm]).mark.glyph if hsm in line.cells else ""
+    if hsm in line.cells:
+        return NetVerdict(line.cells[hsm]).mark.glyph
+    return ""
 
 
-def _legend(hsms: Sequence[str], rows: Sequence[PairRow], *, whole: bool) -> Iterator[str]:
+def _legend(hsms: Sequence[str], rows: Sequence[PairRow], *, list_all: bool) -> Iterator[str]:
     """Numbers and ids of the HSMs; of many HSMs, only those that some client cannot reach."""
-    amiss = {row.hsm for row in rows if row.verdict != NetVerdict.REACHABLE}
-    named = [(number, hsm) for number, hsm in enumerate(hsms, 1) if whole or hsm in amiss]
-    yield from (f"{number:>4}  {hsm}" for number, hsm in named)
-    if len(named) < len(hsms):
-        yield f"every client reaches the other {len(hsms) - len(named)}: -o wide lists them"
+    unreachable_hsms = {row.hsm for row in rows if row.verdict != NetVerdict.REACHABLE}
+    listed_hsms = [(number, hsm) for number, hsm in enumerate(hsms, 1) if list_all or hsm in unreachable_hsms]
+    yield from (f"{number:>4}  {hsm}" for number, hsm in listed_hsms)
+    if len(listed_hsms) < len(hsms):
+        yield f"every client reaches the other {len(hsms) - len(listed_hsms)}: -o wide lists them"

@@ -28,6 +28,8 @@ from hsmctl.net.rules.endpoint import Client, named_client
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 
+_INVALID_PORTS = f"an HSM has ports {PORTS[0]} to {PORTS[-1]}: write 2223 or 2223-2225"
+
 
 class PortsType(click.ParamType[tuple[int, ...]]):
     """Ports of an HSM: 2223, 2223-2225 or 2223,2225; HSMs have no others (`host.rules.probe.PORTS`)."""
@@ -36,14 +38,17 @@ class PortsType(click.ParamType[tuple[int, ...]]):
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> tuple[int, ...]:
         """The ports in their order."""
-        found: list[int] = []
+        ports: list[int] = []
         for part in str(value).split(","):
             match = re.fullmatch(r"([0-9]{1,5})(?:-([0-9]{1,5}))?", part)
-            ends = (int(match[1]), int(match[2] or match[1])) if match else (0, 0)
-            if ends[0] > ends[1] or ends[0] not in PORTS or ends[1] not in PORTS:
-                self.fail(f"an HSM has ports {PORTS[0]} to {PORTS[-1]}: write 2223 or 2223-2225", param, ctx)
-            found += range(ends[0], ends[1] + 1)
-        return tuple(dict.fromkeys(found))
+            if match is None:
+                self.fail(_INVALID_PORTS, param, ctx)
+            first = int(match[1])
+            last = int(match[2] or match[1])
+            if first > last or first not in PORTS or last not in PORTS:
+                self.fail(_INVALID_PORTS, param, ctx)
+            ports += range(first, last + 1)
+        return tuple(dict.fromkeys(ports))
 
 
 client_option = click.option(
@@ -83,6 +88,11 @@ class NetOptions:
     fresh: bool = False
 
     @property
+    def first_port(self) -> int:
+        """The port that a snapshot selects."""
+        return (self.ports or PORTS)[0]
+
+    @property
     def families(self) -> tuple[int, ...] | None:
         """The address families that were asked for."""
         return {"4": (4,), "6": (6,), "both": (4, 6)}.get(self.family or "")
@@ -113,8 +123,11 @@ def load_inquiry(session: Session, question: NetOptions) -> LoadedInquiry:
         UsageError: the file is not a snapshot, or a client is not valid.
         Conflict: there is no such HSM.
     """
-    found = from_file(question) if question.file else _from_aws(session, question)
-    return replace(found, inquiry=_with_options(found.inquiry, question))
+    if question.file:
+        loaded = from_file(question)
+    else:
+        loaded = _from_aws(session, question)
+    return replace(loaded, inquiry=_with_options(loaded.inquiry, question))
 
 
 def from_file(question: NetOptions) -> LoadedInquiry:
@@ -123,14 +136,17 @@ def from_file(question: NetOptions) -> LoadedInquiry:
     if not question.words:
         return LoadedInquiry(inquiry=inquiry)
     clients = tuple(map(named_client, question.words))
-    strange = [client.name for client in clients if client.name not in {known.name for known in inquiry.clients}]
-    warnings = (f"the snapshot was not collected for {', '.join(strange)}",) if strange else ()
+    collected_names = {client.name for client in inquiry.clients}
+    other_names = [client.name for client in clients if client.name not in collected_names]
+    warnings: tuple[str, ...] = ()
+    if other_names:
+        warnings = (f"the snapshot was not collected for {', '.join(other_names)}",)
     return with_clients(LoadedInquiry(inquiry=inquiry, warnings=warnings), clients)
 
 
-def with_clients(found: LoadedInquiry, clients: tuple[Client, ...]) -> LoadedInquiry:
+def with_clients(loaded: LoadedInquiry, clients: tuple[Client, ...]) -> LoadedInquiry:
     """The same question about other clients."""
-    return replace(found, inquiry=replace(found.inquiry, clients=clients))
+    return replace(loaded, inquiry=replace(loaded.inquiry, clients=clients))
 
 
 def read_json(file: Path) -> object:
@@ -151,8 +167,8 @@ def read_json(file: Path) -> object:
 
 def collect_snapshot(session: Session, ends: Endpoints, question: NetOptions) -> Collection:
     """Read the network between these clients and HSMs from AWS."""
-    port = question.ports[0] if question.ports else PORTS[0]
-    return session.connection.use(NetCollector).collect(ends, port=port, hsm_id=question.hsm, fresh=question.fresh)
+    collector = session.connection.use(NetCollector)
+    return collector.collect(ends, port=question.first_port, hsm_id=question.hsm, fresh=question.fresh)
 
 
 def endpoints_of(
@@ -162,11 +178,13 @@ def endpoints_of(
     entries = session.connection.context.clients
     words = question.words or [entry.name for entry in session.connection.context_of(cluster).clients if entry.source]
     clients = tuple(_client(word, entries) for word in (*words, *also))
-    own = dict.fromkeys(family for client in clients for family in client.families or (4,))
+    client_families = dict.fromkeys(family for client in clients for family in client.families or (4,))
     names = {entry.source: entry.name for entry in entries if entry.source}
-    checked = without_absent_hsms(cluster, question.hsm)
-    cluster = checked if checked.hsms else cluster
-    return Endpoints(cluster=cluster, clients=clients, families=question.families or tuple(own) or (4,)), names
+    with_present_hsms = without_absent_hsms(cluster, question.hsm)
+    if with_present_hsms.hsms:
+        cluster = with_present_hsms
+    families = question.families or tuple(client_families) or (4,)
+    return Endpoints(cluster=cluster, clients=clients, families=families), names
 
 
 def cluster_of(session: Session, question: NetOptions) -> Cluster:
@@ -180,12 +198,13 @@ def _from_aws(session: Session, question: NetOptions) -> LoadedInquiry:
     ends, names = endpoints_of(session, cluster, question)
     collection = collect_snapshot(session, ends, question)
     inquiry = load(collection.document)
-    left_out = [hsm for hsm in cluster.hsms if hsm not in ends.cluster.hsms]
-    warnings = [f"not checked: {hsm.hsm_id} is {hsm.state.upper()}" for hsm in left_out]
+    absent_hsms = [hsm for hsm in cluster.hsms if hsm not in ends.cluster.hsms]
+    warnings = [f"not checked: {hsm.hsm_id} is {hsm.state.upper()}" for hsm in absent_hsms]
     if not collection.consistent:
         warnings.append("some network data was read more than 30 s apart; add --fresh to read it all again")
+    selected_hsm = inquiry.asked if question.hsm else None
     return LoadedInquiry(
-        inquiry=replace(inquiry, families=ends.families, asked=inquiry.asked if question.hsm else None),
+        inquiry=replace(inquiry, families=ends.families, asked=selected_hsm),
         names=names,
         region=cluster.region,
         warnings=tuple(warnings),
@@ -201,20 +220,24 @@ def _client(word: str, entries: Sequence[ClientEntry]) -> Client:
             "it has no source in the context: an instance, interface or address",
             toml_hint("add it to the client's entry", "source", table="clients"),
         )
-    return named_client(entry.source, word) if entry else named_client(word)
+    if entry:
+        return named_client(entry.source, word)
+    return named_client(word)
 
 
 def _with_options(inquiry: Inquiry, question: NetOptions) -> Inquiry:
     """Limit the inquiry to the typed ports, families and HSM."""
-    narrow = replace(inquiry, ports=question.ports or inquiry.ports, families=question.families or inquiry.families)
+    narrowed = replace(inquiry, ports=question.ports or inquiry.ports, families=question.families or inquiry.families)
     if question.hsm is None:
-        return narrow
+        return narrowed
     hsm = _hsm(inquiry, question.hsm)
-    return replace(narrow, hsms=(hsm,), asked=hsm)
+    return replace(narrowed, hsms=(hsm,), asked=hsm)
 
 
 def _hsm(inquiry: Inquiry, hsm_id: str) -> Hsm:
-    known = {hsm.hsm_id: hsm for hsm in (*inquiry.hsms, *([inquiry.asked] if inquiry.asked else []))}
-    if hsm_id not in known:
-        raise Conflict(f"no HSM {hsm_id}", f"there are {', '.join(known)}", "--hsm ID")
-    return known[hsm_id]
+    hsms_by_id = {hsm.hsm_id: hsm for hsm in inquiry.hsms}
+    if inquiry.asked:
+        hsms_by_id[inquiry.asked.hsm_id] = inquiry.asked
+    if hsm_id not in hsms_by_id:
+        raise Conflict(f"no HSM {hsm_id}", f"there are {', '.join(hsms_by_id)}", "--hsm ID")
+    return hsms_by_id[hsm_id]

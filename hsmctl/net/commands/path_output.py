@@ -75,7 +75,7 @@ class PairRow:
     @property
     def deciding(self) -> list[NetFindingRow]:
         """Findings because of which the verdict is not reachable."""
-        return [found for found in self.findings if found.severity in _DECIDING]
+        return [finding for finding in self.findings if finding.severity in _DECIDING]
 
 
 def pair_row(pair: PairResult, name: str | None = None) -> PairRow:
@@ -114,70 +114,85 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, *, wide: bool) -> Ite
 
     Only `wide` shows full ids and the remarks about the path.
     """
-    row, columns = rows[0], width or USUAL_WIDTH
+    row = rows[0]
+    columns = width or USUAL_WIDTH
     title = f"{row.called} → {row.hsm}   tcp/{row.port}  IPv{row.family}"
     verdict = f"{NetVerdict(row.verdict).mark.glyph} {NetVerdict(row.verdict).untested_word.upper()}"
     yield f"{title}{' ' * max(3, columns - display_width(title) - display_width(verdict))}{verdict}"
     yield from _path("request", row, row.there, columns, wide=wide)
     yield from _path("reply", row, row.back, columns, wide=wide)
     deciding = row.deciding
-    others = [found for found in row.findings if found not in deciding and (wide or found.code not in _REMARKS)]
-    for found in (*deciding, *others):
-        yield from _finding(found, columns)
+    others = [finding for finding in row.findings if finding not in deciding and (wide or finding.code not in _REMARKS)]
+    for finding in (*deciding, *others):
+        yield from _finding(finding, columns)
     if rows[1:]:
         yield from wrapped("   also", _similar_pairs(row, rows[1:]), columns, indent=8)
 
 
 def needed_fix(row: PairRow) -> object:
     """Equal for pairs that need the same fix."""
-    return row.verdict, row.family, tuple((found.code, found.fix) for found in row.deciding)
+    return row.verdict, row.family, tuple((finding.code, finding.fix) for finding in row.deciding)
 
 
 def remarks(rows: Iterable[PairRow], width: int | None) -> Iterator[str]:
     """Findings that are not drawn with a path: the first of each code, with the number of pairs that have it."""
-    told: dict[str, tuple[NetFindingRow, int]] = {}
+    first_and_count_by_code: dict[str, tuple[NetFindingRow, int]] = {}
     for row in rows:
-        for found in row.findings:
-            if row.verdict == NetVerdict.REACHABLE or found.code in _REMARKS:
-                first, number = told.get(found.code, (found, 0))
-                told[found.code] = first, number + 1
-    for found, number in told.values():
-        sign = Mark.ATTENTION.glyph if found.severity == NetSeverity.WARN else " "
-        text = f"{sign} {found.code}, {counted(number, 'path')}: {found.sentence}"
+        for finding in row.findings:
+            if row.verdict == NetVerdict.REACHABLE or finding.code in _REMARKS:
+                first, count = first_and_count_by_code.get(finding.code, (finding, 0))
+                first_and_count_by_code[finding.code] = first, count + 1
+    for finding, count in first_and_count_by_code.values():
+        sign = Mark.ATTENTION.glyph if finding.severity == NetSeverity.WARN else " "
+        text = f"{sign} {finding.code}, {counted(count, 'path')}: {finding.sentence}"
         yield from wrapped("", text.split(" "), width, indent=2)
 
 
-def _path(word: str, row: PairRow, hops: Sequence[HopRow], columns: int, *, wide: bool) -> Iterator[str]:
+def _path(direction: str, row: PairRow, hops: Sequence[HopRow], columns: int, *, wide: bool) -> Iterator[str]:
     """Draw one direction; if nothing is known about it, there are no hops between its ends."""
     words = [_hop(hop, row.called, wide=wide) for hop in hops]
     joined = [f"{hop} ─" for hop in words[:-1]] + words[-1:]
-    yield from wrapped(f" {word}", joined, columns, _INDENT)
+    yield from wrapped(f" {direction}", joined, columns, _INDENT)
 
 
 def _hop(hop: HopRow, client: str, *, wide: bool) -> str:
     """One hop: the client by its name, a hop with findings by its full id."""
-    length = USUAL_WIDTH if wide or hop.codes else _SHORT_ID
-    name = client if hop.kind == HopKind.CLIENT else shortened(hop.id, length)
-    leads = f" →{shortened(hop.leads_to, length)}" if hop.leads_to else ""
-    return " ".join([f"{NetVerdict(hop.verdict).mark.glyph} {name}{leads}", *hop.codes])
+    length = _SHORT_ID
+    if wide or hop.codes:
+        length = USUAL_WIDTH
+    if hop.kind == HopKind.CLIENT:
+        text = client
+    else:
+        text = shortened(hop.id, length)
+    if hop.leads_to:
+        text += f" →{shortened(hop.leads_to, length)}"
+    return " ".join([NetVerdict(hop.verdict).mark.glyph, text, *hop.codes])
 
 
-def _similar_pairs(draw_pairs: PairRow, rows: Sequence[PairRow]) -> Iterator[str]:
+def _similar_pairs(drawn_row: PairRow, rows: Sequence[PairRow]) -> Iterator[str]:
     """The other pairs, without the client or port that they share with the drawn pair."""
     for row in rows[:_MAX_SIMILAR]:
-        client = f"{row.called} → " if row.called != draw_pairs.called else ""
-        port = f" tcp/{row.port}" if row.port != draw_pairs.port else ""
-        yield f"{client}{row.hsm}{port}{'' if row is rows[-1] else ','}"
+        text = row.hsm
+        if row.called != drawn_row.called:
+            text = f"{row.called} → {text}"
+        if row.port != drawn_row.port:
+            text += f" tcp/{row.port}"
+        if row is not rows[-1]:
+            text += ","
+        yield text
     if len(rows) > _MAX_SIMILAR:
         yield f"and {len(rows) - _MAX_SIMILAR:,} more"
 
 
-def _finding(found: NetFindingRow, columns: int) -> Iterator[str]:
-    cause = f" (causes {found.cause_of})" if found.cause_of else ""
-    ranges = f" for {', '.join(found.ranges)}" if found.ranges else ""
-    yield from wrapped("", f" {found.code}{cause}{ranges}: {found.sentence}".split(" "), columns, indent=3)
-    if found.severity in _DECIDING:
-        yield f"   fix  {found.fix}"
+def _finding(finding: NetFindingRow, columns: int) -> Iterator[str]:
+    heading = finding.code
+    if finding.cause_of:
+        heading += f" (causes {finding.cause_of})"
+    if finding.ranges:
+        heading += f" for {', '.join(finding.ranges)}"
+    yield from wrapped("", f" {heading}: {finding.sentence}".split(" "), columns, indent=3)
+    if finding.severity in _DECIDING:
+        yield f"   fix  {finding.fix}"
 
 
 @lru_cache(maxsize=4096)

@@ -32,14 +32,12 @@ from hsmctl.host.rules.probe import (
 )
 from hsmctl.net.commands import options as ask
 from hsmctl.net.commands.matrix_output import worst
+from hsmctl.net.commands.monitoring_line import monitoring_line
 from hsmctl.net.explain import explain, load
 from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.acl import port_text, union
 from hsmctl.net.rules.finding import WORST_FIRST, NetVerdict, PairResult, summary
 from hsmctl.net.rules.probe_verdict import Agreement, combine
-
-_MAX_NAMED = 3
-"""Most pairs or failed clients to name in a monitoring line."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,34 +87,43 @@ def probe_document(rows: tuple[ProbeRow, ...]) -> NetProbed:
     """The rows with their verdict."""
     verdicts = [row.verdict for row in rows]
     compared = [row for row in rows if row.agreement in (Agreement.AGREES, Agreement.CONTRADICTS)]
-    agreeing = sum(row.agreement == Agreement.AGREES for row in compared)
-    told = ", as the configuration predicts" if agreeing == len(rows) else ""
-    if agreeing < len(compared):
-        told = f"; {counted(len(compared) - agreeing, 'result')} not predicted by the configuration"
-    return NetProbed(verdict=worst(verdicts), says=summary(verdicts, tested=True) + told, exit=_exit(rows), pairs=rows)
+    agreeing_count = sum(row.agreement == Agreement.AGREES for row in compared)
+    says = summary(verdicts, tested=True)
+    if agreeing_count < len(compared):
+        says += f"; {counted(len(compared) - agreeing_count, 'result')} not predicted by the configuration"
+    elif agreeing_count == len(rows):
+        says += ", as the configuration predicts"
+    return NetProbed(verdict=worst(verdicts), says=says, exit=_exit(rows), pairs=rows)
 
 
 def _exit(rows: Sequence[ProbeRow]) -> ExitCode:
     """Exit code as in net explain, but DENIED if every row, or every unknown row, failed for lack of permission."""
     code = NetVerdict(worst([row.verdict for row in rows])).exit_code
-    doubtful = rows if code is not ExitCode.UNKNOWN else [row for row in rows if row.verdict == NetVerdict.UNKNOWN]
-    return ExitCode.DENIED if all(row.denied for row in doubtful) else code
+    deciding_rows = rows
+    if code is ExitCode.UNKNOWN:
+        deciding_rows = [row for row in rows if row.verdict == NetVerdict.UNKNOWN]
+    if all(row.denied for row in deciding_rows):
+        return ExitCode.DENIED
+    return code
 
 
 def _lines(document: NetProbed, page: Page) -> Iterator[str]:
     rows = sorted(document.pairs, key=lambda row: WORST_FIRST.index(NetVerdict(row.verdict)))
-    yield f"{NetVerdict(document.verdict).mark.glyph if document.exit else Mark.PROVED.glyph} {document.says}"
+    mark = Mark.PROVED
+    if document.exit:
+        mark = NetVerdict(document.verdict).mark
+    yield f"{mark.glyph} {document.says}"
     if not page.wide and not any(row.error or _needs_sentence(row) for row in rows):
         return
     yield ""
     yield from _table(rows, page)
-    told = [row for row in rows if _needs_sentence(row)]
+    explained_rows = [row for row in rows if _needs_sentence(row)]
     errors = dict.fromkeys((row.error, row.hint) for row in rows if row.error)
-    if told or errors:
+    if explained_rows or errors:
         yield ""
-    for line in _sentences(told):
+    for line in _sentences(explained_rows):
         yield from wrapped("", line.split(" "), page.width, indent=2)
-    if any(row.codes for row in told):
+    if any(row.codes for row in explained_rows):
         yield "next: hsmctl net explain shows the cause and the fix"
     for error, hint in errors:
         yield f"{Mark.UNREADABLE.glyph} {error}"
@@ -125,13 +132,17 @@ def _lines(document: NetProbed, page: Page) -> Iterator[str]:
 
 def _sentences(rows: Sequence[ProbeRow]) -> Iterator[str]:
     """One line per result, with all HSMs and ports that have it."""
-    said: dict[tuple[str, str, str], dict[str, list[int]]] = {}
+    ports_by_result: dict[tuple[str, str, str], dict[str, list[int]]] = {}
     for row in rows:
-        said.setdefault((row.client, row.says, row.agreement), {}).setdefault(row.hsm, []).append(row.port)
-    for (client, sentence, agreement), hsms in said.items():
-        against = f"{Mark.ATTENTION.glyph} Unexpected: " if agreement == Agreement.CONTRADICTS else ""
-        ways = [f"{hsm} tcp/{port_text(union((port, port) for port in ports))}" for hsm, ports in hsms.items()]
-        yield f"{against}{client} to {', '.join(ways)}: {sentence}"
+        ports_by_result.setdefault((row.client, row.says, row.agreement), {}).setdefault(row.hsm, []).append(row.port)
+    for (client, sentence, agreement), ports_by_hsm in ports_by_result.items():
+        targets = [
+            f"{hsm} tcp/{port_text(union((port, port) for port in ports))}" for hsm, ports in ports_by_hsm.items()
+        ]
+        line = f"{client} to {', '.join(targets)}: {sentence}"
+        if agreement == Agreement.CONTRADICTS:
+            line = f"{Mark.ATTENTION.glyph} Unexpected: {line}"
+        yield line
 
 
 def _needs_sentence(row: ProbeRow) -> bool:
@@ -160,7 +171,9 @@ def _table(rows: Sequence[ProbeRow], page: Page) -> list[str]:
 
 def symbol(row: ProbeRow) -> Mark:
     """Symbol of a pair; a successful probe is proof."""
-    return Mark.PROVED if row.verdict == NetVerdict.REACHABLE else NetVerdict(row.verdict).mark
+    if row.verdict == NetVerdict.REACHABLE:
+        return Mark.PROVED
+    return NetVerdict(row.verdict).mark
 
 
 def answer_words(row: ProbeRow) -> str:
@@ -170,23 +183,26 @@ def answer_words(row: ProbeRow) -> str:
 
 def _static_cell(row: ProbeRow) -> str:
     """The static verdict, marked where the probe contradicts it."""
-    sign = f" {Mark.ATTENTION.glyph}" if row.agreement == Agreement.CONTRADICTS else ""
-    return f"{row.static or '–'}{sign}"
+    text = row.static or "–"
+    if row.agreement == Agreement.CONTRADICTS:
+        text += f" {Mark.ATTENTION.glyph}"
+    return text
 
 
 def _time(seconds: float | None) -> str:
-    return "" if seconds is None else f"{seconds * 1000:.1f} ms"
+    if seconds is None:
+        return ""
+    return f"{seconds * 1000:.1f} ms"
 
 
 def _check(document: NetProbed) -> Check:
-    wrong = [row for row in document.pairs if row.verdict != NetVerdict.REACHABLE]
-    told = list(dict.fromkeys(row.error or _problem(row) for row in wrong))
-    named, more = told[:_MAX_NAMED], [f"{len(told) - _MAX_NAMED} more"] if len(told) > _MAX_NAMED else []
+    unreachable = [row for row in document.pairs if row.verdict != NetVerdict.REACHABLE]
+    problems = list(dict.fromkeys(row.error or _problem(row) for row in unreachable))
     contradicting = sum(row.agreement == Agreement.CONTRADICTS for row in document.pairs)
     return Check(
         level=NetVerdict(document.verdict).level,
-        says=": ".join([document.says, ", ".join([*named, *more])]).rstrip(": "),
-        figures={"pairs": len(document.pairs), "wrong": len(wrong), "contradictions": contradicting},
+        says=monitoring_line(document.says, problems),
+        figures={"pairs": len(document.pairs), "wrong": len(unreachable), "contradictions": contradicting},
         cases=[_case(row) for row in document.pairs],
     )
 
@@ -200,17 +216,21 @@ def _case(row: ProbeRow) -> Case:
     labels = {"client": row.client, "hsm": row.hsm, "port": str(row.port), "family": f"ipv{row.family}"}
     measured = {"open_p50": row.p50, "open_p95": row.p95, "handshake": row.handshake}
     seconds = {name: value for name, value in measured.items() if value is not None}
-    says = row.error or f"{answer_words(row)}: {row.says}"
-    return Case(labels=labels, level=level, says="" if level is Level.OK else says, seconds=seconds)
+    says = ""
+    if level is not Level.OK:
+        says = row.error or f"{answer_words(row)}: {row.says}"
+    return Case(labels=labels, level=level, says=says, seconds=seconds)
+
+
+def _unreachable_names(document: NetProbed) -> list[str]:
+    return [f"{row.client} {row.hsm} {row.port}" for row in document.pairs if row.verdict != NetVerdict.REACHABLE]
 
 
 PROBE: View[NetProbed] = View(
     schema="net.probe@1",
     document=NetProbed,
     lines=_lines,
-    names=lambda document: [
-        f"{row.client} {row.hsm} {row.port}" for row in document.pairs if row.verdict != NetVerdict.REACHABLE
-    ],
+    names=_unreachable_names,
     items=lambda document: document.pairs,
     check=_check,
 )
@@ -270,18 +290,26 @@ def probe(
     question = ask.NetOptions(cluster=cluster, words=words, ports=ports or (PORTS[0],), file=from_snapshot, fresh=fresh)
     clients = _clients(session, words, "", local=local)
     if from_snapshot:
-        probed, static, warnings = _from_file(session, question)
+        probed_cluster, static_pairs, warnings = _from_file(session, question)
     else:
-        probed, static, warnings = _from_aws(session, question, clients, _PART_FOR_AWS * deadline)
+        probed_cluster, static_pairs, warnings = _from_aws(session, question, clients, _SHARE_FOR_AWS * deadline)
     if not words:
-        clients = _clients(session, words, probed.cluster_id, local=local)
-    targets = probe_targets(probed, question.ports or ())
+        clients = _clients(session, words, probed_cluster.cluster_id, local=local)
+    targets = probe_targets(probed_cluster, question.ports or ())
     if not targets:
         raise Conflict("nothing to probe", "no HSM has an address", "hsmctl hsm list")
-    left = max(min(deadline, 1.0), deadline - session.age())
-    rows = _probe_all(session, probed.cluster_id, clients, targets, static, (ProbeMethod(method), left))
+    seconds_left = max(min(deadline, 1.0), deadline - session.age())
+    rows = _probe_all(
+        session,
+        probed_cluster.cluster_id,
+        clients,
+        targets,
+        static_pairs,
+        method=ProbeMethod(method),
+        seconds=seconds_left,
+    )
     document = probe_document(rows)
-    return session.show(PROBE, document, region=probed.region or None, warnings=warnings, code=document.exit)
+    return session.show(PROBE, document, region=probed_cluster.region or None, warnings=warnings, code=document.exit)
 
 
 def _clients(session: Session, words: Sequence[str], cluster_id: str, *, local: bool) -> tuple[str, ...]:
@@ -290,22 +318,23 @@ def _clients(session: Session, words: Sequence[str], cluster_id: str, *, local: 
     Raises:
         Conflict: the context has no such client, or none at all.
     """
-    known = [entry.name for entry in session.connection.context_of(cluster_id).clients if entry.remote]
-    chosen = tuple(dict.fromkeys(words)) or (() if local else tuple(known))
-    for name in chosen:
-        if name not in known:
-            raise Conflict(f"no client {name}", f"the context has {', '.join(known) or 'none'}", _REGISTER)
-    if not (chosen or local):
-        raise Conflict(
-            "no client host",
-            f"the context has none for {cluster_id}" if cluster_id else "the context has none",
-            f"--local, or {_REGISTER}",
-        )
-    return (*([LOCAL] if local else []), *chosen)
+    registered_names = [entry.name for entry in session.connection.context_of(cluster_id).clients if entry.remote]
+    names = tuple(dict.fromkeys(words))
+    for name in names:
+        if name not in registered_names:
+            raise Conflict(f"no client {name}", f"the context has {', '.join(registered_names) or 'none'}", ADD_CLIENT)
+    if local:
+        return (LOCAL, *names)
+    names = names or tuple(registered_names)
+    if not names:
+        why = "the context has none"
+        if cluster_id:
+            why += f" for {cluster_id}"
+        raise Conflict("no client host", why, f"--local, or {ADD_CLIENT}")
+    return names
 
 
-_REGISTER = ADD_CLIENT
-_PART_FOR_AWS = 2 / 3
+_SHARE_FOR_AWS = 2 / 3
 """The part of the time limit after which the static analysis is given up, so that the probes still run."""
 
 
@@ -315,8 +344,8 @@ def _from_file(
     """The HSMs in a snapshot, and the verdicts for its clients."""
     inquiry = ask.from_file(replace(question, words=())).inquiry
     cluster = Cluster(cluster_id="", state=ClusterState.ACTIVE, region="", hsms=inquiry.hsms)
-    asked = replace(inquiry, ports=question.ports or inquiry.ports, families=(4, 6), asked=None)
-    return cluster, _by_client_name(session, explain(asked).pairs), ()
+    all_pairs = replace(inquiry, ports=question.ports or inquiry.ports, families=(4, 6), asked=None)
+    return cluster, _by_client_name(session, explain(all_pairs).pairs), ()
 
 
 def _from_aws(
@@ -324,7 +353,10 @@ def _from_aws(
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
     """The cluster, and the static verdicts for clients with a `source`; if that fails, a warning says why."""
     cluster = ask.cluster_of(session, question)
-    entries = session.connection.context_of(None if question.words else cluster).clients
+    if question.words:  # a client that was named need not be one of this cluster
+        entries = session.connection.context_of(None).clients
+    else:
+        entries = session.connection.context_of(cluster).clients
     sources = [entry.name for entry in entries if entry.source and entry.name in clients]
     if not sources:
         return cluster, {}, ()
@@ -334,8 +366,8 @@ def _from_aws(
             inquiry = load(ask.collect_snapshot(session, ends, question).document)
     except HsmctlError as error:
         return cluster, {}, (f"the AWS network configuration was not checked: {error}",)
-    asked = replace(inquiry, ports=question.ports or inquiry.ports, families=ends.families, asked=None)
-    return cluster, _by_client_name(session, explain(asked).pairs), ()
+    all_pairs = replace(inquiry, ports=question.ports or inquiry.ports, families=ends.families, asked=None)
+    return cluster, _by_client_name(session, explain(all_pairs).pairs), ()
 
 
 def _by_client_name(session: Session, pairs: Sequence[PairResult]) -> Mapping[_PairKey, PairResult]:
@@ -350,18 +382,21 @@ def _probe_all(
     clients: Sequence[str],
     targets: Sequence[ProbeTarget],
     static: Mapping[_PairKey, PairResult],
-    how: tuple[ProbeMethod, float],
+    *,
+    method: ProbeMethod,
+    seconds: float,
 ) -> tuple[ProbeRow, ...]:
     """Probe every target from every client; on a terminal, each result is shown when it arrives."""
-    method, seconds = how
     connection = session.connection
-    until = connection.clock.monotonic() + seconds
+    deadline = connection.clock.monotonic() + seconds
     rows: dict[ProbePair, ProbeRow] = {}
-    outcomes = connection.use(NetProbes).probe(clients, targets, deadline=until, method=method, cluster_id=cluster_id)
+    outcomes = connection.use(NetProbes).probe(
+        clients, targets, deadline=deadline, method=method, cluster_id=cluster_id
+    )
     for pair, outcome in outcomes:
         target = pair.target
-        known = static.get((pair.client, target.hsm_id, target.port, _family(target)))
-        rows[pair] = _row(pair, outcome, known, method)
+        static_pair = static.get((pair.client, target.hsm_id, target.port, _family(target)))
+        rows[pair] = _row(pair, outcome, static_pair, method)
         if session.out.interactive:
             session.out.say(f"{symbol(rows[pair]).glyph} {pair}: {answer_words(rows[pair])}")
     return tuple(rows[ProbePair(client, target)] for client in clients for target in targets)
@@ -372,42 +407,67 @@ def _family(target: ProbeTarget) -> int:
 
 
 def _row(pair: ProbePair, outcome: Outcome[ProbeResult], static: PairResult | None, method: ProbeMethod) -> ProbeRow:
-    error = outcome.error if isinstance(outcome, Failed) else None
+    static_verdict = None
+    codes: tuple[str, ...] = ()
+    if static:
+        static_verdict = static.verdict.value
+        codes = tuple(dict.fromkeys(finding.code.value for finding in static.findings if finding.decides))
     result = None if isinstance(outcome, Failed) else outcome.value
-    both = combine(static.verdict.value if static else None, result)
+    combined = combine(static_verdict, result)
+    verdict = combined.verdict
     # Without a probe result the verdict is unknown, unless the static analysis says that the path is blocked.
-    unseen = both.agreement is Agreement.STATIC_DECIDES and both.verdict is not NetVerdict.BLOCKED
-    codes = tuple(dict.fromkeys(found.code.value for found in static.findings if found.decides)) if static else ()
-    return ProbeRow(
+    if combined.agreement is Agreement.STATIC_DECIDES and verdict is not NetVerdict.BLOCKED:
+        verdict = NetVerdict.UNKNOWN
+    unmeasured_row = ProbeRow(
         client=pair.client,
         hsm=pair.target.hsm_id,
         address=pair.target.address,
         port=pair.target.port,
         family=_family(pair.target),
         method=method.value,
-        answer=result.answer.value if result else None,
-        detail=(result.detail or None) if result else None,
-        p50=result.p50 if result else None,
-        p95=result.p95 if result else None,
-        handshake=result.handshake if result else None,
-        losses=result.losses if result else 0,
-        fingerprint=result.fingerprint if result else None,
-        static=static.verdict.value if static else None,
+        answer=None,
+        detail=None,
+        p50=None,
+        p95=None,
+        handshake=None,
+        losses=0,
+        fingerprint=None,
+        static=static_verdict,
         codes=codes,
-        agreement=both.agreement.value,
-        verdict=NetVerdict.UNKNOWN.value if unseen else both.verdict.value,
-        says=_with_codes(both.sentence, codes, result),
-        error=str(error) if error else None,
-        hint=(error.hint or None) if error else None,
-        denied=isinstance(error, Denied),
+        agreement=combined.agreement.value,
+        verdict=verdict.value,
+        says=_with_codes(combined.sentence, codes, result),
+        error=None,
+        hint=None,
+        denied=False,
+    )
+    if isinstance(outcome, Failed):
+        error = outcome.error
+        return replace(unmeasured_row, error=str(error), hint=error.hint or None, denied=isinstance(error, Denied))
+    return _with_measurements(unmeasured_row, outcome.value)
+
+
+def _with_measurements(row: ProbeRow, result: ProbeResult) -> ProbeRow:
+    return replace(
+        row,
+        answer=result.answer.value,
+        detail=result.detail or None,
+        p50=result.p50,
+        p95=result.p95,
+        handshake=result.handshake,
+        losses=result.losses,
+        fingerprint=result.fingerprint,
     )
 
 
 def _with_codes(sentence: str, codes: Sequence[str], result: ProbeResult | None) -> str:
     """The sentence with its codes; AWS does not confirm that HSMs listen on ports other than 2223."""
-    spare = result and result.answer is ProbeAnswer.REFUSED and result.target.port != PORTS[0]
-    more = [*codes, *([f"Client SDK 5 needs only port {PORTS[0]}"] if spare else [])]
-    return f"{sentence} ({', '.join(more)})" if more else sentence
+    notes = list(codes)
+    if result and result.answer is ProbeAnswer.REFUSED and result.target.port != PORTS[0]:
+        notes.append(f"Client SDK 5 needs only port {PORTS[0]}")
+    if notes:
+        return f"{sentence} ({', '.join(notes)})"
+    return sentence
 
 
 verbs = (probe,)
