@@ -68,14 +68,22 @@ def through(*, approved: bool = True, admin: bool = True) -> Callable[[Callable[
                 check_outputs((Path(reach.bundle), BUNDLE))
             return function(*values, reach=reach, **named)
 
-        for option in reversed((*_PLACE, *(_ADMIN if admin else ()), *_FACTOR, *(_BUNDLE if approved else ()))):
+        options = [*_CLUSTER_AND_CLIENT]
+        if admin:
+            options += _ADMIN
+        options += _MFA_KEY
+        if approved:
+            options += _BUNDLE
+        for option in reversed(options):
             option(call)
         return call
 
     return declare
 
 
-_PLACE = (
+_Option = Callable[[Callable[..., int]], object]
+
+_CLUSTER_AND_CLIENT: tuple[_Option, ...] = (
     click.option(
         "--cluster", type=CLUSTER_NAME, metavar="ID", help="Id or name of the cluster; needed if there are several."
     ),
@@ -88,7 +96,7 @@ _PLACE = (
     ),
 )
 _ADMIN = (click.option("--admin", metavar="NAME", default="admin", show_default=True, help="Admin to log in as."),)
-_FACTOR = (
+_MFA_KEY: tuple[_Option, ...] = (
     click.option("--admin-key", cls=Rare, metavar="FILE", default="", help="Private MFA key of the admin."),
     passphrase_file_option,
 )

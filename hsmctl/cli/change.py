@@ -1,6 +1,6 @@
 """How every command shows a plan, has it confirmed and runs it.
 
-A command that changes something is declared with `@changes` and ends with `carry_out`. The plan is always shown before
+A command that changes something is declared with `@changes` and ends with `run_change`. The plan is always shown before
 it starts. A plan that can be undone starts at once. A plan that cannot be undone must be confirmed by typing the last
 characters of the id that it destroys, at the terminal or as `--confirm XXXXXX`; there is no `--yes`.
 `--dry-run` prints the plan and changes nothing.
@@ -86,15 +86,15 @@ def run_change(
     begin(session, options)
     if reads_ahead:
         session.read_ahead(session.connection)
-    connection, plan = session.connection, make()
+    connection = session.connection
+    plan = make()
     if session.hand_over is not None:
         session.hand_over(plan)
         return ExitCode.OK
     plan = connection.operations.with_preconditions(session.with_warnings(connection, plan))
     if options.dry_run:
-        return session.show(
-            PLAN, plan_document(plan), region=plan.region, code=ExitCode.CONFLICT if plan.unmet else ExitCode.OK
-        )
+        code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
+        return session.show(PLAN, plan_document(plan), region=plan.region, code=code)
     for line in plan_lines(plan_document(plan)):
         session.out.say(clipped(line))
     from hsmctl.change.operations import check_preconditions
@@ -125,22 +125,23 @@ def begin(session: Session, options: ChangeOptions) -> None:
     session.check_account()
 
 
-def confirm(what: str, wanted: str, given: str | None, why: str = "it cannot be undone") -> None:
-    """Ask the user to type `wanted`; `why` is the reason for asking.
+def confirm(what: str, expected: str, typed: str | None, why: str = "it cannot be undone") -> None:
+    """Ask the user to type `expected`, unless it was `typed` as an option; `why` is the reason for asking.
 
     Raises:
         UsageError: there is no terminal, and `--confirm` was not given.
-        Denied: the typed text is not `wanted`.
+        Denied: the typed text is not `expected`.
     """
-    if given is None and not sys.stdin.isatty():
-        raise UsageError(what, f"{why}, and there is no terminal to confirm on", f"add --confirm {shell_word(wanted)}")
-    if given is None:
+    if typed is None and not sys.stdin.isatty():
+        fix = f"add --confirm {shell_word(expected)}"
+        raise UsageError(what, f"{why}, and there is no terminal to confirm on", fix)
+    if typed is None:
         with LINE.hidden():
-            sys.stderr.write(f"{what}: {why}. Type {wanted} to confirm: ")
+            sys.stderr.write(f"{what}: {why}. Type {expected} to confirm: ")
             sys.stderr.flush()
-            given = sys.stdin.readline().strip()
-    if given != wanted:
-        raise Denied(what, "not confirmed: the typed text does not match", f"type {wanted}")
+            typed = sys.stdin.readline().strip()
+    if typed != expected:
+        raise Denied(what, "not confirmed: the typed text does not match", f"type {expected}")
 
 
 def run_with_progress(session: Session, events: Iterator[Event]) -> OperationFinished:
@@ -163,19 +164,19 @@ def run_with_progress(session: Session, events: Iterator[Event]) -> OperationFin
     raise HsmctlError("the operation ended without a result")
 
 
-def waited(session: Session, looks: Generator[str, None, T]) -> T:
+def waited(session: Session, states: Generator[str, None, T]) -> T:
     """Wait for a value and report each new state on standard error.
 
     Raises:
         Unreachable: the time limit passed.
     """
-    last = ""
+    last_state = ""
     try:
         while True:
-            words = next(looks)
-            if words != last:
-                session.out.say(words)
-            last = words
+            state = next(states)
+            if state != last_state:
+                session.out.say(state)
+            last_state = state
     except StopIteration as end:
         value: T = end.value
         return value
@@ -196,14 +197,14 @@ class _Narrator:
                 self.operation_id = operation_id
                 self._say(f"operation {operation_id}")
             case StepStarted(number, step):
-                self._text, self._shown_at = "", timedelta()
+                self._text = ""
+                self._shown_at = timedelta()
                 self._say(f"  {number} {step.says}")
             case StepProgress(_, text, elapsed, usual):
                 if text != self._text or elapsed - self._shown_at >= _REPEATED_AFTER:
-                    self._text, self._shown_at = text, elapsed
-                    usually = f", usually {lasting(usual)}" if usual else ""
-                    after = f" ({lasting(elapsed)}{usually})" if elapsed.total_seconds() >= 1 else ""
-                    self._say(f"    {text}{after}")
+                    self._text = text
+                    self._shown_at = elapsed
+                    self._say(f"    {text}{_duration_note(elapsed, usual)}")
             case StepDone() | OperationFinished():
                 return
             case _:
@@ -219,6 +220,15 @@ class _Narrator:
         self.session.out.say(clipped(line))
 
 
+def _duration_note(elapsed: timedelta, usual: timedelta | None) -> str:
+    """How long a step has been running and usually takes; nothing in its first second."""
+    if elapsed.total_seconds() < 1:
+        return ""
+    if usual:
+        return f" ({lasting(elapsed)}, usually {lasting(usual)})"
+    return f" ({lasting(elapsed)})"
+
+
 OPTIONS: Mapping[str, tuple[SafetyCheck, ...]] = {
     "--allow-outage": (SafetyCheck.SIZE,),
     "--allow-single-az": (SafetyCheck.ZONES,),
@@ -229,7 +239,7 @@ OPTIONS: Mapping[str, tuple[SafetyCheck, ...]] = {
     "--allow-no-backup": (SafetyCheck.RESTORABLE,),
 }
 """The safety checks that each option overrides; each check has the same option as its `waiver`."""
-_SAYS: Mapping[str, str] = {
+_OPTION_HELP: Mapping[str, str] = {
     "--allow-outage": "Allow fewer than two HSMs.",
     "--allow-single-az": "Allow all HSMs in one Availability Zone.",
     "--allow-unequal": "Allow although the HSMs hold different or unknown numbers of keys.",
@@ -246,12 +256,14 @@ def override_options(*options: str) -> Callable[[Callable[..., int]], Callable[.
     def declare(function: Callable[..., int]) -> Callable[..., int]:
         @functools.wraps(function)
         def call(*values: object, **named: object) -> int:
-            typed = {option: str(named.pop(option[2:].replace("-", "_")) or "") for option in options}
-            waivers = {key: reason for option, reason in typed.items() if reason for key in OPTIONS[option]}
+            reasons_by_option = {option: str(named.pop(option[2:].replace("-", "_")) or "") for option in options}
+            waivers = {
+                check: reason for option, reason in reasons_by_option.items() if reason for check in OPTIONS[option]
+            }
             return function(*values, waivers=waivers, **named)
 
         for option in reversed(options):
-            click.option(option, metavar="REASON", help=_SAYS[option])(call)
+            click.option(option, metavar="REASON", help=_OPTION_HELP[option])(call)
         return call
 
     return declare

@@ -81,6 +81,7 @@ class CompletedChange:
 
 def plan_document(plan: Plan) -> PlanShown:
     """The plan as a document."""
+    needs_confirmation = plan.destructive or plan.confirmed_by
     return PlanShown(
         title=plan.title,
         target=plan.target,
@@ -88,7 +89,7 @@ def plan_document(plan: Plan) -> PlanShown:
         region=plan.region,
         account=plan.account,
         destructive=plan.destructive,
-        confirmation=plan.confirmation if plan.destructive or plan.confirmed_by else None,
+        confirmation=plan.confirmation if needs_confirmation else None,
         ready=not plan.unmet,
         preconditions=tuple(map(_precondition, plan.preconditions)),
         steps=tuple(step_document(number, step) for number, step in enumerate(plan.steps, 1)),
@@ -100,15 +101,22 @@ def plan_document(plan: Plan) -> PlanShown:
 
 def change_document(finished: OperationFinished, plan: Plan, next_command: str = "") -> CompletedChange:
     """The result of a plan as a document; long texts such as certificates are shown by `operation show` only."""
-    found = {name: value for name, value in finished.found.items() if "\n" not in value}
+    short_results = {name: value for name, value in finished.found.items() if "\n" not in value}
     target = finished.found.get("cluster_id", plan.target)
     return CompletedChange(
-        operation_id=finished.operation_id, title=plan.title, target=target, found=found, next=next_command or None
+        operation_id=finished.operation_id,
+        title=plan.title,
+        target=target,
+        found=short_results,
+        next=next_command or None,
     )
 
 
 def step_document(number: int, step: Step) -> StepRow:
     """The step as a document."""
+    usual_seconds = None
+    if step.usual is not None:
+        usual_seconds = step.usual.total_seconds()
     return StepRow(
         number=number,
         action=step.action,
@@ -116,20 +124,20 @@ def step_document(number: int, step: Step) -> StepRow:
         effect=step.effect,
         states=tuple(sorted(step.states)),
         permissions=step.permissions,
-        usual_seconds=None if step.usual is None else step.usual.total_seconds(),
+        usual_seconds=usual_seconds,
         preconditions=tuple(map(_precondition, step.preconditions)),
     )
 
 
-def _precondition(each: Precondition) -> PreconditionRow:
+def _precondition(precondition: Precondition) -> PreconditionRow:
     return PreconditionRow(
-        what=each.what,
-        holds=each.holds,
-        waived=each.waived or None,
-        grade=each.grade,
-        why=each.why or None,
-        way_out=each.fix or None,
-        problem=None if each.holds else each.refusal,
+        what=precondition.what,
+        holds=precondition.holds,
+        waived=precondition.waived or None,
+        grade=precondition.grade,
+        why=precondition.why or None,
+        way_out=precondition.fix or None,
+        problem=None if precondition.holds else precondition.refusal,
     )
 
 
@@ -137,35 +145,58 @@ def plan_lines(plan: PlanShown, *, wide: bool = False) -> Iterator[str]:
     """The plan as text; `wide` adds how the result of each safety check is known."""
     yield plan.title
     # All removals have the same preconditions: the text lists each once, the document lists them for each step.
-    own = (each for step in plan.steps for each in step.preconditions)
-    for each in dict.fromkeys((*plan.preconditions, *own)):
-        yield from _precondition_lines(each, wide=wide)
-    for step in plan.steps:
-        mark = Mark.ATTENTION.glyph if step.effect == Effect.DESTROY else " "
-        usually = f" (usually {lasting(timedelta(seconds=step.usual_seconds))})" if step.usual_seconds else ""
-        final = " (cannot be undone)" if step.effect == Effect.DESTROY else ""
-        yield f"{mark} {step.number} {step.says}{usually}{final}"
+    of_steps = (precondition for step in plan.steps for precondition in step.preconditions)
+    for precondition in dict.fromkeys((*plan.preconditions, *of_steps)):
+        yield from _precondition_lines(precondition, wide=wide)
+    yield from map(_step_line, plan.steps)
     yield from (f"warning: {warning}" for warning in plan.warnings)
     if plan.cost:
         yield f"cost: {plan.cost}"
 
 
+def _step_line(step: StepRow) -> str:
+    text = f"{step.number} {step.says}"
+    if step.usual_seconds:
+        text += f" (usually {lasting(timedelta(seconds=step.usual_seconds))})"
+    if step.effect == Effect.DESTROY:
+        return f"{Mark.ATTENTION.glyph} {text} (cannot be undone)"
+    return f"  {text}"
+
+
 def _dry_run_lines(plan: PlanShown, page: Page) -> Iterator[str]:
-    yield from plan_lines(plan, wide=True) if page.wide else map(clipped, plan_lines(plan))
-    confirm = f" and confirm with {plan.confirmation}" if plan.confirmation else ""
-    first = "" if plan.ready else "fix the failed checks, then "
-    yield f"Nothing was changed. To apply the plan, {first}run it without --dry-run{confirm}"
+    if page.wide:
+        yield from plan_lines(plan, wide=True)
+    else:
+        yield from map(clipped, plan_lines(plan))
+    advice = "run it without --dry-run"
+    if not plan.ready:
+        advice = f"fix the failed checks, then {advice}"
+    if plan.confirmation:
+        advice += f" and confirm with {plan.confirmation}"
+    yield f"Nothing was changed. To apply the plan, {advice}"
 
 
-def _precondition_lines(each: PreconditionRow, *, wide: bool) -> Iterator[str]:
-    mark = Mark.REPORTED if each.holds else Mark.ATTENTION if each.waived else Mark.BAD
-    why = (each.why or "").removeprefix("unknown: ")
-    details = f"{';' if each.holds else ':'} {why}" if why else ""
-    yield f"  {mark.glyph} {each.problem or each.what}{details}" + (f" [{each.grade}]" if wide else "")
-    if each.waived:
-        yield f"    overridden: {each.waived}"
-    elif not each.holds and each.way_out:
-        yield f"    fix: {each.way_out}"
+def _precondition_mark(precondition: PreconditionRow) -> Mark:
+    if precondition.holds:
+        return Mark.REPORTED
+    if precondition.waived:
+        return Mark.ATTENTION
+    return Mark.BAD
+
+
+def _precondition_lines(precondition: PreconditionRow, *, wide: bool) -> Iterator[str]:
+    line = f"  {_precondition_mark(precondition).glyph} {precondition.problem or precondition.what}"
+    why = (precondition.why or "").removeprefix("unknown: ")
+    if why:
+        separator = ";" if precondition.holds else ":"
+        line += f"{separator} {why}"
+    if wide:
+        line += f" [{precondition.grade}]"
+    yield line
+    if precondition.waived:
+        yield f"    overridden: {precondition.waived}"
+    elif not precondition.holds and precondition.way_out:
+        yield f"    fix: {precondition.way_out}"
 
 
 def _change_lines(change: CompletedChange, _: Page) -> Iterator[str]:
@@ -180,9 +211,9 @@ def _change_lines(change: CompletedChange, _: Page) -> Iterator[str]:
 
 def _new_names(change: CompletedChange) -> list[str]:
     """The ids of the new HSMs, backups, key stores or KMS keys; without any, the target of the change."""
-    made = [value for value in change.found.values() if value.startswith(("hsm-", "backup-"))]
-    made += [change.found[name] for name in ("key_store_id", "kms_key_id") if name in change.found]
-    return made or [change.target]
+    new_ids = [value for value in change.found.values() if value.startswith(("hsm-", "backup-"))]
+    new_ids += [change.found[name] for name in ("key_store_id", "kms_key_id") if name in change.found]
+    return new_ids or [change.target]
 
 
 PLAN: View[PlanShown] = View(

@@ -23,13 +23,11 @@ def checked_files(ctx: click.Context, session: Session) -> Iterator[None]:
     Raises:
         HsmctlError: as `check_outputs`.
     """
-    inputs, outputs = list[Path](), list[tuple[Path, FileKind]]()
+    inputs: list[Path] = []
+    outputs: list[tuple[Path, FileKind]] = []
     for parameter in ctx.command.params:
         name = str(parameter.name)
-        value = ctx.params.get(name, session.typed.get(name))
-        paths = [
-            Path(each) for each in (value if isinstance(value, tuple) else (value,)) if isinstance(each, str | Path)
-        ]
+        paths = _paths_in(ctx.params.get(name, session.typed.get(name)))
         if isinstance(parameter.type, OutputPath):
             outputs += [(path, parameter.type.kind) for path in paths]
         elif not isinstance(parameter.type, Completed | click.Choice) and not parameter.opts[0].endswith("-out"):
@@ -37,3 +35,12 @@ def checked_files(ctx: click.Context, session: Session) -> Iterator[None]:
     with protecting(inputs, session.environ or os.environ):
         check_outputs(*outputs)
         yield
+
+
+def _paths_in(argument: object) -> list[Path]:
+    """The texts and paths of a parameter's value, which is a tuple if the parameter repeats."""
+    if isinstance(argument, str | Path):
+        return [Path(argument)]
+    if isinstance(argument, tuple):
+        return [Path(element) for element in argument if isinstance(element, str | Path)]
+    return []

@@ -44,7 +44,8 @@ def _schema(hint: Any) -> Mapping[str, object]:  # noqa: ANN401 - a type, of any
     """
     if hint in _PLAIN:
         return _PLAIN[hint]
-    origin, arguments = get_origin(hint), get_args(hint)
+    origin = get_origin(hint)
+    arguments = get_args(hint)
     if origin in (Union, types.UnionType):
         return {"anyOf": [_schema(argument) for argument in arguments]}
     if origin is tuple and arguments[1:] == (...,):

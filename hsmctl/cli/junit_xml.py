@@ -19,28 +19,29 @@ _TAGS = {Level.CRITICAL: "failure", Level.WARNING: "failure", Level.UNKNOWN: "er
 def junit_xml(name: str, check: Check, origin: Origin, now: datetime) -> str:
     """The XML document of the check `noun.verb`; its first test case is the verdict."""
     cases = (Case(labels={"": "verdict"}, level=check.level, says=check.says), *check.cases)
-    top = Element("testsuites", {"name": "hsmctl", **_counts(cases)})
-    suite = SubElement(top, "testsuite", {"name": name, "timestamp": f"{now:%Y-%m-%dT%H:%M:%S}", **_counts(cases)})
+    root = Element("testsuites", {"name": "hsmctl", **_counts(cases)})
+    suite = SubElement(root, "testsuite", {"name": name, "timestamp": f"{now:%Y-%m-%dT%H:%M:%S}", **_counts(cases)})
     properties = SubElement(suite, "properties")
-    of = {"environment": origin.environment, "account": origin.account, "region": origin.region, **check.figures}
-    for label, value in of.items():
+    origin_values = {"environment": origin.environment, "account": origin.account, "region": origin.region}
+    for label, value in {**origin_values, **check.figures}.items():
         if value is not None:
             SubElement(properties, "property", {"name": label, "value": printable(str(value))})
     for case in cases:
         _write(suite, name, case)
-    indent(top)
-    written: bytes = tostring(top, encoding="us-ascii", xml_declaration=True)
-    return written.decode("ascii")
+    indent(root)
+    document: bytes = tostring(root, encoding="us-ascii", xml_declaration=True)
+    return document.decode("ascii")
 
 
 def _write(suite: Element, name: str, case: Case) -> None:
-    words = " ".join(printable(text) for text in case.labels.values())
-    element = SubElement(suite, "testcase", {"classname": name, "name": words})
+    case_name = " ".join(printable(text) for text in case.labels.values())
+    element = SubElement(suite, "testcase", {"classname": name, "name": case_name})
     tag = _TAGS.get(case.level)
     if tag is not None:
         lines = [printable(line) for line in case.says.splitlines()]
-        about = {"type": case.level.name.lower(), "message": lines[0] if lines else case.level.name.lower()}
-        SubElement(element, tag, about).text = "\n".join(lines)
+        level_name = case.level.name.lower()
+        attributes = {"type": level_name, "message": next(iter(lines), level_name)}
+        SubElement(element, tag, attributes).text = "\n".join(lines)
 
 
 def _counts(cases: Sequence[Case]) -> Mapping[str, str]:

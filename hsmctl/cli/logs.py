@@ -11,11 +11,12 @@ from hsmctl.base.text_format import printable
 from hsmctl.cli.progress_line import LINE
 
 _PEM = r"(?s)-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?(?:-----END \1-----|\Z)"
-_NAMED = (
+_NAME_AND_VALUE = (
     r"""(?i)((?:password|passwd|passphrase|pin|secret(?:_?access_?key)?|session_?token)["']?\s*[=:]\s*)"""
     r"""("[^"]*"|'[^']*'|[^\s,;)\]}]+)"""
 )
 """Compiled when the first record is written, because most runs write none."""
+_LEVELS_BY_VERBOSITY = (logging.WARNING, logging.INFO, logging.DEBUG)
 
 
 class RedactingFormatter(logging.Formatter):
@@ -34,7 +35,7 @@ class _Handler(logging.StreamHandler[TextIO]):
 
 def redacted(text: str) -> str:
     """The text without known secrets, private keys, and the values after `password=`, `pin:` and similar names."""
-    return re.sub(_NAMED, r"\1•••", re.sub(_PEM, r"-----BEGIN \1----- •••", redact(text)))
+    return re.sub(_NAME_AND_VALUE, r"\1•••", re.sub(_PEM, r"-----BEGIN \1----- •••", redact(text)))
 
 
 def configure(verbosity: int, stream: TextIO) -> None:
@@ -48,4 +49,4 @@ def configure(verbosity: int, stream: TextIO) -> None:
     root.setLevel(logging.WARNING)
     # Its warnings about a full connection pool only say that a connection is not reused.
     logging.getLogger("urllib3.connectionpool").setLevel(logging.ERROR)
-    logging.getLogger("hsmctl").setLevel((logging.WARNING, logging.INFO, logging.DEBUG)[min(verbosity, 2)])
+    logging.getLogger("hsmctl").setLevel(_LEVELS_BY_VERBOSITY[min(verbosity, 2)])

@@ -45,7 +45,9 @@ class Format(StrEnum):
     OCSF = "ocsf"
 
 
-USUAL = tuple(each for each in Format if each not in (Format.CSV, Format.CYCLONEDX, Format.OCSF))
+USUAL = tuple(
+    output_format for output_format in Format if output_format not in (Format.CSV, Format.CYCLONEDX, Format.OCSF)
+)
 """The formats of every command."""
 
 VERDICTS = (Format.NAGIOS, Format.PROMETHEUS, Format.JUNIT)
@@ -96,12 +98,12 @@ class Output:
 
                 self.write(junit_xml(view.name, _verdict(view, document), origin, now))
             case Format.JSON | Format.JSONL if self.query is not None:
-                self._found(_compiled(self.query)(encoded(document)))
+                self._write_matches(_compiled(self.query)(encoded(document)))
             case Format.JSON:
                 self.write(indented(envelope(view, document, origin, now, warnings)))
             case Format.JSONL:
-                for item in view.items(document):
-                    self.write(json.dumps(encoded(item)))
+                for element in view.items(document):
+                    self.write(json.dumps(encoded(element)))
             case Format.NAME:
                 self.text(view.names(document))
                 self._warn(warnings)
@@ -118,13 +120,14 @@ class Output:
     @contextmanager
     def diverted(self, stream: BinaryIO) -> Iterator[None]:
         """Write answers to this stream instead of standard output."""
-        usual, self.stdout = self.stdout, io.TextIOWrapper(stream, "utf-8", newline="\n")
+        original_stdout = self.stdout
+        self.stdout = io.TextIOWrapper(stream, "utf-8", newline="\n")
         try:
             yield
             self.stdout.flush()
         finally:
             self.stdout.detach()
-            self.stdout = usual
+            self.stdout = original_stdout
 
     def text(self, lines: Iterable[str]) -> None:
         """Write lines of text to standard output."""
@@ -147,7 +150,7 @@ class Output:
         try:
             self.stdout.flush()
         except OSError as error:
-            raise self._unwritten(error) from error
+            raise self._write_error(error) from error
 
     def say(self, line: str) -> None:
         """Write one line to standard error."""
@@ -165,17 +168,23 @@ class Output:
         """A text of hsmctl's own without the styles and characters that standard output does not support."""
         from hsmctl.cli.terminal_text import ascii_only
 
-        text = text if self._has_colour(self.stdout) else click.unstyle(text)
-        return ascii_only(text) if _plain(self.stdout, self.environ) else text
+        if not self._has_colour(self.stdout):
+            text = click.unstyle(text)
+        if _is_ascii_only(self.stdout, self.environ):
+            return ascii_only(text)
+        return text
 
     def error(self, error: HsmctlError, code: int, *, lab: bool = False) -> int:
         """Write the error in the chosen format; returns the exit code."""
         if self.format is Format.NAGIOS:
-            self._status(Level.UNKNOWN, f"{error} ({error.hint})" if error.hint else str(error), {}, lab=lab)
+            message = str(error)
+            if error.hint:
+                message += f" ({error.hint})"
+            self._status(Level.UNKNOWN, message, {}, lab=lab)
             return Level.UNKNOWN
         if self.format in (Format.JSON, Format.JSONL):
-            shown = {"code": _code(error, code), "message": str(error), "hint": error.hint or None, "exit": int(code)}
-            self.stderr.write(json.dumps({"error": shown}) + "\n")
+            fields = {"code": _code(error, code), "message": str(error), "hint": error.hint or None, "exit": int(code)}
+            self.stderr.write(json.dumps({"error": fields}) + "\n")
             return code
         self.say(clipped(f"hsmctl: {error}"))
         if error.hint:
@@ -191,15 +200,17 @@ class Output:
 
     @property
     def _width(self) -> int | None:
-        return shutil.get_terminal_size().columns if self.stdout.isatty() else None
+        if self.stdout.isatty():
+            return shutil.get_terminal_size().columns
+        return None
 
-    def _found(self, found: object) -> None:
+    def _write_matches(self, matches: object) -> None:
         """Write the result of a query: one document, or one element per line."""
-        if self.format is Format.JSONL and isinstance(found, list):
-            for item in found:
-                self.write(json.dumps(item))
+        if self.format is Format.JSONL and isinstance(matches, list):
+            for element in matches:
+                self.write(json.dumps(element))
         else:
-            self.write(indented(found))
+            self.write(indented(matches))
 
     def _table(self, view: View[T], document: T, now: datetime) -> None:
         """Write a table or details; if there is nothing to show, say so on standard error."""
@@ -214,9 +225,13 @@ class Output:
 
     def _status(self, level: Level, says: str, figures: Mapping[str, int], *, lab: bool) -> None:
         """Write a Nagios line; `|` separates the performance data, so it cannot be part of the text."""
-        line = f"{'LAB ' if lab else ''}{self.service} {level.name} - {says}".replace("|", "/")
-        data = " ".join(f"{name}={value}" for name, value in figures.items())
-        self.write(self._drawn(f"{line} | {data}" if data else line, self.stdout))
+        line = f"{self.service} {level.name} - {says}".replace("|", "/")
+        if lab:
+            line = f"LAB {line}"
+        performance_data = " ".join(f"{name}={value}" for name, value in figures.items())
+        if performance_data:
+            line += f" | {performance_data}"
+        self.write(self._drawn(line, self.stdout))
 
     def _warn(self, warnings: Iterable[str]) -> None:
         for warning in warnings:
@@ -228,9 +243,9 @@ class Output:
         try:
             self.stdout.write(line + "\n")
         except OSError as error:
-            raise self._unwritten(error) from error
+            raise self._write_error(error) from error
 
-    def _unwritten(self, error: OSError) -> Exception:
+    def _write_error(self, error: OSError) -> Exception:
         """The error for a failed write to standard output; the rest of the answer is dropped."""
         if isinstance(error, BrokenPipeError):
             return error
@@ -247,21 +262,27 @@ class Output:
     def _drawing(self, stream: TextIO) -> Callable[[str], str]:
         """A function that adapts lines to the stream; what the stream supports is determined once for all lines."""
         coloured = self._has_colour(stream)
-        plain = _plain(stream, self.environ)
+        plain = _is_ascii_only(stream, self.environ)
         if not plain and not coloured:
             return _safe
         from hsmctl.cli.terminal_text import ascii_only, coloured_mark
 
         def draw(line: str) -> str:
-            safe = coloured_mark(_safe(line)) if coloured else _safe(line)
-            return ascii_only(safe) if plain else safe
+            line = _safe(line)
+            if coloured:
+                line = coloured_mark(line)
+            if plain:
+                line = ascii_only(line)
+            return line
 
         return draw
 
 
 def _safe(line: str) -> str:
     """The line without control characters."""
-    return line if line.isprintable() else printable(line.expandtabs())
+    if line.isprintable():
+        return line
+    return printable(line.expandtabs())
 
 
 def envelope(view: View[T], document: T, origin: Origin, now: datetime, warnings: tuple[str, ...]) -> dict[str, object]:
@@ -284,12 +305,12 @@ def _compiled(query: str) -> Callable[[object], object]:
 
     def search(value: object) -> object:
         try:
-            found: object = expression.search(value)
-            json.dumps(found)
+            matches: object = expression.search(value)
+            json.dumps(matches)
         except (JMESPathError, TypeError) as error:
             # The result of a query such as `&name` is an expression, which JSON cannot represent.
             raise _bad_query(error) from error
-        return found
+        return matches
 
     try:
         expression = jmespath.compile(query)
@@ -304,7 +325,9 @@ def _bad_query(error: ValueError | TypeError) -> UsageError:
 
 def _code(error: HsmctlError, code: int) -> str:
     """The code of the error: its PKCS#11 return value if it has one, else the name of its exit code."""
-    return error.ckr if isinstance(error, DeviceError) and error.ckr else ExitCode(code).name.lower()
+    if isinstance(error, DeviceError) and error.ckr:
+        return error.ckr
+    return ExitCode(code).name.lower()
 
 
 def _verdict(view: View[T], document: T) -> Check:
@@ -314,7 +337,8 @@ def _verdict(view: View[T], document: T) -> Check:
     return view.check(document)
 
 
-def _plain(stream: TextIO, environ: Mapping[str, str]) -> bool:
+def _is_ascii_only(stream: TextIO, environ: Mapping[str, str]) -> bool:
     """Whether the stream shows only ASCII, because of its encoding or the locale."""
     locale = environ.get("LC_ALL") or environ.get("LC_CTYPE") or environ.get("LANG") or ""
-    return locale in ("C", "POSIX") or not (stream.encoding or "ascii").lower().replace("-", "").startswith("utf")
+    encoding = (stream.encoding or "ascii").lower().replace("-", "")
+    return locale in ("C", "POSIX") or not encoding.startswith("utf")

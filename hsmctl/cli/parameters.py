@@ -93,7 +93,7 @@ def timeout_option(
 
 def current_names(option: click.Parameter) -> Sequence[str]:
     """The names that help texts and the shell show: up to the first long one, because old names stand after it."""
-    first_long = next((place for place, name in enumerate(option.opts) if name.startswith("--")), 0)
+    first_long = next((index for index, name in enumerate(option.opts) if name.startswith("--")), 0)
     return option.opts[: first_long + 1]
 
 
@@ -102,9 +102,9 @@ def named_for_help(option: click.Option) -> click.Option:
     names = current_names(option)
     if len(names) == len(option.opts):
         return option
-    twin = copy(option)
-    twin.opts = list(names)
-    return twin
+    renamed = copy(option)
+    renamed.opts = list(names)
+    return renamed
 
 
 def other_way(parameters: Sequence[click.Parameter]) -> click.Parameter | None:
@@ -112,14 +112,20 @@ def other_way(parameters: Sequence[click.Parameter]) -> click.Parameter | None:
 
     That argument comes last, so commands with optional or repeated arguments have only the option.
     """
-    arguments = [each for each in parameters if isinstance(each, click.Argument)]
-    for each in parameters:
-        if each in arguments and each.name in _AS_OPTION:
-            metavar = "FILE" if each.name == "out" else "CLUSTER"
-            names, says = [_AS_OPTION[each.name], each.name], f"Same as {metavar}."
-            return click.Option(names, metavar=metavar, multiple=each.nargs != 1, type=each.type, help=says)
-        if _CLUSTER in each.opts and all(other.required and other.nargs == 1 for other in arguments):
-            return click.Argument([str(each.name)], required=False, type=CLUSTER_NAME)
+    arguments = [parameter for parameter in parameters if isinstance(parameter, click.Argument)]
+    all_arguments_fixed = all(argument.required and argument.nargs == 1 for argument in arguments)
+    for parameter in parameters:
+        if parameter in arguments and parameter.name in _AS_OPTION:
+            metavar = "FILE" if parameter.name == "out" else "CLUSTER"
+            return click.Option(
+                [_AS_OPTION[parameter.name], parameter.name],
+                metavar=metavar,
+                multiple=parameter.nargs != 1,
+                type=parameter.type,
+                help=f"Same as {metavar}.",
+            )
+        if _CLUSTER in parameter.opts and all_arguments_fixed:
+            return click.Argument([str(parameter.name)], required=False, type=CLUSTER_NAME)
     return None
 
 

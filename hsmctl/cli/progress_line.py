@@ -27,10 +27,10 @@ class ProgressLine(logging.Handler):
 
     def __init__(self) -> None:
         super().__init__()
-        self._turn = threading.RLock()
+        self._drawing_lock = threading.RLock()
         self._stream: TextIO | None = None
         self._record: logging.LogRecord | None = None
-        self._hiding = 0
+        self._hidden_depth = 0
         self._silent_since = 0.0
         self._is_drawn = False
 
@@ -41,7 +41,9 @@ class ProgressLine(logging.Handler):
     @contextmanager
     def shown(self, title: str, stream: TextIO, adapted: Callable[[str], str]) -> Iterator[None]:
         """Show the line on a terminal while the work in the context is silent; `adapted` adds colours."""
-        self._stream, self._record, self._silent_since = stream, None, time.monotonic()
+        self._stream = stream
+        self._record = None
+        self._silent_since = time.monotonic()
         PROGRESS.addHandler(self)
         threading.Thread(target=self._run, args=(title, stream, adapted), daemon=True).start()
         try:
@@ -53,19 +55,20 @@ class ProgressLine(logging.Handler):
     @contextmanager
     def hidden(self) -> Iterator[None]:
         """Erase the line, and keep it away until the command is silent again."""
-        with self._turn:
-            self._hiding += 1
+        with self._drawing_lock:
+            self._hidden_depth += 1
             self._erase()
         try:
             yield
         finally:
-            with self._turn:
-                self._hiding, self._silent_since = self._hiding - 1, time.monotonic()
+            with self._drawing_lock:
+                self._hidden_depth -= 1
+                self._silent_since = time.monotonic()
 
     def end(self) -> None:
         """Erase the line for good."""
         if self._stream is not None:
-            with self._turn:
+            with self._drawing_lock:
                 self._erase()
                 self._stream = None
 
@@ -73,12 +76,13 @@ class ProgressLine(logging.Handler):
         began = time.monotonic()
         while self._stream is stream:
             time.sleep(_REDRAW_SECONDS)
-            with self._turn, suppress(OSError, ValueError, termios.error):  # the terminal may be gone
+            with self._drawing_lock, suppress(OSError, ValueError, termios.error):  # the terminal may be gone
                 now = time.monotonic()
-                is_silent = not self._hiding and now - self._silent_since >= _QUIET_SECONDS
+                is_silent = not self._hidden_depth and now - self._silent_since >= _QUIET_SECONDS
                 if self._stream is stream and is_silent and _is_free(stream):
-                    doing = f": {self._record.getMessage()}" if self._record else ""
-                    text = f"{Mark.PENDING.glyph} {title} ({lasting(timedelta(seconds=int(now - began)))}){doing}"
+                    text = f"{Mark.PENDING.glyph} {title} ({lasting(timedelta(seconds=int(now - began)))})"
+                    if self._record:
+                        text += f": {self._record.getMessage()}"
                     width = os.get_terminal_size(stream.fileno()).columns or 80
                     # The cursor returns to the start, so that the prompt of another program overwrites the line.
                     stream.write(f"{_ERASE}{adapted(text[: width - 1])}\r")

@@ -11,7 +11,7 @@ from datetime import datetime
 from hsmctl.cli.view import Check, Level, Origin
 
 _LEVELS = "0 ok, 1 warning, 2 critical, 3 unknown"
-_WORST = (Level.OK, Level.WARNING, Level.UNKNOWN, Level.CRITICAL)
+_BEST_FIRST = (Level.OK, Level.WARNING, Level.UNKNOWN, Level.CRITICAL)
 
 _Samples = Mapping[tuple[tuple[str, str], ...], float]
 """Labels to value; each series occurs once."""
@@ -20,26 +20,28 @@ _Samples = Mapping[tuple[tuple[str, str], ...], float]
 def exposition(name: str, check: Check, origin: Origin, now: datetime) -> Iterator[str]:
     """The lines of the check `noun.verb`: its level, its figures, each case, and the time of the check."""
     prefix = f"hsmctl_{name.replace('.', '_')}"
-    own = {"environment": origin.environment, "account": origin.account or "", "region": origin.region or ""}
-    common = {label: value for label, value in own.items() if value}
-    yield from _family(f"{prefix}_level", f"State of the check: {_LEVELS}.", {_key(common): check.level})
+    origin_labels = {"environment": origin.environment, "account": origin.account or "", "region": origin.region or ""}
+    common_labels = {label: value for label, value in origin_labels.items() if value}
+    yield from _family(f"{prefix}_level", f"State of the check: {_LEVELS}.", {_key(common_labels): check.level})
     for figure, value in check.figures.items():
-        yield from _family(f"{prefix}_{figure}", f"Number of {figure.replace('_', ' ')}.", {_key(common): value})
-    yield from _family(f"{prefix}_case_level", f"State of each case: {_LEVELS}.", _levels(check, common))
+        yield from _family(f"{prefix}_{figure}", f"Number of {figure.replace('_', ' ')}.", {_key(common_labels): value})
+    yield from _family(f"{prefix}_case_level", f"State of each case: {_LEVELS}.", _levels(check, common_labels))
     for measure in dict.fromkeys(measure for case in check.cases for measure in case.seconds):
         measured = {
-            _key({**common, **case.labels}): case.seconds[measure] for case in check.cases if measure in case.seconds
+            _key({**common_labels, **case.labels}): case.seconds[measure]
+            for case in check.cases
+            if measure in case.seconds
         }
         yield from _family(f"{prefix}_{measure}_seconds", f"Seconds of {measure.replace('_', ' ')}.", measured)
     yield from _family(f"{prefix}_time_seconds", "Time of the check, in Unix time.", {(): now.timestamp()})
 
 
-def _levels(check: Check, common: Mapping[str, str]) -> _Samples:
+def _levels(check: Check, common_labels: Mapping[str, str]) -> _Samples:
     """The level of each case; of two cases with the same labels, the worse one."""
-    found: dict[tuple[tuple[str, str], ...], float] = {}
-    for case in sorted(check.cases, key=lambda case: _WORST.index(case.level)):
-        found[_key({**common, **case.labels})] = case.level
-    return found
+    levels: dict[tuple[tuple[str, str], ...], float] = {}
+    for case in sorted(check.cases, key=lambda case: _BEST_FIRST.index(case.level)):
+        levels[_key({**common_labels, **case.labels})] = case.level
+    return levels
 
 
 def _family(name: str, says: str, samples: _Samples) -> Iterator[str]:
@@ -48,7 +50,10 @@ def _family(name: str, says: str, samples: _Samples) -> Iterator[str]:
         yield f"# TYPE {name} gauge"
     for labels, value in samples.items():
         pairs = ",".join(f'{label}="{_escaped(text)}"' for label, text in labels)
-        yield f"{name}{{{pairs}}} {value:.15g}" if pairs else f"{name} {value:.15g}"
+        if pairs:
+            yield f"{name}{{{pairs}}} {value:.15g}"
+        else:
+            yield f"{name} {value:.15g}"
 
 
 def _key(labels: Mapping[str, str]) -> tuple[tuple[str, str], ...]:

@@ -32,9 +32,9 @@ if TYPE_CHECKING:
     from hsmctl.token.rules.replica import Replica
 
 T = TypeVar("T")
-_NAMING = 30.0
+_NAME_LOOKUP_SECONDS = 30.0
 """Default time limit, in seconds, for finding a cluster by its name."""
-_IN_CONTEXT = toml_hint("configure its source next to the user name", 'password = { file = "…" }')
+_PASSWORD_SOURCE_HINT = toml_hint("configure its source next to the user name", 'password = { file = "…" }')
 ALL = "all"
 """Means every region."""
 Connect = Callable[[Settings, Callable[[Prompt], Secret]], Connection]
@@ -131,14 +131,16 @@ class Session:
     def context_options(self, region: str | None = None) -> str:
         """The typed options that a suggested command needs to work in the same context, or in another `region`."""
         flags = self.flags
-        chosen = {
+        values_by_option = {
             "--context": flags.context,
             "--profile": flags.profile,
             "--region": region or flags.region,
             "--endpoint-url": flags.endpoint_url,
         }
-        words = [word for option, value in chosen.items() if value for word in (option, value)]
-        return shlex.join(["--lab", *words] if flags.lab else words)
+        words = [word for option, value in values_by_option.items() if value for word in (option, value)]
+        if flags.lab:
+            words.insert(0, "--lab")
+        return shlex.join(words)
 
     def suggest(self, *words: str) -> None:
         """Name the command to run next, on standard error; other formats than tables, and forms, get none."""
@@ -156,8 +158,8 @@ class Session:
     def begin(self, *, may_check: bool) -> None:
         """Apply the shared options, and refuse formats that the command does not have."""
         self.out.query = self._text("query")
-        usual = Format.TABLE if self.out.query is None else Format.JSON
-        self.out.format = Format(self._text("output") or usual)
+        default_format = Format.TABLE if self.out.query is None else Format.JSON
+        self.out.format = Format(self._text("output") or default_format)
         self.out.colour = "no_color" not in self.typed
         self.out.check(may_check=may_check)
         if self.logs:
@@ -176,11 +178,14 @@ class Session:
             Denied: the credentials belong to another account.
         """
         context = self.connection.context
-        if cluster_id or context.account_id or not context.tokens:
-            account = self.account()
-            if cluster_id or not context.tokens:
-                account.clusters_ahead([cluster_id] if cluster_id else ())
-            self._account = account.caller().account
+        if context.tokens and not cluster_id and not context.account_id:
+            return
+        account = self.account()
+        if cluster_id:
+            account.clusters_ahead([cluster_id])
+        elif not context.tokens:
+            account.clusters_ahead(())
+        self._account = account.caller().account
 
     def account(self) -> Account:
         """The context's account; a command that reads once keeps its answers until it changes something."""
@@ -199,8 +204,9 @@ class Session:
     ) -> int:
         """Write an answer that comes from the chosen context; returns the exit code for the format."""
         context = self.connection.context
-        account, place = self._account or context.account_id, region or context.region
-        origin = Origin(environment=context.kind, account=account, region=place)
+        account = self._account or context.account_id
+        shown_region = region or context.region
+        origin = Origin(environment=context.kind, account=account, region=shown_region)
         return self.out.answer(view, document, origin, self.connection.clock.now(), warnings, code)
 
     def show_local(
@@ -212,8 +218,8 @@ class Session:
         warnings: tuple[str, ...] = (),
     ) -> int:
         """Write an answer that comes from this machine; returns the exit code."""
-        chosen = ContextKind.LAB if self.names_lab else ContextKind.AWS
-        origin = Origin(environment=environment or chosen, account=None, region=None)
+        own_environment = ContextKind.LAB if self.names_lab else ContextKind.AWS
+        origin = Origin(environment=environment or own_environment, account=None, region=None)
         return self.out.answer(view, document, origin, self.without_context.clock.now(), warnings, code)
 
     def cluster_id(self, text: str, seconds: float | None = None) -> str:
@@ -226,22 +232,21 @@ class Session:
         if is_id(text):
             return text
         clock = self.connection.clock
-        deadline = clock.monotonic() + (seconds or _NAMING)
+        deadline = clock.monotonic() + (seconds or _NAME_LOOKUP_SECONDS)
         return called(text, within(self.account().clusters, "AWS", clock=clock, deadline=deadline)).cluster_id
 
     def place(self, name: str) -> str:
         """The id of the lab cluster with this name; any other name is returned unchanged."""
         context = self.connection.context
-        tokens = (entry.name for entry in context.tokens)
-        if (
-            context.kind is not ContextKind.LAB
-            or name.startswith(("hsm-", "cluster-"))
-            or "=" in name
-            or name in tokens
-        ):
+        if context.kind is not ContextKind.LAB:
             return name
-        found = [cluster.cluster_id for cluster in self.connection.account.clusters() if cluster.name == name]
-        return found[0] if len(found) == 1 else name
+        is_id_or_address = name.startswith(("hsm-", "cluster-")) or "=" in name
+        if is_id_or_address or any(token.name == name for token in context.tokens):
+            return name
+        cluster_ids = [cluster.cluster_id for cluster in self.connection.account.clusters() if cluster.name == name]
+        if len(cluster_ids) == 1:
+            return cluster_ids[0]
+        return name
 
     def replicas(self, cluster_id: str | None, names: Sequence[str] = ()) -> tuple[Replica, ...]:
         """The replicas of the cluster, or the tokens of the context; with `names`, only those.
@@ -260,26 +265,37 @@ class Session:
 
     def _named(self, cluster_id: str | None, names: Sequence[str]) -> tuple[Replica, ...]:
         """The replicas of these names, each once; AWS is asked only if a name can be an HSM or a cluster."""
-        connection, others = self.connection, [self.place(name) for name in names if "=" not in name]
-        known = list(connection.token_replicas() if connection.context.tokens else ())
-        missing = set(others) - {replica.name for replica in known}
-        if missing and connection.context.kind is ContextKind.LAB:
-            clusters = [connection.account.cluster(cluster_id)] if cluster_id else connection.account.clusters()
-            known += [replica for cluster in clusters for replica in connection.replicas(cluster)]
-        whole = {name for name in others if name in {replica.cluster_id for replica in known}}
-        wanted = [name for name in others if name not in whole]
-        wanted += [replica.name for replica in known if replica.cluster_id in whole]
-        return (*named(known, wanted), *(_at(name) for name in names if "=" in name))
+        connection = self.connection
+        plain_names = [self.place(name) for name in names if "=" not in name]
+        replicas: list[Replica] = []
+        if connection.context.tokens:
+            replicas += connection.token_replicas()
+        missing_names = set(plain_names) - {replica.name for replica in replicas}
+        if missing_names and connection.context.kind is ContextKind.LAB:
+            if cluster_id:
+                replicas += connection.replicas(connection.account.cluster(cluster_id))
+            else:
+                for cluster in connection.account.clusters():
+                    replicas += connection.replicas(cluster)
+        # The id of a cluster stands for all its HSMs.
+        named_cluster_ids = {replica.cluster_id for replica in replicas} & set(plain_names)
+        replica_names = [name for name in plain_names if name not in named_cluster_ids]
+        replica_names += [replica.name for replica in replicas if replica.cluster_id in named_cluster_ids]
+        return (*named(replicas, replica_names), *(_unlisted_token(name) for name in names if "=" in name))
 
     def _text(self, name: str) -> str | None:
-        return str(self.typed[name]) if name in self.typed else None
+        if name in self.typed:
+            return str(self.typed[name])
+        return None
 
     def connected(self, settings: Settings) -> Connection:
         """The connection for these settings."""
         if self.connect is not None:
             return self.connect(settings, self.ask)
-        left = None if self.time_limit is None else max(0.0, self.time_limit - self.age())
-        return Connection(settings, self.ask, time_limit=left)
+        seconds_left = None
+        if self.time_limit is not None:
+            seconds_left = max(0.0, self.time_limit - self.age())
+        return Connection(settings, self.ask, time_limit=seconds_left)
 
     def ask(self, prompt: Prompt) -> Secret:
         """Read the passphrase of a key file from the file that was typed for it; ask for any other secret.
@@ -297,16 +313,24 @@ class Session:
         """How to give this secret without a terminal."""
         if prompt.kind is PromptKind.PASSPHRASE and self.passphrase_option:
             return f"{self.passphrase_option} FILE"
-        context = self.connection.context if "connection" in vars(self) else None
-        tokens = self.connection.token_replicas() if context and context.tokens else ()
-        users = {context.user, *map(self.connection.login_name, tokens)} if context else set()
-        if prompt.kind is PromptKind.PASSWORD and prompt.owner in users:
-            return _IN_CONTEXT
+        context_users = self._context_users()
+        if prompt.kind is PromptKind.PASSWORD and prompt.owner in context_users:
+            return _PASSWORD_SOURCE_HINT
         if prompt.kind is PromptKind.PASSPHRASE or not prompt.owner.replace("_", "").isalnum():
             return AT_TERMINAL
         return toml_hint(
             f"{AT_TERMINAL}, or configure its source", f'passwords.{prompt.owner} = {{ secretsmanager = "NAME" }}'
         )
+
+    def _context_users(self) -> set[str | None]:
+        """The users that the context and its tokens log in as; none while there is no connection."""
+        if "connection" not in vars(self):
+            return set()
+        connection = self.connection
+        users: set[str | None] = {connection.context.user}
+        if connection.context.tokens:
+            users.update(map(connection.login_name, connection.token_replicas()))
+        return users
 
 
 def split_names(text: str | None) -> list[str]:
@@ -314,7 +338,7 @@ def split_names(text: str | None) -> list[str]:
     return [name for name in (text or "").split(",") if name]
 
 
-def _at(name: str) -> Replica:
+def _unlisted_token(name: str) -> Replica:
     """A token given as `NAME=ADDRESS`, which the context does not list; the user of the context logs in to it."""
     from hsmctl.token.rules.replica import Replica
 
@@ -328,10 +352,12 @@ def named(replicas: Sequence[Replica], names: Sequence[str]) -> tuple[Replica, .
     Raises:
         Conflict: there is no replica of this name.
     """
-    known = {replica.name: replica for replica in replicas}
+    replicas_by_name = {replica.name: replica for replica in replicas}
     for name in names:
-        if name not in known:
+        if name not in replicas_by_name:
             raise Conflict(
-                f"no HSM or token {name}", f"there are {', '.join(known) or 'none'}", "use one of these names"
+                f"no HSM or token {name}",
+                f"there are {', '.join(replicas_by_name) or 'none'}",
+                "use one of these names",
             )
     return tuple(replica for replica in replicas if replica.name in names)

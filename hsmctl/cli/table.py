@@ -38,21 +38,21 @@ def table(columns: Sequence[Column[T]], rows: Sequence[T], *, wide: bool, width:
 
     Empty columns are left out.
     """
-    drawn = [(column, [column.cell(row) for row in rows]) for column in columns if wide or not column.wide]
-    shown = [(column, texts) for column, texts in drawn if any(texts)]
-    widths = [max(map(display_width, (column.title, *texts))) for column, texts in shown]
-    heads = [column for column, _ in shown]
+    filled_columns = [(column, [column.cell(row) for row in rows]) for column in columns if wide or not column.wide]
+    shown_columns = [(column, texts) for column, texts in filled_columns if any(texts)]
+    widths = [max(map(display_width, (column.title, *texts))) for column, texts in shown_columns]
+    headings = [column for column, _ in shown_columns]
     if width is not None and not wide:
-        _shrink(heads, widths, width)
-    padded = [_padded(column, texts, room) for (column, texts), room in zip(shown, widths, strict=True)]
+        _shrink(headings, widths, width)
+    padded = [_padded(column, texts, room) for (column, texts), room in zip(shown_columns, widths, strict=True)]
     return [_GAP.join(cells).rstrip() for cells in zip(*padded, strict=True)]
 
 
 def details(pairs: Sequence[tuple[str, str]]) -> list[str]:
     """Names and values, one pair per line; pairs without a value are left out."""
-    shown = [(name, value) for name, value in pairs if value]
-    width = max((len(name) for name, _ in shown), default=0)
-    return [f"{name:<{width}}{_GAP}{value}" for name, value in shown]
+    filled_pairs = [(name, value) for name, value in pairs if value]
+    width = max((len(name) for name, _ in filled_pairs), default=0)
+    return [f"{name:<{width}}{_GAP}{value}" for name, value in filled_pairs]
 
 
 def display_width(text: str) -> int:
@@ -66,36 +66,44 @@ def display_width(text: str) -> int:
 
 def wrapped(first: str, words: Iterable[str], width: int | None, indent: int) -> Iterator[str]:
     """The words in lines of this width; not for commands, which are never wrapped because people copy them."""
-    columns, line, empty = width or USUAL_WIDTH, first.ljust(indent) if first else "", True
+    columns = width or USUAL_WIDTH
+    line = ""
+    if first:
+        line = first.ljust(indent)
+    separator = ""  # none before the first word of a line
     for word in words:
-        if not empty and display_width(line) + 1 + display_width(word) > columns:
+        if separator and display_width(line) + 1 + display_width(word) > columns:
             yield line
-            line, empty = " " * indent, True
-        line = f"{line}{word}" if empty else f"{line} {word}"
-        empty = False
+            line = " " * indent
+            separator = ""
+        line += separator + word
+        separator = " "
     yield line
 
 
 def _shrink(columns: Sequence[Column[T]], widths: list[int], width: int) -> None:
     """Make columns of ids and labels narrower, widest first, until the line fits or all have their minimum width."""
     while sum(widths) + len(_GAP) * (len(widths) - 1) > width:
-        able = [place for place, column in enumerate(columns) if column.shrinks and widths[place] > _SHORTEST]
-        if not able:
+        shrinkable = [index for index, column in enumerate(columns) if column.shrinks and widths[index] > _SHORTEST]
+        if not shrinkable:
             return
-        widths[max(able, key=lambda place: widths[place])] -= 1
+        widths[max(shrinkable, key=widths.__getitem__)] -= 1
 
 
 def _fitted(text: str, width: int) -> str:
     """The text, shortened to this number of terminal columns."""
-    fitted, length = text, width
+    fitted = text
+    length = width
     while display_width(fitted) > width:
-        fitted, length = shortened(text, length), length - 1
+        fitted = shortened(text, length)
+        length -= 1
     return fitted
 
 
 def _padded(column: Column[T], cells: Sequence[str], width: int) -> list[str]:
     """Title and cells of a column, each with this number of terminal columns."""
-    pad, texts = str.rjust if column.right else str.ljust, [column.title, *cells]
+    pad = str.rjust if column.right else str.ljust
+    texts = [column.title, *cells]
     if all(map(str.isascii, texts)) and max(map(len, texts)) <= width:
         return [pad(text, width) for text in texts]
     fitted = [_fitted(text, width) for text in texts]

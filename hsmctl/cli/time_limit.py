@@ -15,7 +15,7 @@ P = ParamSpec("P")
 
 
 def time_limited(default: str) -> Callable[[Callable[Concatenate[Session, P], int]], Callable[..., int]]:
-    """Add the option --deadline to a command, and end the command by it."""
+    """Add the option --timeout to a command, and end the command by it."""
 
     def add(function: Callable[Concatenate[Session, P], int]) -> Callable[..., int]:
         @functools.wraps(function)

@@ -56,4 +56,6 @@ class TimeOption(click.ParamType["TimeOption.Value"]):
                 return TimeOption.Value(ago=timedelta(seconds=Seconds().convert(text, param, ctx)))
             except click.BadParameter:
                 self.fail(f"{text} is not a time such as 24h or 2026-11-28T02:10", param, ctx)
-        return TimeOption.Value(moment=moment.astimezone(UTC) if moment.tzinfo else moment.replace(tzinfo=UTC))
+        if moment.tzinfo is None:
+            moment = moment.replace(tzinfo=UTC)
+        return TimeOption.Value(moment=moment.astimezone(UTC))

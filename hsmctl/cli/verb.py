@@ -44,7 +44,7 @@ Command = Callable[Concatenate[Session, P], int]
 """A command: a function that gets the session and the typed values, and returns an exit code."""
 
 _SHARED_TITLE = "Options of every command"
-_WHOLE = 1_000
+_WHOLE_SENTENCE = 1_000
 """More characters than any first sentence has."""
 _SYNONYMS = {"describe": "show", "ls": "list", "create": "generate"}
 """Verbs that every noun also understands, unless it has one of this name."""
@@ -67,18 +67,19 @@ class Verb(click.Command):
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
         """The parameters: all for help and completion; while parsing only the way that the command line uses."""
-        every = super().get_params(ctx)
+        parameters = super().get_params(ctx)
         if self.other_way is None:
-            return every
+            return parameters
+        *before_help, help_option = parameters
         unused = ctx.meta.get(_UNUSED_WAY)
-        return [each for each in (*every[:-1], self.other_way, every[-1]) if each is not unused]
+        return [parameter for parameter in (*before_help, self.other_way, help_option) if parameter is not unused]
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the command line, with the cluster as the option if that is typed, else as the argument."""
         if self.other_way is not None:
-            ways = [each for each in self.get_params(ctx) if each.name == self.other_way.name]
-            option = next(each for each in ways if isinstance(each, click.Option))
-            (argument,) = (each for each in ways if each is not option)
+            ways = [parameter for parameter in self.get_params(ctx) if parameter.name == self.other_way.name]
+            option = next(way for way in ways if isinstance(way, click.Option))
+            (argument,) = (way for way in ways if way is not option)
             ctx.meta[_UNUSED_WAY] = argument if has_option(args, option.opts[0]) else option
         try:
             return super().parse_args(ctx, args)
@@ -87,8 +88,15 @@ class Verb(click.Command):
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """The options that begin with what was typed, without old names."""
-        old = {name for each in self.get_params(ctx) for name in each.opts if name not in current_names(each)}
-        return [item for item in super().shell_complete(ctx, incomplete) if item.value not in old]
+        old_names = {
+            name
+            for parameter in self.get_params(ctx)
+            for name in parameter.opts
+            if name not in current_names(parameter)
+        }
+        return [
+            completion for completion in super().shell_complete(ctx, incomplete) if completion.value not in old_names
+        ]
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the help text, which shows both ways."""
@@ -97,14 +105,16 @@ class Verb(click.Command):
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the options in groups, the important ones first."""
-        options = [each for each in self.get_params(ctx) if isinstance(each, click.Option)][:-1]
-        described = [each for each in options if shows_everything(ctx) or not is_rare(each)]
-        own = sorted((each for each in described if not isinstance(each, Shared)), key=lambda each: not each.required)
-        _write_options("Options", [each for each in own if not overrides_check(each)], ctx, formatter)
-        _write_options("Options that override a safety check", list(filter(overrides_check, own)), ctx, formatter)
-        folded = (each for each in options if each not in described and not isinstance(each, Shared))
-        write_folded(formatter, "More options", [current_names(each)[-1] for each in folded])
-        write_shared_options(ctx, formatter, [each for each in options if isinstance(each, Shared)])
+        options = [parameter for parameter in self.get_params(ctx) if isinstance(parameter, click.Option)]
+        options.pop()  # click's own --help
+        own_options = [option for option in options if not isinstance(option, Shared)]
+        described = _described_options(ctx, own_options)
+        described.sort(key=lambda option: not option.required)
+        _write_options("Options", [option for option in described if not overrides_check(option)], ctx, formatter)
+        _write_options("Options that override a safety check", list(filter(overrides_check, described)), ctx, formatter)
+        folded_names = [current_names(option)[-1] for option in own_options if option not in described]
+        write_folded(formatter, "More options", folded_names)
+        write_shared_options(ctx, formatter, [option for option in options if isinstance(option, Shared)])
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's
         """Write the examples."""
@@ -135,8 +145,8 @@ class Noun(click.Group):
         if cmd_name in _SYNONYMS and cmd_name not in (*self.list_commands(ctx), *self._aliases):
             cmd_name = _SYNONYMS[cmd_name]
         if cmd_name in self._later and cmd_name not in self.commands:
-            found = import_module(self._later[cmd_name]).verbs
-            self.commands.update({str(verb.name): verb for verb in found})
+            imported_verbs = import_module(self._later[cmd_name]).verbs
+            self.commands.update({str(verb.name): verb for verb in imported_verbs})
         command = self.commands.get(cmd_name) or self._aliases.get(cmd_name)
         return command if isinstance(command, Verb | Noun) else None
 
@@ -163,7 +173,10 @@ class Noun(click.Group):
         described = self._described(ctx)
         with formatter.section("Commands"):
             formatter.write_dl(
-                [(", ".join((str(verb.name), *verb.aliases)), verb.get_short_help_str(_WHOLE)) for verb in described]
+                [
+                    (", ".join((str(verb.name), *verb.aliases)), verb.get_short_help_str(_WHOLE_SENTENCE))
+                    for verb in described
+                ]
             )
         write_folded(formatter, "More commands", [str(verb.name) for verb in self.verbs if verb not in described])
 
@@ -205,13 +218,15 @@ def verb(
             session = click.get_current_context().ensure_object(Session)
             session.begin(may_check=checks)
             session.reads_once = session.hand_over is None and not repeats
-            if not repeats and any(isinstance(each, TimeLimit) for each in command.params):
+            if not repeats and any(isinstance(parameter, TimeLimit) for parameter in command.params):
                 session.time_limit = cast("float | None", named["deadline"])
-            names = (name for each in click.get_current_context().command.params for name in each.opts)
-            session.passphrase_option = next((name for name in names if name.endswith("passphrase-file")), "")
             context = click.get_current_context()
+            option_names = (name for parameter in context.command.params for name in parameter.opts)
+            session.passphrase_option = next((name for name in option_names if name.endswith("passphrase-file")), "")
             is_quiet = repeats or ("-" in named.values() and os.isatty(0))  # the line would overwrite typed input
-            progress = nullcontext() if is_quiet else session.out.progress(context.command_path.partition(" ")[2])
+            progress: AbstractContextManager[None] = nullcontext()
+            if not is_quiet:
+                progress = session.out.progress(context.command_path.partition(" ")[2])
             with _whole_limit(session, usual_limit), checked_files(context, session), progress:
                 _name_clusters(session, command.params, named)
                 return function(session, *values, **named)
@@ -220,27 +235,33 @@ def verb(
         command.other_way = other_way(command.params)
         if formats:
             command.params.append(_output((*USUAL, *formats), checks=checks))
-        own = {word for parameter in command.params for word in parameter.opts}
+        own_names = {option_name for parameter in command.params for option_name in parameter.opts}
         shared = SHARED if checks else _SHARED_WITHOUT_VERDICT
-        command.params.extend(option for option in shared if own.isdisjoint(option.opts))
-        if usual_limit := "" if "--timeout" in own else getattr(function, "usual_limit", limit):
+        command.params.extend(option for option in shared if own_names.isdisjoint(option.opts))
+        usual_limit = ""
+        if "--timeout" not in own_names:
+            usual_limit = getattr(function, "usual_limit", limit)
+        if usual_limit:
             command.params.append(_shared("--timeout", type=Seconds(), says=f"Time limit. Default: {usual_limit}."))
         command.params.append(HELP_ALL)
-        command.examples, command.aliases, command.rare = examples, aliases, rare
+        command.examples = examples
+        command.aliases = aliases
+        command.rare = rare
         return command
 
     return declare
 
 
-def _whole_limit(session: Session, usual: str) -> AbstractContextManager[None]:
-    if not usual:
+def _whole_limit(session: Session, usual_limit: str) -> AbstractContextManager[None]:
+    if not usual_limit:
         return nullcontext()
-    return stopped_after(Seconds().convert(session.typed.get("timeout", usual), None, None) - session.age())
+    seconds = Seconds().convert(session.typed.get("timeout", usual_limit), None, None)
+    return stopped_after(seconds - session.age())
 
 
 def _name_clusters(session: Session, parameters: Sequence[click.Parameter], named: dict[str, Any]) -> None:
     """Replace the name of a cluster by its id; a snapshot contains only ids."""
-    for name in (each.name for each in parameters if each.type is CLUSTER_NAME):
+    for name in (parameter.name for parameter in parameters if parameter.type is CLUSTER_NAME):
         if name and named[name] is not None and not named.get("from_snapshot"):
             named[name] = session.cluster_id(named[name], named.get("deadline"))
 
@@ -273,9 +294,11 @@ def write_folded(formatter: click.HelpFormatter, title: str, names: Sequence[str
 
 def write_shared_options(ctx: click.Context, formatter: click.HelpFormatter, options: Sequence[click.Option]) -> None:
     """Write the options of every command."""
-    _write_options(
-        _SHARED_TITLE, [each for each in options if shows_everything(ctx) or not is_rare(each)], ctx, formatter
-    )
+    _write_options(_SHARED_TITLE, _described_options(ctx, options), ctx, formatter)
+
+
+def _described_options(ctx: click.Context, options: Sequence[click.Option]) -> list[click.Option]:
+    return [option for option in options if shows_everything(ctx) or not is_rare(option)]
 
 
 def _help_all(ctx: click.Context, _: click.Parameter, typed: object) -> None:
@@ -302,7 +325,8 @@ def _keep(ctx: click.Context, param: click.Parameter, value: object) -> None:
 
 
 def _shared(*names: str, says: str, rare: bool = True, **more: Any) -> Shared:  # noqa: ANN401 - click's own options
-    return (_RareShared if rare else Shared)(names, help=says, expose_value=False, callback=_keep, **more)
+    option_class = _RareShared if rare else Shared
+    return option_class(names, help=says, expose_value=False, callback=_keep, **more)
 
 
 def passphrase_file_option(function: Callable[..., int]) -> Callable[..., int]:
@@ -316,9 +340,9 @@ def passphrase_file_option(function: Callable[..., int]) -> Callable[..., int]:
 
 def _output(formats: Sequence[Format], *, checks: bool) -> Shared:
     """The option for the format; help lists those that the command has, and `Output.check` refuses the others."""
-    has = ", ".join(each for each in formats if checks or each not in VERDICTS)
+    listed_formats = ", ".join(output_format for output_format in formats if checks or output_format not in VERDICTS)
     kind = click.Choice(list(map(str, formats)))
-    return _shared("-o", "--output", metavar="FORMAT", type=kind, says=f"Output format: {has}.", rare=False)
+    return _shared("-o", "--output", metavar="FORMAT", type=kind, says=f"Output format: {listed_formats}.", rare=False)
 
 
 HELP_ALL = Shared(

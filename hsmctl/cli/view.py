@@ -100,7 +100,7 @@ def list_view(
         schema=schema,
         document=GenericAlias(tuple, (row, ...)),
         lines=lambda rows, page: table(columns, rows, wide=page.wide, width=page.width),
-        names=lambda rows: [name(each) for each in rows],
+        names=lambda rows: list(map(name, rows)),
         items=lambda rows: rows,
         nothing=nothing,
         check=check,
