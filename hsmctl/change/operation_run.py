@@ -34,7 +34,7 @@ Reader = Callable[[Precondition, StepResults], Precondition]
 _PAUSE_SECONDS = 5.0
 _CHECKS_VALID = timedelta(minutes=5)
 
-_SURE = (Conflict, Denied, DeviceError, UsageError)
+_CERTAIN_FAILURES = (Conflict, Denied, DeviceError, UsageError)
 """After these errors an attempt certainly changed nothing; after any other error that is unknown."""
 
 
@@ -74,7 +74,7 @@ class Playbook:
 
     def uses(self, operation: Operation) -> list[Uses]:
         """What the unfinished steps use."""
-        steps = (each.step for each in operation.left if each.step.action in self.runners)
+        steps = (record.step for record in operation.left if record.step.action in self.runners)
         return [self.runners[step.action].uses(step, operation.found) for step in steps]
 
     def resumable(self, operation: Operation) -> Operation:
@@ -89,17 +89,19 @@ class Playbook:
 
     def upgraded(self, operation: Operation) -> Operation:
         """The operation with its steps as this version runs them."""
-        steps = (
-            replace(each, step=runner.upgrade(each.step, operation.plan))
-            if (runner := self.runners.get(each.step.action))
-            else each
-            for each in operation.steps
-        )
-        return replace(operation, steps=tuple(steps))
+        records = []
+        for record in operation.steps:
+            runner = self.runners.get(record.step.action)
+            if runner is not None:
+                record = replace(record, step=runner.upgrade(record.step, operation.plan))
+            records.append(record)
+        return replace(operation, steps=tuple(records))
 
     def look(self) -> AbstractContextManager[Mapping[str, Reader]]:
         """The readers for checking all preconditions once."""
-        return self.looking() if self.looking else nullcontext(self.readers)
+        if self.looking:
+            return self.looking()
+        return nullcontext(self.readers)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -118,31 +120,31 @@ class OperationRun:
         """Run the unfinished steps."""
         operation = self.operation
         yield OperationStarted(operation.operation_id, operation.plan)
-        found = operation.found
+        results = operation.found
         for record in operation.left:
-            news = yield from self._step(record, found)
-            found.update(news)
-        self._record("operation-finished", found=found)
+            step_results = yield from self._step(record, results)
+            results.update(step_results)
+        self._record("operation-finished", found=results)
         self.playbook.afterwards(operation.plan)
-        yield OperationFinished(operation.operation_id, found)
+        yield OperationFinished(operation.operation_id, results)
 
-    def _step(self, record: StepRecord, found: StepResults) -> Generator[Event, None, StepResults]:
+    def _step(self, record: StepRecord, results: StepResults) -> Generator[Event, None, StepResults]:
         """Run one step, unless it has already happened."""
         runner = _runner(self.playbook, record.step)
-        news = yield from self._looked(record, runner, found)
-        if news is not None:
+        step_results = yield from self._earlier_results(record, runner, results)
+        if step_results is not None:
             yield StepStarted(record.number, record.step)
         else:
             checked_at = self.clock.now()
-            before = self._ready(record, runner, found)
+            before = self._prepare(record, runner, results)
             number = record.number
             self._record("step-started", number=number, action=record.step.action, before=before)
             self._confirm_lock(record)
             yield StepStarted(number, record.step)
-            news = yield from self._tried(record, runner, found, checked_at)
-        self._record("step-done", number=record.number, found=dict(news))
-        yield StepDone(record.number, news)
-        return news
+            step_results = yield from self._attempt(record, runner, results, checked_at)
+        self._record("step-done", number=record.number, found=dict(step_results))
+        yield StepDone(record.number, step_results)
+        return step_results
 
     def _confirm_lock(self, record: StepRecord) -> None:
         """Check the lock after the start of a step is recorded: a machine that takes it later then sees the record."""
@@ -152,22 +154,27 @@ class OperationRun:
             self._record("step-failed", number=record.number, error=str(error), certain=not record.changed)
             raise
 
-    def _tried(
-        self, record: StepRecord, runner: Runner, found: StepResults, checked_at: datetime
+    def _attempt(
+        self, record: StepRecord, runner: Runner, results: StepResults, checked_at: datetime
     ) -> Generator[Event, None, StepResults]:
-        expires = checked_at + _CHECKS_VALID if runner.fresh_checks else None
-        run = runner.retry if runner.retry and record.changed else runner.run
+        """Run the step and return its results; a failure is recorded, with whether it certainly changed nothing."""
+        expires = None
+        if runner.fresh_checks:
+            expires = checked_at + _CHECKS_VALID
+        run = runner.run
+        if runner.retry and record.changed:
+            run = runner.retry
         try:
-            return (yield from self._follow(record.number, record.step, run(record.step, found), expires))
+            return (yield from self._follow(record.number, record.step, run(record.step, results), expires))
         except HsmctlError as error:
-            sure = isinstance(error, _SURE) and not record.changed
-            self._record("step-failed", number=record.number, error=str(error), certain=sure)
+            certain = isinstance(error, _CERTAIN_FAILURES) and not record.changed
+            self._record("step-failed", number=record.number, error=str(error), certain=certain)
             if isinstance(error, OperationFailed):
                 self._record("operation-abandoned", reason=str(error))
                 raise
             self._close_if_unchanged()
             if isinstance(error, CloudHsmRefusal):
-                raise self._in_context(error, found.get("cluster_id", "")) from error
+                raise self._in_context(error, results.get("cluster_id", "")) from error
             raise
 
     def _in_context(self, error: Conflict, cluster_id: str) -> Conflict:
@@ -178,8 +185,8 @@ class OperationRun:
             return error
         return Conflict(f"{error.what}, {cluster_id} is {cluster.state}", error.why, next_command(cluster))
 
-    def _looked(
-        self, record: StepRecord, runner: Runner, found: StepResults
+    def _earlier_results(
+        self, record: StepRecord, runner: Runner, results: StepResults
     ) -> Generator[Event, None, StepResults | None]:
         """The results of a step that has already happened; None if it must run.
 
@@ -190,14 +197,18 @@ class OperationRun:
             return None
         if runner.look is not None:
             # Counted from now: a machine that slept may have sent the request long after the step's recorded start.
-            known, until = {**found, **record.before}, self.clock.monotonic() + runner.late
-            while (news := runner.look(record.step, known)) is None:
-                if (left := until - self.clock.monotonic()) <= 0:
-                    break
-                text = f"the earlier request may still complete; retrying in {left:.0f} s"
+            deadline = self.clock.monotonic() + runner.late
+            results_and_before = {**results, **record.before}
+            while True:
+                step_results = runner.look(record.step, results_and_before)
+                if step_results is not None:
+                    return step_results
+                seconds_left = deadline - self.clock.monotonic()
+                if seconds_left <= 0:
+                    return None
+                text = f"the earlier request may still complete; retrying in {seconds_left:.0f} s"
                 yield StepProgress(record.number, text, timedelta())
-                self.clock.sleep(min(left, _PAUSE_SECONDS))
-            return news
+                self.clock.sleep(min(seconds_left, _PAUSE_SECONDS))
         if record.step.effect is Effect.WAIT:
             return None
         raise Conflict(
@@ -206,26 +217,30 @@ class OperationRun:
             f"check it yourself, then hsmctl operation abandon {self.operation.operation_id} --reason TEXT",
         )
 
-    def _ready(self, record: StepRecord, runner: Runner, found: StepResults) -> StepResults:
+    def _prepare(self, record: StepRecord, runner: Runner, results: StepResults) -> StepResults:
         """Check all preconditions again, refuse the step if one is not met, and return what to store at its start."""
         step = record.step
-        asked = () if step.effect is Effect.WAIT else self.operation.plan.preconditions
+        preconditions = step.preconditions
+        if step.effect is not Effect.WAIT:
+            preconditions = (*self.operation.plan.preconditions, *preconditions)
         try:
-            self._check_state(step, found.get("cluster_id"))
+            self._check_state(step, results.get("cluster_id"))
             with self.playbook.look() as readers:
-                for precondition in (*asked, *step.preconditions):
+                for precondition in preconditions:
                     if precondition.key:
-                        readers[precondition.key](precondition, found).check()
-            return runner.before(step, found) if runner.before else {}
+                        readers[precondition.key](precondition, results).check()
+            if runner.before:
+                return runner.before(step, results)
         except HsmctlError as error:
             self._record("step-hindered", number=record.number, error=str(error))
             self._close_if_unchanged()
             raise
+        return {}
 
     def _close_if_unchanged(self) -> None:
         """Close an operation that failed before it changed anything, because there is nothing to resume."""
-        recorded = {each.operation_id: each for each in operations(self.journal.records())}
-        if not recorded[self.operation.operation_id].changed:
+        operations_by_id = {operation.operation_id: operation for operation in operations(self.journal.records())}
+        if not operations_by_id[self.operation.operation_id].changed:
             self._record("operation-refused")
 
     def _follow(
@@ -235,10 +250,10 @@ class OperationRun:
         began = self.clock.now()
         while True:
             try:
-                said = next(run)
+                text = next(run)
             except StopIteration as end:
                 return dict(end.value or {})
-            yield StepProgress(number, said, self.clock.now() - began, step.usual)
+            yield StepProgress(number, text, self.clock.now() - began, step.usual)
             if expires and self.clock.now() > expires:
                 why = "the safety checks are out of date, for example because this machine slept"
                 raise Unreachable(step.says, why, f"hsmctl operation resume {self.operation.operation_id}")
@@ -249,9 +264,11 @@ class OperationRun:
             return
         state = self.account.cluster(cluster_id).state
         if state not in step.states:
-            legal = ", ".join(sorted(step.states))
+            allowed_states = ", ".join(sorted(step.states))
             raise Conflict(
-                f"{cluster_id} is {state}", f"{step.action} needs state {legal}", f"hsmctl cluster show {cluster_id}"
+                f"{cluster_id} is {state}",
+                f"{step.action} needs state {allowed_states}",
+                f"hsmctl cluster show {cluster_id}",
             )
 
     def _record(self, kind: str, **fields: object) -> None:

@@ -104,15 +104,19 @@ class Operations:
         Raises:
             Conflict: no operation matches, or several.
         """
-        known = {each.operation_id: each for each in self.all()}
-        near = [name for name in known if name.startswith(operation_id) or name.endswith(operation_id)]
-        if operation_id in known:
-            return known[operation_id]
-        if len(near) == 1:
-            return known[near[0]]
-        if near:
+        operations_by_id = {operation.operation_id: operation for operation in self.all()}
+        matching_ids = [
+            name for name in operations_by_id if name.startswith(operation_id) or name.endswith(operation_id)
+        ]
+        if operation_id in operations_by_id:
+            return operations_by_id[operation_id]
+        if len(matching_ids) == 1:
+            return operations_by_id[matching_ids[0]]
+        if matching_ids:
             raise Conflict(
-                f"{len(near)} operations match {operation_id}", ", ".join(near), "give a longer prefix of the ID"
+                f"{len(matching_ids)} operations match {operation_id}",
+                ", ".join(matching_ids),
+                "give a longer prefix of the ID",
             )
         why = "it is not in the journal"
         raise Conflict(f"no operation {operation_id}", why, "hsmctl operation list --all")
@@ -131,35 +135,44 @@ class Operations:
     def open_on(self, plan: Plan) -> tuple[Operation, ...]:
         """The open operations on the plan's target."""
         return tuple(
-            each
-            for each in self.all()
-            if each.state is OperationState.OPEN and (each.target, each.plan.account) == (plan.target, plan.account)
+            operation
+            for operation in self.all()
+            if operation.state is OperationState.OPEN
+            and (operation.target, operation.plan.account) == (plan.target, plan.account)
         )
 
     def with_preconditions(self, plan: Plan) -> Plan:
         """The plan with an unmet precondition for each open operation on its target, and a warning of lost records."""
-        preconditions = (*map(self._ended, self.open_on(plan)), *plan.preconditions)
+        preconditions = (*map(self._blocked_by, self.open_on(plan)), *plan.preconditions)
         return replace(plan, preconditions=preconditions, warnings=(*plan.warnings, *self.lost()))
 
     def lost(self) -> tuple[str, ...]:
         """Warnings about damaged lines of the journal: operations can be missing."""
-        damaged = self.journal.damaged()
-        what = f"the journal is damaged in {numbered('line', damaged)}"
-        return (f"{what}: an open operation may be missing; see hsmctl doctor",) if damaged else ()
+        damaged_lines = self.journal.damaged()
+        if not damaged_lines:
+            return ()
+        what = f"the journal is damaged in {numbered('line', damaged_lines)}"
+        return (f"{what}: an open operation may be missing; see hsmctl doctor",)
 
     def holder(self, operation: Operation) -> int | None:
         """The id of the local process that is running an open operation, or None."""
-        return self.locks.holder(operation.plan.target) if operation.state is OperationState.OPEN else None
+        if operation.state is OperationState.OPEN:
+            return self.locks.holder(operation.plan.target)
+        return None
 
     def running_elsewhere(self, operation: Operation) -> str:
         """The user and machine that are running an open operation; empty unless that is another machine."""
-        return self.locks.holder_elsewhere(operation.plan.target) if operation.state is OperationState.OPEN else ""
+        if operation.state is OperationState.OPEN:
+            return self.locks.holder_elsewhere(operation.plan.target)
+        return ""
 
     def running_by(self, operation: Operation) -> str:
         """Where an open operation is running, in words that follow "running"; empty if it is interrupted."""
         if process := self.holder(operation):
             return f"in process {process}"
-        return f"as {owner}" if (owner := self.running_elsewhere(operation)) else ""
+        if owner := self.running_elsewhere(operation):
+            return f"as {owner}"
+        return ""
 
     def check_free(self, plan: Plan) -> None:
         """Refuse a plan if its target has an open operation.
@@ -174,15 +187,21 @@ class Operations:
                 f"hsmctl operation resume {operation.operation_id}, or abandon it",
             )
 
-    def _ended(self, operation: Operation) -> Precondition:
+    def _blocked_by(self, operation: Operation) -> Precondition:
         """The unmet precondition that an open operation has ended."""
-        name, where = operation.operation_id, self.running_by(operation)
+        why = f"{operation.operation_id}: {operation.plan.title}"
+        where = self.running_by(operation)
+        if where:
+            why += f" (running {where})"
+            fix = "wait until it has finished"
+        else:
+            fix = f"hsmctl operation resume {operation.operation_id}, or abandon it"
         return Precondition(
             what=f"no other operation is open on {operation.target}",
             problem=f"another operation is open on {operation.target}",
             holds=False,
-            why=f"{name}: {operation.plan.title}" + (f" (running {where})" if where else ""),
-            fix="wait until it has finished" if where else f"hsmctl operation resume {name}, or abandon it",
+            why=why,
+            fix=fix,
         )
 
     def _running(self, operation: Operation, playbook: Playbook) -> OperationRun:
@@ -202,8 +221,11 @@ class Operations:
 
     def _check_region(self, plan: Plan) -> None:
         """Refuse to resume in another region, where everything that the plan names would seem to be gone."""
-        if plan.account and plan.region and (here := self.account.region) not in ("", plan.region):
-            raise Conflict(plan.title, f"it was started in {plan.region}, not in {here}", f"--region {plan.region}")
+        if not plan.account or not plan.region:
+            return
+        region = self.account.region
+        if region not in ("", plan.region):
+            raise Conflict(plan.title, f"it was started in {plan.region}, not in {region}", f"--region {plan.region}")
 
     def _checked_caller(self, plan: Plan) -> Caller:
         """The AWS caller, who must belong to the plan's account; empty if the plan has no account."""

@@ -33,17 +33,18 @@ class Surroundings:
         def setting(key: str) -> str:
             return self.setting(key, plan.cluster_id or plan.subject)
 
-        names = {
-            f"{kind} {name}": (meaning, name)
-            for each in uses
-            for kind, meaning, used in (
-                ("client", self.client, each.clients),
-                ("token", self.token, each.tokens),
-                ("setting", setting, each.settings),
+        lookups = {
+            f"{kind} {name}": (meaning_of, name)
+            for step_uses in uses
+            for kind, meaning_of, names in (
+                ("client", self.client, step_uses.clients),
+                ("token", self.token, step_uses.tokens),
+                ("setting", setting, step_uses.settings),
             )
-            for name in filter(None, used)
+            for name in filter(None, names)
         }
-        return {what: meaning(name) for what, (meaning, name) in names.items()}
+        # Each name is looked up once, however many steps use it.
+        return {label: meaning_of(name) for label, (meaning_of, name) in lookups.items()}
 
     def check(self, operation: Operation, uses: list[Uses]) -> None:
         """Refuse to resume an operation whose unfinished steps would use something else than was planned.
@@ -51,21 +52,30 @@ class Surroundings:
         Raises:
             Conflict: a path is relative, a name has another meaning, or they belong to another machine.
         """
-        name, files = operation.operation_id, [path for each in uses for path in each.files if path]
-        what = f"operation {name} cannot be resumed here"
-        again = f"hsmctl operation abandon {name} --reason TEXT, then run the command again"
-        now = self.meanings(operation.plan, uses)
-        then = {each: operation.plan.meanings.get(each, meaning) for each, meaning in now.items()}
-        keyring = (f"keyring {entry}" for each in uses for entry in each.keyring)
-        local = [*files, *keyring, *(each for each, meaning in then.items() if meaning.endswith(THIS_MACHINE))]
-        # Only the ids are compared, because a machine can get another host name.
-        if local and operation.machine.rpartition("/")[2] not in ("", self.machine().rpartition("/")[2]):
-            why = f"it uses {local[0]} of the machine {operation.machine}"
-            raise Conflict(what, why, f"resume it there; or {again}")
+        what = f"operation {operation.operation_id} cannot be resumed here"
+        start_again = f"hsmctl operation abandon {operation.operation_id} --reason TEXT, then run the command again"
+        current_meanings = self.meanings(operation.plan, uses)
+        # Plans of earlier versions stored no meanings: those count as unchanged.
+        planned_meanings = {
+            label: operation.plan.meanings.get(label, meaning) for label, meaning in current_meanings.items()
+        }
+        files = [path for step_uses in uses for path in step_uses.files if path]
+        keyring_entries = [f"keyring {entry}" for step_uses in uses for entry in step_uses.keyring]
+        local_labels = [label for label, meaning in planned_meanings.items() if meaning.endswith(THIS_MACHINE)]
+        machine_bound = [*files, *keyring_entries, *local_labels]
+        if machine_bound and self._is_another_machine(operation.machine):
+            why = f"it uses {machine_bound[0]} of the machine {operation.machine}"
+            raise Conflict(what, why, f"resume it there; or {start_again}")
         for path in files:
             if not is_lasting(path):
-                raise Conflict(what, f"{path} may not be the same file as when the operation started", again)
-        for each, meaning in now.items():
-            if meaning != then[each]:
-                why = f"{each} was {then[each] or 'not set'} and is now {meaning or 'not set'}"
-                raise Conflict(what, why, f"resume it with the earlier settings; or {again}")
+                raise Conflict(what, f"{path} may not be the same file as when the operation started", start_again)
+        for label, meaning in current_meanings.items():
+            if meaning != planned_meanings[label]:
+                why = f"{label} was {planned_meanings[label] or 'not set'} and is now {meaning or 'not set'}"
+                raise Conflict(what, why, f"resume it with the earlier settings; or {start_again}")
+
+    def _is_another_machine(self, machine: str) -> bool:
+        """Only the ids of HOST/ID are compared, because a machine can get another host name."""
+        machine_id = machine.rpartition("/")[2]
+        own_id = self.machine().rpartition("/")[2]
+        return machine_id not in ("", own_id)

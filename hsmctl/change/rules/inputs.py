@@ -20,12 +20,8 @@ class Inputs:
 
     def stored(self) -> dict[str, str]:
         """The inputs of a `Step` or a `Precondition`."""
-        values = {each.name: getattr(self, each.name) for each in fields(self)}
-        return {
-            name: " ".join(value) if isinstance(value, tuple) else str(value)
-            for name, value in values.items()
-            if value is not None
-        }
+        values = {field.name: getattr(self, field.name) for field in fields(self)}
+        return {name: _text(value) for name, value in values.items() if value is not None}
 
     @classmethod
     def of(cls, stored: Mapping[str, str]) -> Self:
@@ -36,19 +32,27 @@ class Inputs:
         """
         values: dict[str, Any] = {}
         types = get_type_hints(cls)
-        for each in fields(cls):
-            if each.name in stored:
-                values[each.name] = _value(types[each.name], each.name, stored[each.name])
-            elif each.default is MISSING:
-                raise _damaged(f"it has no {each.name}")
+        for field in fields(cls):
+            if field.name in stored:
+                values[field.name] = _value(types[field.name], field.name, stored[field.name])
+            elif field.default is MISSING:
+                raise _damaged(f"it has no {field.name}")
         return cls(**values)
+
+
+def _text(value: object) -> str:
+    if isinstance(value, tuple):
+        return " ".join(value)
+    return str(value)
 
 
 def _value(kind: Any, name: str, text: str) -> object:  # noqa: ANN401 - an annotation
     if isinstance(kind, UnionType):
-        (kind,) = (each for each in get_args(kind) if each is not NoneType)
+        (kind,) = (member for member in get_args(kind) if member is not NoneType)
     try:
-        return tuple(text.split()) if get_origin(kind) is tuple else kind(text)
+        if get_origin(kind) is tuple:
+            return tuple(text.split())
+        return kind(text)
     except ValueError as error:
         raise _damaged(f"its {name} is {text!r}") from error
 

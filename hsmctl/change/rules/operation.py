@@ -85,8 +85,12 @@ class Operation:
     @property
     def found(self) -> dict[str, str]:
         """The results of all steps, and the cluster's id."""
-        known = {} if self.plan.cluster_id is None else {"cluster_id": self.plan.cluster_id}
-        return {**known, **{name: value for each in self.steps for name, value in each.found.items()}}
+        results: dict[str, str] = {}
+        if self.plan.cluster_id is not None:
+            results["cluster_id"] = self.plan.cluster_id
+        for record in self.steps:
+            results.update(record.found)
+        return results
 
     @property
     def target(self) -> str:
@@ -101,22 +105,24 @@ class Operation:
     @property
     def left(self) -> tuple[StepRecord, ...]:
         """The steps that are not finished."""
-        return tuple(each for each in self.steps if each.state is not StepState.DONE)
+        return tuple(record for record in self.steps if record.state is not StepState.DONE)
 
     @property
     def destructive(self) -> bool:
         """Whether an unfinished step cannot be undone."""
-        return any(each.step.effect is Effect.DESTROY for each in self.left)
+        return any(record.step.effect is Effect.DESTROY for record in self.left)
 
     @property
     def changed(self) -> bool:
         """Whether it has, or may have, changed something."""
-        return any(each.changed for each in self.steps)
+        return any(record.changed for record in self.steps)
 
     @property
     def error(self) -> str:
         """Why the current step last failed."""
-        return self.left[0].error if self.left else ""
+        if self.left:
+            return self.left[0].error
+        return ""
 
 
 def new_operation(operation_id: str, plan: Plan) -> Operation:
@@ -127,27 +133,27 @@ def new_operation(operation_id: str, plan: Plan) -> Operation:
 
 def operations(records: Iterable[Mapping[str, Any]]) -> tuple[Operation, ...]:
     """All operations in the journal's records, oldest first; unreadable plans are left out."""
-    told: dict[str, Operation] = {}
+    operations_by_id: dict[str, Operation] = {}
     for record in records:
-        name = record.get("operation")
-        if not isinstance(name, str):
+        operation_id = record.get("operation")
+        if not isinstance(operation_id, str):
             continue
         if record["kind"] == "operation-started":
-            _begin(told, name, record)
-        elif name in told:
+            _begin(operations_by_id, operation_id, record)
+        elif operation_id in operations_by_id:
             # A garbled record is left out: its step then counts as uncertain and is looked for.
             with suppress(KeyError, TypeError, ValueError, OverflowError):
-                told[name] = _after(told[name], record)
-    return tuple(told.values())
+                operations_by_id[operation_id] = _updated(operations_by_id[operation_id], record)
+    return tuple(operations_by_id.values())
 
 
-def _begin(told: dict[str, Operation], name: str, record: Mapping[str, Any]) -> None:
+def _begin(operations_by_id: dict[str, Operation], operation_id: str, record: Mapping[str, Any]) -> None:
     try:
-        operation = new_operation(name, plan_from_record(record["plan"]))
+        operation = new_operation(operation_id, plan_from_record(record["plan"]))
     except (KeyError, TypeError, ValueError, OverflowError):
         return
     moment = _moment(record)
-    told[name] = replace(
+    operations_by_id[operation_id] = replace(
         operation,
         started_at=moment,
         updated_at=moment,
@@ -157,26 +163,30 @@ def _begin(told: dict[str, Operation], name: str, record: Mapping[str, Any]) -> 
     )
 
 
-def _after(operation: Operation, record: Mapping[str, Any]) -> Operation:
+def _updated(operation: Operation, record: Mapping[str, Any]) -> Operation:
     """Apply one record to the operation; unknown kinds change nothing."""
     operation = replace(operation, updated_at=_moment(record) or operation.updated_at)
-    kind, machine = record["kind"], str(record.get("machine", ""))
+    kind = record["kind"]
+    machine = str(record.get("machine", ""))
     if kind == "operation-resumed":
         return replace(operation, machine=machine)
     if machine != operation.machine and kind != "operation-abandoned":
         return operation  # a late record of a machine from which another one has taken the operation over
-    if kind in _STATES:
-        return replace(operation, state=_STATES[kind], reason=str(record.get("reason", "")))
-    if kind in _STEPS and 1 <= record["number"] <= len(operation.steps):
-        change, place = _STEPS[kind], record["number"] - 1
+    if kind in _FINAL_STATES:
+        return replace(operation, state=_FINAL_STATES[kind], reason=str(record.get("reason", "")))
+    if kind in _STEP_UPDATES and 1 <= record["number"] <= len(operation.steps):
+        update = _STEP_UPDATES[kind]
+        index = record["number"] - 1
         steps = list(operation.steps)
-        steps[place] = change(steps[place], record)
+        steps[index] = update(steps[index], record)
         return replace(operation, steps=tuple(steps))
     return operation
 
 
 def _moment(record: Mapping[str, Any]) -> datetime | None:
-    return datetime.fromisoformat(record["at"]) if isinstance(record.get("at"), str) else None
+    if isinstance(record.get("at"), str):
+        return datetime.fromisoformat(record["at"])
+    return None
 
 
 def _started(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
@@ -195,19 +205,19 @@ def _failed(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
     return replace(step, state=state, error=str(record["error"]))
 
 
-def _hindered(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
+def _not_started(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
     # This attempt never started, so the state that an earlier attempt left stays.
     return replace(step, error=str(record["error"]))
 
 
-_STATES: Mapping[str, OperationState] = {
+_FINAL_STATES: Mapping[str, OperationState] = {
     "operation-finished": OperationState.FINISHED,
     "operation-refused": OperationState.REFUSED,
     "operation-abandoned": OperationState.ABANDONED,
 }
-_STEPS: Mapping[str, Callable[[StepRecord, Mapping[str, Any]], StepRecord]] = {
+_STEP_UPDATES: Mapping[str, Callable[[StepRecord, Mapping[str, Any]], StepRecord]] = {
     "step-started": _started,
     "step-done": _done,
     "step-failed": _failed,
-    "step-hindered": _hindered,
+    "step-hindered": _not_started,
 }

@@ -57,4 +57,6 @@ class Precondition:
 
     def waived_by(self, reason: str) -> Precondition:
         """The precondition, waived if there is a reason; unchanged if it holds or cannot be waived."""
-        return self if self.holds or not self.waiver else replace(self, waived=reason)
+        if self.holds or not self.waiver:
+            return self
+        return replace(self, waived=reason)
