@@ -105,14 +105,17 @@ class Plan:
     @property
     def unmet(self) -> tuple[Precondition, ...]:
         """The preconditions that were not met when the plan was made."""
-        own = (each for step in self.steps for each in step.preconditions)
-        return tuple(each for each in (*self.preconditions, *own) if not each.met)
+        of_steps = (precondition for step in self.steps for precondition in step.preconditions)
+        return tuple(precondition for precondition in (*self.preconditions, *of_steps) if not precondition.met)
 
     def waiving(self, reasons: Mapping[str, str]) -> Plan:
         """The plan with unmet preconditions waived; `reasons` holds a reason by option, such as --allow-outage."""
 
-        def waived(all_of: tuple[Precondition, ...]) -> tuple[Precondition, ...]:
-            return tuple(each.waived_by(reasons.get(each.waiver, each.waived)) for each in all_of)
+        def waived(preconditions: tuple[Precondition, ...]) -> tuple[Precondition, ...]:
+            return tuple(
+                precondition.waived_by(reasons.get(precondition.waiver, precondition.waived))
+                for precondition in preconditions
+            )
 
         steps = tuple(replace(step, preconditions=waived(step.preconditions)) for step in self.steps)
         return replace(self, preconditions=waived(self.preconditions), steps=steps)
@@ -134,14 +137,15 @@ def plan_from_record(record: Mapping[str, Any]) -> Plan:
     Raises:
         KeyError, ValueError: the record holds no plan in this format.
     """
-    kept = {name: record[name] for name in ("title", "region", "account", "cluster_id")}
+    required_fields = {name: record[name] for name in ("title", "region", "account", "cluster_id")}
     # Plans in old journals do not have these fields.
-    later = {name: record[name] for name in ("noun", "subject", "cost", "confirmed_by") if name in record}
-    if not all(isinstance(text, str) for text in {**kept, **later, "cluster_id": kept["cluster_id"] or ""}.values()):
+    later_fields = {name: record[name] for name in ("noun", "subject", "cost", "confirmed_by") if name in record}
+    texts = {**required_fields, **later_fields, "cluster_id": required_fields["cluster_id"] or ""}
+    if not all(isinstance(text, str) for text in texts.values()):
         raise ValueError("a field of the plan is not a string")
     return Plan(
-        **kept,
-        **later,
+        **required_fields,
+        **later_fields,
         made_at=datetime.fromisoformat(record["made_at"]),
         steps=tuple(map(_step_of, record["steps"])),
         preconditions=tuple(map(_precondition_of, record["preconditions"])),
@@ -151,7 +155,9 @@ def plan_from_record(record: Mapping[str, Any]) -> Plan:
 
 
 def _step_of(record: Mapping[str, Any]) -> Step:
-    usual = record["usual"]
+    usual = None
+    if record["usual"] is not None:
+        usual = timedelta(seconds=record["usual"])
     return Step(
         action=record["action"],
         says=record["says"],
@@ -159,11 +165,14 @@ def _step_of(record: Mapping[str, Any]) -> Step:
         inputs=record["inputs"],
         states=frozenset(map(ClusterState, record["states"])),
         permissions=tuple(record["permissions"]),
-        usual=None if usual is None else timedelta(seconds=usual),
+        usual=usual,
         preconditions=tuple(map(_precondition_of, record.get("preconditions", ()))),
     )
 
 
 def _precondition_of(record: Mapping[str, Any]) -> Precondition:
-    named = {"fix" if name == "way_out" else name: value for name, value in record.items()}
-    return Precondition(**{**named, "grade": Grade(record["grade"])})
+    fields = dict(record)
+    if "way_out" in fields:  # the stored name of `fix`
+        fields["fix"] = fields.pop("way_out")
+    fields["grade"] = Grade(record["grade"])
+    return Precondition(**fields)
