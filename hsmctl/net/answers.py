@@ -52,7 +52,7 @@ class CollectedAnswers:
 
     def __init__(self, connection: Connection, caller: Caller, *, fresh: bool) -> None:
         """`fresh` ignores the cache."""
-        self.asked: set[NeededObject] = set()
+        self.requested: set[NeededObject] = set()
         self._clock = connection.clock
         self._reader = connection.use(AwsNetwork)
         self._cache = connection.use(network_cache)
@@ -64,8 +64,8 @@ class CollectedAnswers:
 
     def ask(self, needed: set[NeededObject]) -> None:
         """Send the queries of one round, all at once."""
-        queries = [*_new_queries(needed, self.asked)]
-        self.asked |= needed
+        queries = [*_new_queries(needed, self.requested)]
+        self.requested |= needed
         for query in queries:
             cached_answer = self._cached(query)
             if cached_answer is not None:
@@ -157,10 +157,10 @@ class CollectedAnswers:
         return " ".join((self._scope, query.kind, query.region, query.select_by, *query.values))
 
 
-def _new_queries(needed: set[NeededObject], asked: set[NeededObject]) -> Iterator[NetworkQuery]:
+def _new_queries(needed: set[NeededObject], requested: set[NeededObject]) -> Iterator[NetworkQuery]:
     """As few queries as possible for what was not requested yet."""
     for (kind, region, select_by), group in groupby(
-        sorted(needed - asked), key=lambda needed_object: needed_object[:3]
+        sorted(needed - requested), key=lambda needed_object: needed_object[:3]
     ):
         values = tuple(value for *_, value in group if value)
         if select_by is SelectBy.BETWEEN_VPCS:  # a new VPC may be connected to one of an earlier query

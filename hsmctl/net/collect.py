@@ -113,7 +113,7 @@ class NetCollector(Service):
         calls_before = network.calls
         answers = CollectedAnswers(self.connection, caller, fresh=fresh)
         _read_all(answers, ends)
-        sections, hidden_data = without_incomplete(answers.sections(), answers.asked, caller.account)
+        sections, hidden_data = without_incomplete(answers.sections(), answers.requested, caller.account)
         times = answers.times() or [self.clock.now()]
         return Collection(
             ends=ends,
@@ -148,7 +148,7 @@ class NetCollector(Service):
 def _read_all(answers: CollectedAnswers, ends: Endpoints) -> None:
     """Send queries until the answers mention nothing new."""
     needed = needed_objects(ends, _answers_so_far(answers))
-    while not needed <= answers.asked:
+    while not needed <= answers.requested:
         answers.ask(needed)
         needed = needed_objects(ends, _answers_so_far(answers))
     answers.keep()
@@ -156,7 +156,7 @@ def _read_all(answers: CollectedAnswers, ends: Endpoints) -> None:
 
 def _answers_so_far(answers: CollectedAnswers) -> AnswersSoFar:
     snapshot = read_snapshot(answers.sections())
-    return AnswersSoFar(snapshot=snapshot, rows=answers.rows, asked=answers.asked)
+    return AnswersSoFar(snapshot=snapshot, rows=answers.rows, requested=answers.requested)
 
 
 def _selected_hsm(cluster: Cluster, hsm_id: str | None) -> Hsm:

@@ -26,7 +26,7 @@ class AnswersSoFar:
     snapshot: Snapshot
     rows: Callable[[NetworkKind], Iterable[tuple[str, JsonObject]]]
     """The rows of a kind, each with its region."""
-    asked: Collection[NeededObject]
+    requested: Collection[NeededObject]
 
 
 class NeededObjects:
@@ -40,7 +40,7 @@ class NeededObjects:
         """Add objects by their values."""
         objects = {(kind, region, select_by, value) for value in values}
         self.all |= objects
-        return not all(needed_object in self._answers.asked for needed_object in objects)
+        return not all(needed_object in self._answers.requested for needed_object in objects)
 
     def client(self, client: Client, region: str) -> None:
         """Where a client is: its interfaces or, for an address, the interface that has it."""

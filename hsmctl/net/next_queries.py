@@ -27,7 +27,7 @@ def needed_objects(ends: Endpoints, answers: AnswersSoFar) -> set[NeededObject]:
     needed.add(NetworkKind.INTERFACES, ends.region, SelectBy.BY_ID, *(hsm.eni_id for hsm in ends.hsms if hsm.eni_id))
     for client in ends.clients:
         needed.client(client, ends.region)
-    if needed.all <= set(answers.asked):
+    if needed.all <= set(answers.requested):
         _Round(ends, answers, needed).run()
     return needed.all
 

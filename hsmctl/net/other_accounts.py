@@ -20,12 +20,12 @@ _TYPES = {"PrivateVirtualInterface": "private", "TransitVirtualInterface": "tran
 
 
 def without_incomplete(
-    sections: Sections, asked: Collection[NeededObject], account: str
+    sections: Sections, requested: Collection[NeededObject], account: str
 ) -> tuple[dict[str, object], tuple[MissingData, ...]]:
     """The sections without incomplete data, and what is missing because of that."""
     complete_sections = {**sections, **_with_unseen_interfaces(sections)}
     complete_sections, holes = _without_foreign_attachments(complete_sections, account)
-    for hole in _incomplete_sections(complete_sections, asked):
+    for hole in _incomplete_sections(complete_sections, requested):
         complete_sections[hole.kind] = None
         holes.append(hole)
     return complete_sections, tuple(holes)
@@ -66,7 +66,7 @@ def _without_foreign_attachments(sections: Sections, account: str) -> tuple[dict
     return complete_sections, [_missing(NetworkKind.TRANSIT_ATTACHMENTS, ids, why)]
 
 
-def _incomplete_sections(sections: Sections, asked: Collection[NeededObject]) -> Iterator[MissingData]:
+def _incomplete_sections(sections: Sections, requested: Collection[NeededObject]) -> Iterator[MissingData]:
     """Sections in which a missing object proves nothing: a route names a gateway that AWS does not show."""
     for gateway_kind, section, key in (
         (NetworkKind.VPN_GATEWAYS, NetworkKind.VPN_GATEWAYS, "VpnGatewayId"),
@@ -74,7 +74,7 @@ def _incomplete_sections(sections: Sections, asked: Collection[NeededObject]) ->
     ):
         shown_ids = {text(row, key) for row in _rows(sections, gateway_kind)}
         hidden_ids = {
-            value for kind, _, select_by, value in asked if kind is gateway_kind and select_by is SelectBy.BY_ID
+            value for kind, _, select_by, value in requested if kind is gateway_kind and select_by is SelectBy.BY_ID
         } - shown_ids
         if hidden_ids and sections[gateway_kind] is not None and sections[section] is not None:
             yield _missing(

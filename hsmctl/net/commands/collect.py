@@ -22,7 +22,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.net.answers import MissingData
 from hsmctl.net.collect import Collection, NetCollector
-from hsmctl.net.commands import options as ask
+from hsmctl.net.commands import options
 
 _SNAPSHOT = FileKind(earlier=rb'\{.*"_collection":', mode=0o600, makes_folder=True)
 
@@ -64,11 +64,11 @@ class NetCollected:
     rare=True,
 )
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
-@ask.client_option
+@options.client_option
 @click.option("--hsm", type=Completed("hsm"), metavar="ID", help="HSM to select in the snapshot. Default: the first.")
-@ask.port_option
-@ask.family_option
-@ask.fresh_option
+@options.port_option
+@options.family_option
+@options.fresh_option
 @click.option("--exposure", is_flag=True, help="Include the data that net exposure needs.")
 @click.option(
     "--out",
@@ -85,7 +85,7 @@ def collect(
     session: Session,
     *,
     cluster: str | None,
-    words: tuple[str, ...],
+    typed_clients: tuple[str, ...],
     hsm: str | None,
     ports: tuple[int, ...] | None,
     family: str | None,
@@ -97,14 +97,16 @@ def collect(
 
     -o names the file here; to choose the output format, put -o before the noun: hsmctl -o json net collect.
     """
-    question = ask.NetOptions(cluster=cluster, words=words, hsm=hsm, ports=ports, family=family, fresh=fresh)
-    target_cluster = ask.cluster_of(session, question)
-    ends, _ = ask.endpoints_of(session, target_cluster, question)
+    question = options.NetOptions(
+        cluster=cluster, typed_clients=typed_clients, hsm=hsm, ports=ports, family=family, fresh=fresh
+    )
+    target_cluster = options.cluster_of(session, question)
+    ends, _ = options.endpoints_of(session, target_cluster, question)
     if exposure:
         collector = session.connection.use(NetCollector)
         collection = collector.collect_exposure(ends, port=question.first_port, hsm_id=hsm, fresh=fresh)
     else:
-        collection = ask.collect_snapshot(session, ends, question)
+        collection = options.collect_snapshot(session, ends, question)
     write_output(file, _SNAPSHOT, json.dumps(collection.document, indent=1).encode() + b"\n")
     code = ExitCode.PARTIAL if collection.holes else ExitCode.OK
     return session.show(COLLECT, _document(file, collection), region=target_cluster.region, code=code)

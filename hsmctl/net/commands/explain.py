@@ -15,7 +15,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Page, View
-from hsmctl.net.commands import options as ask
+from hsmctl.net.commands import options
 from hsmctl.net.commands.matrix_output import matrix, worst
 from hsmctl.net.commands.monitoring_line import monitoring_line
 from hsmctl.net.commands.path_output import PairRow, draw_pairs, needed_fix, pair_row, remarks
@@ -48,18 +48,18 @@ class NetExplained:
     checks=True,
 )
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
-@ask.client_option
+@options.client_option
 @click.option("--hsm", type=Completed("hsm"), metavar="ID", help="Check only this HSM.")
-@ask.port_option
-@ask.family_option
-@ask.snapshot_option
-@ask.fresh_option
+@options.port_option
+@options.family_option
+@options.snapshot_option
+@options.fresh_option
 @time_limited("60s")
 def explain(
     session: Session,
     *,
     cluster: str | None,
-    words: tuple[str, ...],
+    typed_clients: tuple[str, ...],
     hsm: str | None,
     ports: tuple[int, ...] | None,
     family: str | None,
@@ -70,10 +70,16 @@ def explain(
 
     It reads the AWS configuration and sends no packets. To test real connections use `net probe`.
     """
-    question = ask.NetOptions(
-        cluster=cluster, words=words, hsm=hsm, ports=ports, family=family, file=from_snapshot, fresh=fresh
+    question = options.NetOptions(
+        cluster=cluster,
+        typed_clients=typed_clients,
+        hsm=hsm,
+        ports=ports,
+        family=family,
+        file=from_snapshot,
+        fresh=fresh,
     )
-    loaded = ask.load_inquiry(session, question)
+    loaded = options.load_inquiry(session, question)
     report = explained(loaded.inquiry)
     return loaded.show(session, EXPLAIN, document(report, loaded.names), report.exit_code)
 

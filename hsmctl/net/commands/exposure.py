@@ -20,7 +20,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.collect import NetCollector
-from hsmctl.net.commands import options as ask
+from hsmctl.net.commands import options
 from hsmctl.net.commands.monitoring_line import monitoring_line
 from hsmctl.net.commands.path_output import NetFindingRow, finding_row
 from hsmctl.net.explain import Inquiry, load
@@ -79,21 +79,21 @@ class NetExposure:
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option(
     "--client",
-    "words",
+    "typed_clients",
     type=Completed("client"),
     metavar="ID|IP|CIDR",
     multiple=True,
     help="Treat this client as registered too.",
 )
-@ask.port_option
-@ask.snapshot_option
-@ask.fresh_option
+@options.port_option
+@options.snapshot_option
+@options.fresh_option
 @time_limited("60s")
 def exposure(
     session: Session,
     *,
     cluster: str | None,
-    words: tuple[str, ...],
+    typed_clients: tuple[str, ...],
     ports: tuple[int, ...] | None,
     from_snapshot: Path | None,
     fresh: bool,
@@ -102,7 +102,9 @@ def exposure(
 
     With --from-snapshot, the clients in the file count as registered.
     """
-    question = ask.NetOptions(cluster=cluster, words=words, ports=ports, file=from_snapshot, fresh=fresh)
+    question = options.NetOptions(
+        cluster=cluster, typed_clients=typed_clients, ports=ports, file=from_snapshot, fresh=fresh
+    )
     if from_snapshot:
         loaded, members_known = _from_file(question)
     else:
@@ -121,7 +123,7 @@ def reaching(session: Session, cluster: str) -> tuple[str, ...]:
         HsmctlError: the network cannot be read.
     """
     loaded, members_known = _from_aws(
-        session, ask.NetOptions(cluster=cluster, words=(), ports=None, file=None, fresh=True)
+        session, options.NetOptions(cluster=cluster, typed_clients=(), ports=None, file=None, fresh=True)
     )
     inquiry = loaded.inquiry
     registered = Registered(clients=inquiry.clients, hsms=inquiry.hsms)
@@ -131,19 +133,19 @@ def reaching(session: Session, cluster: str) -> tuple[str, ...]:
     return (*sources, *gaps)
 
 
-def _from_file(question: ask.NetOptions) -> tuple[ask.LoadedInquiry, bool]:
+def _from_file(question: options.NetOptions) -> tuple[options.LoadedInquiry, bool]:
     """Read the file. If hsmctl made it, it says whether all members of the security groups are in it; else they are."""
-    document = ask.read_json(question.file or Path())
-    loaded = ask.LoadedInquiry(inquiry=load(document))
-    clients = (*loaded.inquiry.clients, *map(named_client, question.words))
+    document = options.read_json(question.file or Path())
+    loaded = options.LoadedInquiry(inquiry=load(document))
+    clients = (*loaded.inquiry.clients, *map(named_client, question.typed_clients))
     provenance = row_of(document, "document").row("snapshot").row("_collection")
     members_known = not provenance.value or provenance.flag("members") is True
-    return ask.with_clients(loaded, clients), members_known
+    return options.with_clients(loaded, clients), members_known
 
 
-def _from_aws(session: Session, question: ask.NetOptions) -> tuple[ask.LoadedInquiry, bool]:
-    cluster = ask.cluster_of(session, question)
-    ends, names = ask.endpoints_of(session, cluster, ask.NetOptions(), also=question.words)
+def _from_aws(session: Session, question: options.NetOptions) -> tuple[options.LoadedInquiry, bool]:
+    cluster = options.cluster_of(session, question)
+    ends, names = options.endpoints_of(session, cluster, options.NetOptions(), also=question.typed_clients)
     collection = session.connection.use(NetCollector).collect_exposure(ends, fresh=question.fresh)
     inquiry = Inquiry(
         snapshot=collection.snapshot,
@@ -154,7 +156,7 @@ def _from_aws(session: Session, question: ask.NetOptions) -> tuple[ask.LoadedInq
         families=ends.families,
         group_id=cluster.security_group,
     )
-    return ask.LoadedInquiry(inquiry=inquiry, names=names, region=cluster.region), True
+    return options.LoadedInquiry(inquiry=inquiry, names=names, region=cluster.region), True
 
 
 def _document(exposed: Exposure, registered: tuple[str, ...]) -> NetExposure:

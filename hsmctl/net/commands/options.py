@@ -53,7 +53,7 @@ class PortsType(click.ParamType[tuple[int, ...]]):
 
 client_option = click.option(
     "--client",
-    "words",
+    "typed_clients",
     type=Completed("client"),
     metavar="ID|IP|CIDR",
     multiple=True,
@@ -80,7 +80,7 @@ class NetOptions:
     """The options as typed; what is missing comes from the snapshot or the defaults."""
 
     cluster: str | None = None
-    words: tuple[str, ...] = ()
+    typed_clients: tuple[str, ...] = ()
     hsm: str | None = None
     ports: tuple[int, ...] | None = None
     family: str | None = None
@@ -133,9 +133,9 @@ def load_inquiry(session: Session, question: NetOptions) -> LoadedInquiry:
 def from_file(question: NetOptions) -> LoadedInquiry:
     """Read a snapshot file; its own clients are used unless others were typed."""
     inquiry = load(read_json(question.file or Path()))
-    if not question.words:
+    if not question.typed_clients:
         return LoadedInquiry(inquiry=inquiry)
-    clients = tuple(map(named_client, question.words))
+    clients = tuple(map(named_client, question.typed_clients))
     collected_names = {client.name for client in inquiry.clients}
     other_names = [client.name for client in clients if client.name not in collected_names]
     warnings: tuple[str, ...] = ()
@@ -176,8 +176,10 @@ def endpoints_of(
 ) -> tuple[Endpoints, Mapping[str, str]]:
     """The cluster with the clients that were typed or are registered, and the registered names."""
     entries = session.connection.context.clients
-    words = question.words or [entry.name for entry in session.connection.context_of(cluster).clients if entry.source]
-    clients = tuple(_client(word, entries) for word in (*words, *also))
+    typed_clients = question.typed_clients or [
+        entry.name for entry in session.connection.context_of(cluster).clients if entry.source
+    ]
+    clients = tuple(_client(word, entries) for word in (*typed_clients, *also))
     client_families = dict.fromkeys(family for client in clients for family in client.families or (4,))
     names = {entry.source: entry.name for entry in entries if entry.source}
     with_present_hsms = without_absent_hsms(cluster, question.hsm)

@@ -30,7 +30,7 @@ from hsmctl.host.rules.probe import (
     ProbeTarget,
     probe_targets,
 )
-from hsmctl.net.commands import options as ask
+from hsmctl.net.commands import options
 from hsmctl.net.commands.matrix_output import worst
 from hsmctl.net.commands.monitoring_line import monitoring_line
 from hsmctl.net.explain import explain, load
@@ -250,14 +250,14 @@ _PairKey = tuple[str, str, int, int]
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option(
     "--client",
-    "words",
+    "typed_clients",
     type=Completed("client"),
     metavar="NAME",
     multiple=True,
     help="Registered client to probe from. Default: all.",
 )
 @click.option("--local", is_flag=True, help="Probe from this machine.")
-@ask.port_option
+@options.port_option
 @click.option(
     "--method",
     cls=Rare,
@@ -267,13 +267,13 @@ _PairKey = tuple[str, str, int, int]
     help="channel: through the client's sshd. command: with a shell there, TCP only.",
 )
 @timeout_option("30s")
-@ask.snapshot_option
-@ask.fresh_option
+@options.snapshot_option
+@options.fresh_option
 def probe(
     session: Session,
     *,
     cluster: str | None,
-    words: tuple[str, ...],
+    typed_clients: tuple[str, ...],
     local: bool,
     ports: tuple[int, ...] | None,
     method: str,
@@ -287,14 +287,16 @@ def probe(
 
     To find out what blocks a connection use `net explain`.
     """
-    question = ask.NetOptions(cluster=cluster, words=words, ports=ports or (PORTS[0],), file=from_snapshot, fresh=fresh)
-    clients = _clients(session, words, "", local=local)
+    question = options.NetOptions(
+        cluster=cluster, typed_clients=typed_clients, ports=ports or (PORTS[0],), file=from_snapshot, fresh=fresh
+    )
+    clients = _clients(session, typed_clients, "", local=local)
     if from_snapshot:
         probed_cluster, static_pairs, warnings = _from_file(session, question)
     else:
         probed_cluster, static_pairs, warnings = _from_aws(session, question, clients, _SHARE_FOR_AWS * deadline)
-    if not words:
-        clients = _clients(session, words, probed_cluster.cluster_id, local=local)
+    if not typed_clients:
+        clients = _clients(session, typed_clients, probed_cluster.cluster_id, local=local)
     targets = probe_targets(probed_cluster, question.ports or ())
     if not targets:
         raise Conflict("nothing to probe", "no HSM has an address", "hsmctl hsm list")
@@ -312,14 +314,14 @@ def probe(
     return session.show(PROBE, document, region=probed_cluster.region or None, warnings=warnings, code=document.exit)
 
 
-def _clients(session: Session, words: Sequence[str], cluster_id: str, *, local: bool) -> tuple[str, ...]:
+def _clients(session: Session, typed_clients: Sequence[str], cluster_id: str, *, local: bool) -> tuple[str, ...]:
     """The named clients; if none are named, only this machine (--local) or the cluster's with host or exec.
 
     Raises:
         Conflict: the context has no such client, or none at all.
     """
     registered_names = [entry.name for entry in session.connection.context_of(cluster_id).clients if entry.remote]
-    names = tuple(dict.fromkeys(words))
+    names = tuple(dict.fromkeys(typed_clients))
     for name in names:
         if name not in registered_names:
             raise Conflict(f"no client {name}", f"the context has {', '.join(registered_names) or 'none'}", ADD_CLIENT)
@@ -339,21 +341,21 @@ _SHARE_FOR_AWS = 2 / 3
 
 
 def _from_file(
-    session: Session, question: ask.NetOptions
+    session: Session, question: options.NetOptions
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
     """The HSMs in a snapshot, and the verdicts for its clients."""
-    inquiry = ask.from_file(replace(question, words=())).inquiry
+    inquiry = options.from_file(replace(question, typed_clients=())).inquiry
     cluster = Cluster(cluster_id="", state=ClusterState.ACTIVE, region="", hsms=inquiry.hsms)
     all_pairs = replace(inquiry, ports=question.ports or inquiry.ports, families=(4, 6), asked=None)
     return cluster, _by_client_name(session, explain(all_pairs).pairs), ()
 
 
 def _from_aws(
-    session: Session, question: ask.NetOptions, clients: Sequence[str], seconds: float
+    session: Session, question: options.NetOptions, clients: Sequence[str], seconds: float
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
     """The cluster, and the static verdicts for clients with a `source`; if that fails, a warning says why."""
-    cluster = ask.cluster_of(session, question)
-    if question.words:  # a client that was named need not be one of this cluster
+    cluster = options.cluster_of(session, question)
+    if question.typed_clients:  # a client that was named need not be one of this cluster
         entries = session.connection.context_of(None).clients
     else:
         entries = session.connection.context_of(cluster).clients
@@ -362,8 +364,10 @@ def _from_aws(
         return cluster, {}, ()
     try:
         with stopped_after(seconds - session.age()):
-            ends, _ = ask.endpoints_of(session, cluster, replace(question, words=tuple(sources), family="both"))
-            inquiry = load(ask.collect_snapshot(session, ends, question).document)
+            ends, _ = options.endpoints_of(
+                session, cluster, replace(question, typed_clients=tuple(sources), family="both")
+            )
+            inquiry = load(options.collect_snapshot(session, ends, question).document)
     except HsmctlError as error:
         return cluster, {}, (f"the AWS network configuration was not checked: {error}",)
     all_pairs = replace(inquiry, ports=question.ports or inquiry.ports, families=ends.families, asked=None)
