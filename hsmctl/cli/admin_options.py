@@ -30,7 +30,7 @@ class AdminOptions:
     admin_key: str
     bundle: str
 
-    def found(self, session: Session) -> tuple[Cluster, AdminAccess]:
+    def resolve(self, session: Session) -> tuple[Cluster, AdminAccess]:
         """The cluster, and how to reach it: through the named client host, or the first that serves it."""
         connection = session.connection
         cluster = connection.account.only(self.cluster)

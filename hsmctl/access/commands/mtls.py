@@ -88,7 +88,7 @@ def register(session: Session, file: str, reach: AdminOptions, options: ChangeOp
     """
 
     def plan() -> Plan:
-        cluster, access = reach.found(session)
+        cluster, access = reach.resolve(session)
         return session.connection.use(MutualTls).plan_register(cluster, access, file)
 
     return run_change(session, options, plan)
@@ -102,7 +102,7 @@ def deregister(session: Session, reference: str, reach: AdminOptions, options: C
     """Remove a trust anchor. If mTLS is enforced, clients with its certificates can no longer connect."""
 
     def plan() -> Plan:
-        cluster, access = reach.found(session)
+        cluster, access = reach.resolve(session)
         return session.connection.use(MutualTls).plan_deregister(cluster, access, reference)
 
     return run_change(session, options, plan)
@@ -123,7 +123,7 @@ def enforce(session: Session, allow_sources: str, reach: AdminOptions, options: 
     """
 
     def plan() -> Plan:
-        cluster, access = reach.found(session)
+        cluster, access = reach.resolve(session)
         sources = _sources(session, cluster.cluster_id).waived_by(allow_sources)
         return session.connection.use(MutualTls).plan_enforce(cluster, access, MtlsEnforcement.CLUSTER, sources)
 
@@ -140,7 +140,7 @@ def release(session: Session, reach: AdminOptions, options: ChangeOptions) -> in
     """
 
     def plan() -> Plan:
-        cluster, access = reach.found(session)
+        cluster, access = reach.resolve(session)
         return session.connection.use(MutualTls).plan_enforce(
             cluster, access, MtlsEnforcement.NONE, Precondition(what="", holds=True)
         )

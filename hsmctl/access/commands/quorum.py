@@ -120,7 +120,7 @@ def register(session: Session, name: str, key: str, reach: AdminOptions, options
     """Register an admin or crypto user as an approver. The user logs in and signs with the new key."""
 
     def plan() -> Plan:
-        cluster, access = replace(reach, admin=check_name(name)).found(session)
+        cluster, access = replace(reach, admin=check_name(name)).resolve(session)
         return session.connection.use(Quorums).plan_register(cluster, access, key)
 
     return run_change(session, options, plan)
@@ -138,7 +138,7 @@ def set_value(session: Session, service: str, value: int, reach: AdminOptions, o
     """
 
     def plan() -> Plan:
-        cluster, access = reach.found(session)
+        cluster, access = reach.resolve(session)
         return session.connection.use(Quorums).plan_set(cluster, access, QuorumTopic(service), value)
 
     return run_change(session, options, plan)
@@ -200,7 +200,7 @@ def delete_tokens(session: Session, reach: AdminOptions, options: ChangeOptions,
     """
 
     def plan() -> Plan:
-        cluster, access = reach.found(session)
+        cluster, access = reach.resolve(session)
         return session.connection.use(Quorums).plan_delete_tokens(cluster, access, everybody=everybody)
 
     return run_change(session, options, plan)

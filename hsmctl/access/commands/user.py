@@ -106,7 +106,7 @@ def create_user(session: Session, name: str, role: str, sink: str, reach: AdminO
     would never get the user.
     """
     return run_change(
-        session, options, lambda: _users(session).plan_create(*reach.found(session), name, Role(role), sink)
+        session, options, lambda: _users(session).plan_create(*reach.resolve(session), name, Role(role), sink)
     )
 
 
@@ -116,7 +116,7 @@ def create_user(session: Session, name: str, role: str, sink: str, reach: AdminO
 @changes
 def delete_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Delete a user from every HSM. A user who owns keys cannot be deleted."""
-    return run_change(session, options, lambda: _users(session).plan_delete(*reach.found(session), name))
+    return run_change(session, options, lambda: _users(session).plan_delete(*reach.resolve(session), name))
 
 
 @verb("change-password", "hsmctl -c prod user change-password alice")
@@ -131,7 +131,7 @@ def change_password(session: Session, name: str, sink: str, reach: AdminOptions,
     That is refused while another cluster reads the same place. An admin's old password is kept for backups; see
     `hsmctl help unattended`.
     """
-    return run_change(session, options, lambda: _users(session).plan_password(*reach.found(session), name, sink))
+    return run_change(session, options, lambda: _users(session).plan_password(*reach.resolve(session), name, sink))
 
 
 @verb("unlock", "hsmctl -c prod user unlock alice")
@@ -140,7 +140,7 @@ def change_password(session: Session, name: str, sink: str, reach: AdminOptions,
 @changes
 def unlock_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Unlock a user by setting a password. It may be the old one."""
-    return run_change(session, options, lambda: _users(session).plan_unlock(*reach.found(session), name))
+    return run_change(session, options, lambda: _users(session).plan_unlock(*reach.resolve(session), name))
 
 
 @verb("repair", "hsmctl -c prod user repair alice --dry-run", "hsmctl -c prod user repair alice --role crypto-user")
@@ -154,7 +154,7 @@ def repair_user(session: Session, name: str, role: str | None, reach: AdminOptio
     It chooses the fix. The single fixes are `user unlock`, `user replicate` and `user change-password`.
     """
     wanted = Role(role) if role else None
-    return run_change(session, options, lambda: _users(session).plan_repair(*reach.found(session), name, wanted))
+    return run_change(session, options, lambda: _users(session).plan_repair(*reach.resolve(session), name, wanted))
 
 
 @verb(
@@ -171,7 +171,7 @@ def replicate_user(session: Session, name: str, reach: AdminOptions, options: Ch
 
     Enter the user's current password: another one would give the same user name two passwords.
     """
-    return run_change(session, options, lambda: _users(session).plan_replicate(*reach.found(session), name))
+    return run_change(session, options, lambda: _users(session).plan_replicate(*reach.resolve(session), name))
 
 
 @verb("enrol", "hsmctl -c prod user mfa enrol alice --key alice.pem", aliases=("enroll",))
@@ -181,7 +181,7 @@ def replicate_user(session: Session, name: str, reach: AdminOptions, options: Ch
 @changes
 def enrol(session: Session, name: str, key: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Enable MFA for a user. The key signs one token for each HSM, now and at every login."""
-    return run_change(session, options, lambda: _users(session).plan_enrol(*reach.found(session), name, key))
+    return run_change(session, options, lambda: _users(session).plan_enrol(*reach.resolve(session), name, key))
 
 
 @verb("remove", "hsmctl -c prod user mfa remove alice")
@@ -190,7 +190,7 @@ def enrol(session: Session, name: str, key: str, reach: AdminOptions, options: C
 @changes
 def disenrol(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Disable MFA for a user. This sets a new password and ends the user's registration as an approver."""
-    return run_change(session, options, lambda: _users(session).plan_disenrol(*reach.found(session), name))
+    return run_change(session, options, lambda: _users(session).plan_disenrol(*reach.resolve(session), name))
 
 
 noun = Noun(

@@ -61,7 +61,7 @@ def repair_key(
 
     def plan() -> Plan:
         admin = AdminOptions(cluster=cluster, client=client, admin="", admin_key="", bundle="")
-        found, access = admin.found(session)
+        found, access = admin.resolve(session)
         repair = session.connection.use(KeyRepair)
         if setting is not None:
             return repair.plan_attribute(found, access, key, name, value)
