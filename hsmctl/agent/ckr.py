@@ -46,7 +46,8 @@ class DirectCalls:
 
     def __init__(self, path: str) -> None:
         """Load the library; raises Refused if that fails."""
-        function, self.table = ctypes.CFUNCTYPE(WORD), ctypes.POINTER(ctypes.c_void_p)()
+        function = ctypes.CFUNCTYPE(WORD)
+        self.table = ctypes.POINTER(ctypes.c_void_p)()
         try:
             ctypes.CDLL(path).C_GetFunctionList(ctypes.byref(self.table))
             made = {name: function(self.table[index]) for name, index in FUNCTIONS.items()}
@@ -77,7 +78,8 @@ class DirectCalls:
 
     def find(self, session: int, attributes: Mapping[int, bytes]) -> list[int]:
         """The handles of all objects with these attributes, from one search, which is always finished."""
-        page, count = (WORD * 1000)(), WORD(1)
+        page = (WORD * 1000)()
+        count = WORD(1)
         handles: list[int] = []
         self.call("C_FindObjectsInit", session, _template(attributes), len(attributes))
         try:

@@ -62,14 +62,16 @@ class Conversation:
     def close(self) -> None:
         """Close the session, if it still exists."""
         self.closed = True
-        session, self._session = self._session, None
+        session = self._session
+        self._session = None
         if session:
             with self.lock, suppress(Refused):
                 self.module.close(session)
 
     def _replies(self, request: Mapping[str, Any]) -> Iterator[Mapping[str, object]]:
         """The `ok` values that answer a request, at least one."""
-        op, args = _field(request, "op", str), _field(request, "args", dict)
+        op = _field(request, "op", str)
+        args = _field(request, "args", dict)
         if op == "hello":
             yield self._hello(args)
         elif not self._greeted:
@@ -107,7 +109,9 @@ class Conversation:
         """Open a session and log in, exactly once."""
         if self._session:
             raise Refused("CKR_USER_ALREADY_LOGGED_IN", "this conversation is already logged in")
-        user, password, token = _field(args, "user", str), _field(args, "password", str), args.get("token") or {}
+        user = _field(args, "user", str)
+        password = _field(args, "password", str)
+        token = args.get("token") or {}
         slot_id, pin = (self.authenticate or self._choose_token)(user, password, token)
         with self.lock:
             slot = self.module.slot(slot_id)
@@ -117,7 +121,8 @@ class Conversation:
             except Refused:
                 self.module.close(session)
                 raise
-        self._session, self.limit = session, LIMIT
+        self._session = session
+        self.limit = LIMIT
         return {name: getattr(slot, name) for name in ("label", "serial", "manufacturer", "model")}
 
     def _choose_token(self, user: str, password: str, token: Mapping[str, Any]) -> tuple[int, str]:

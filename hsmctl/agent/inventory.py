@@ -48,8 +48,11 @@ class Module:
 
     def __init__(self, path: str, parameters: str = "") -> None:
         """Load the library; raises Refused if that fails. `parameters` are for C_Initialize."""
-        self.path, self.direct = path, DirectCalls(path)
-        self.table, self.functions, self.call = self.direct.table, self.direct.functions, self.direct.call
+        self.path = path
+        self.direct = DirectCalls(path)
+        self.table = self.direct.table
+        self.functions = self.direct.functions
+        self.call = self.direct.call
         self._parameters = ctypes.create_string_buffer(os.fsencode(parameters))
 
     def initialize(self) -> None:
@@ -127,7 +130,9 @@ class Module:
         Raises Refused if objects are missing at the end that were not reported as deleted: then the token itself is
         going away.
         """
-        handles, read, left = self.find(session), read or self.reader(session).page, set()
+        handles = self.find(session)
+        read = read or self.reader(session).page
+        left = set()
         for start in range(0, len(handles), size):
             page = handles[start : start + size]
             keys = dict(zip(page, read(page)))  # noqa: B905 - `strict` is newer
@@ -145,8 +150,13 @@ TokenOperation = Callable[[Module, ModuleSession, Mapping[str, Any]], Mapping[st
 """Runs an additional operation in a logged-in session; raises Refused."""
 Listing = Callable[[Module, ModuleSession, Mapping[str, Any]], Iterator[list[dict[str, Any]]]]
 """Lists objects in batches like `inventory`, with additional fields; raises Refused."""
-_CK_INFO_BYTES, _CK_TOKEN_INFO_BYTES, _CKA_TOKEN = 88, 208, 0x001
-_CKU_USER, _CKF_OS_LOCKING_OK, _CKF_RW_SERIAL_SESSION, _CKF_TOKEN_INITIALIZED = 1, 0x2, 0x6, 0x400
+_CK_INFO_BYTES = 88
+_CK_TOKEN_INFO_BYTES = 208
+_CKA_TOKEN = 0x001
+_CKU_USER = 1
+_CKF_OS_LOCKING_OK = 0x2
+_CKF_RW_SERIAL_SESSION = 0x6
+_CKF_TOKEN_INITIALIZED = 0x400
 
 
 def _text(field: bytes) -> str:

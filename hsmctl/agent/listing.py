@@ -18,7 +18,8 @@ from hsmctl.agent.proof import prove
 
 SESSIONS = 4
 """Kept small, because the HSM has other clients."""
-_PAGE, _FEW = 400, 50
+_PAGE = 400
+_FEW = 50
 """Objects read before a batch is sent, and objects that a single session reads alone."""
 
 
@@ -42,13 +43,15 @@ def _parallel_reader(module: Module, session: ModuleSession, few: int) -> Iterat
     """Read pages in parallel. The additional sessions are opened for the first long page and closed at the end."""
     from concurrent.futures import ThreadPoolExecutor  # it imports logging, which SoftHSM's listing does not need
 
-    readers, others = [module.reader(session)], list[ModuleSession]()
+    readers = [module.reader(session)]
+    others = list[ModuleSession]()
 
     def read(page: list[int]) -> list[dict[str, Any] | None]:
         if len(page) > few and len(readers) == 1:
             others.extend(_more_sessions(module, session.slot_id))
             readers.extend(module.reader(each) for each in others)
-        whole, shares = len(page), len(readers)
+        whole = len(page)
+        shares = len(readers)
         parts = [page[whole * index // shares : whole * (index + 1) // shares] for index in range(shares)]
         return [key for keys in pool.map(ObjectReader.page, readers, parts) for key in keys]
 

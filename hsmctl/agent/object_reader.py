@@ -44,10 +44,14 @@ _ROOMS = {name: _WORD_BYTES if name in ("key_type", "value_len", "class") else _
 """Numbers get exactly their own size: NSS returns an error for larger buffers."""
 _UNTOUCHED = b"\xff" * _WORD_BYTES
 _CKA_VALUE = 0x011
-_CKO_CERTIFICATE, _CKO_PUBLIC_KEY, _CKO_PRIVATE_KEY = 1, 2, 3
-_CKK_RSA, _CURVE_TYPES = 0x00, (0x03, 0x40, 0x41)
+_CKO_CERTIFICATE = 1
+_CKO_PUBLIC_KEY = 2
+_CKO_PRIVATE_KEY = 3
+_CKK_RSA = 0x00
+_CURVE_TYPES = (0x03, 0x40, 0x41)
 """CKK_RSA; CKK_EC, CKK_EC_EDWARDS, CKK_EC_MONTGOMERY."""
-_CKK_EDWARDS, _CKK_ML_DSA = 0x40, 0x4A
+_CKK_EDWARDS = 0x40
+_CKK_ML_DSA = 0x4A
 CKK_CLOUDHSM_ML_DSA = 0x8000004A
 """UNCONFIRMED: the standard's number with the vendor bit, like CloudHSM's mechanisms."""
 _ED25519 = (bytes.fromhex("06032b6570"), b"\x13\x0cedwards25519")
@@ -103,9 +107,11 @@ class ObjectReader:
         for index, (code, room) in enumerate(layout):
             self._template[3 * index : 3 * index + 3] = [code, address, room]
             address += room
-        self._pristine, self._asked = bytes(self._template), memoryview(self._template).cast("B")
+        self._pristine = bytes(self._template)
+        self._asked = memoryview(self._template).cast("B")
         self._data = memoryview(self._buffer).cast("B")
-        self._flags, self._class = self._data[: len(_FLAGS)], self._data[-len(_UNTOUCHED) :]
+        self._flags = self._data[: len(_FLAGS)]
+        self._class = self._data[-len(_UNTOUCHED) :]
         self._layouts: dict[bytes, _Layout] = {}
         self.values: dict[str, bytes | None] = {}
 
@@ -173,7 +179,8 @@ class ObjectReader:
 
     def _fill_buffer(self, handle: int) -> bool:
         """Fill the buffer with the object's attributes, if necessary one by one; False if the object is gone."""
-        self._asked[:], self._class[:] = self._pristine, _UNTOUCHED
+        self._asked[:] = self._pristine
+        self._class[:] = _UNTOUCHED
         if self._get(handle, self._template, len(_FLAGS) + len(_VALUES)) == _CKR_OBJECT_HANDLE_INVALID:
             return False
         if self._class == _UNTOUCHED and self._template[-1] != _UNAVAILABLE:
@@ -212,7 +219,9 @@ class ObjectReader:
             return None
         buffer = ctypes.create_string_buffer(attribute[2])
         attribute[1] = ctypes.addressof(buffer)
-        return None if self._get(handle, attribute, 1) else buffer.raw[: attribute[2]]
+        if self._get(handle, attribute, 1):
+            return None
+        return buffer.raw[: attribute[2]]
 
     def _get(self, handle: int, template: object, count: int) -> int:
         """Call C_GetAttributeValue; return values about single attributes or this object are not errors."""
@@ -237,7 +246,9 @@ def _form(values: tuple[bytes | None, ...]) -> tuple[int | None, int | None, int
 
 def _number(value: bytes | None) -> int | None:
     """A CK_ULONG attribute, or None."""
-    return int.from_bytes(value, sys.byteorder) if value and len(value) == _WORD_BYTES else None
+    if value and len(value) == _WORD_BYTES:
+        return int.from_bytes(value, sys.byteorder)
+    return None
 
 
 def usual_encoding(part: bytes) -> bytes:
@@ -252,17 +263,23 @@ def usual_encoding(part: bytes) -> bytes:
 def _public_digest(kind: str, parts: list[bytes | None]) -> dict[str, str] | None:
     """The fingerprint of the public parts, if they are complete."""
     whole = [usual_encoding(part) for part in parts if part]
-    return {"kind": kind, "digest": hashlib.sha256(b"".join(whole)).hexdigest()} if len(whole) == len(parts) else None
+    if len(whole) == len(parts):
+        return {"kind": kind, "digest": hashlib.sha256(b"".join(whole)).hexdigest()}
+    return None
 
 
 def _pair_hint(object_class: int | None, values: Mapping[str, bytes | None]) -> dict[str, str] | None:
     """The fingerprint of a pair's other half: CloudHSM shows the point and the check value on both."""
     if object_class != _CKO_PRIVATE_KEY:
         return _check_value(values)
-    return _public_digest("public", [values["ec_point"]]) if values["ec_point"] else None
+    if values["ec_point"]:
+        return _public_digest("public", [values["ec_point"]])
+    return None
 
 
 def _check_value(values: Mapping[str, bytes | None]) -> dict[str, str] | None:
     """The check value as a fingerprint, if it has at least 3 bytes."""
     value = values["check_value"]
-    return {"kind": "check-value", "digest": value.hex()} if value and len(value) >= 3 else None
+    if value and len(value) >= 3:
+        return {"kind": "check-value", "digest": value.hex()}
+    return None

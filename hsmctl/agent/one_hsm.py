@@ -24,10 +24,17 @@ from typing import NoReturn
 CONNECTED = "0000-00-00T00:00:00Z INFO hsmctl relay connected"
 NO_NAMESPACES = "Error: no namespaces"
 _PORT = 2223
-_NEW_MOUNTS, _NEW_USER, _NEW_NETWORK = 0x20000, 0x10000000, 0x40000000
-_MS_BIND, _MS_REC_PRIVATE, _MNT_DETACH = 0x1000, 0x44000, 2
-_SIOCSIFFLAGS, _SIOCSIFADDR, _SIOCSIFNETMASK = 0x8914, 0x8916, 0x891C
-_IP_FREEBIND, _PR_SET_PDEATHSIG = 15, 1
+_NEW_MOUNTS = 0x20000
+_NEW_USER = 0x10000000
+_NEW_NETWORK = 0x40000000
+_MS_BIND = 0x1000
+_MS_REC_PRIVATE = 0x44000
+_MNT_DETACH = 2
+_SIOCSIFFLAGS = 0x8914
+_SIOCSIFADDR = 0x8916
+_SIOCSIFNETMASK = 0x891C
+_IP_FREEBIND = 15
+_PR_SET_PDEATHSIG = 1
 
 
 def main(address: str, configuration: str, cluster_id: str, seconds: str, *command: str) -> NoReturn:
@@ -53,7 +60,9 @@ def main(address: str, configuration: str, cluster_id: str, seconds: str, *comma
 
 def _isolate(address: str, configuration: Path, cluster_id: str, parent: socket.socket) -> None:
     """Enter the namespaces, and send the parent a socket that listens on the address there."""
-    user, group, wanted = os.getuid(), os.getgid(), _NEW_MOUNTS | _NEW_NETWORK * bool(address)
+    user = os.getuid()
+    group = os.getgid()
+    wanted = _NEW_MOUNTS | _NEW_NETWORK * bool(address)
     try:
         _call("unshare", wanted)
     except PermissionError:
@@ -66,7 +75,8 @@ def _isolate(address: str, configuration: Path, cluster_id: str, parent: socket.
         listener = _listen(address)
         parent.sendmsg([b"."], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [listener.fileno()]))])
     if os.environ.get("SUDO_UID") and not user:  # sudo is only for the namespaces
-        user, group = int(os.environ["SUDO_UID"]), int(os.environ["SUDO_GID"])
+        user = int(os.environ["SUDO_UID"])
+        group = int(os.environ["SUDO_GID"])
         os.initgroups(os.environ["SUDO_USER"], group)
         os.setgid(group)
         os.setuid(user)
@@ -82,7 +92,8 @@ def _mount_configuration(path: Path, cluster_id: str, address: str) -> None:
     cluster.setdefault("options", {})["disable_key_availability_check"] = True
     if address:
         cluster["servers"] = [{"hostname": address, "port": _PORT, "enable": True}]
-    original, folder = os.open(path, os.O_PATH), bytes(path.parent)
+    original = os.open(path, os.O_PATH)
+    folder = bytes(path.parent)
     _call("mount", b"tmpfs", folder, b"tmpfs", ctypes.c_ulong(0), b"size=16m")
     memory = os.open(folder, os.O_PATH)
     os.set_inheritable(memory, True)  # noqa: FBT003 - takes no keywords

@@ -21,9 +21,11 @@ from hsmctl.agent.operations_token import bytes_argument
 _ROOM = 8192
 _SAMPLES = 20_000
 """Maximum number of latencies kept; operations beyond it are still counted."""
-_LONGEST, _MOST_THREADS = 60.0, 64
+_LONGEST = 60.0
+_MOST_THREADS = 64
 _PAIRS = {"sign": ("C_SignInit", "C_Sign"), "encrypt": ("C_EncryptInit", "C_Encrypt")}
-_NO, _YES = b"\0", b"\1"
+_NO = b"\0"
+_YES = b"\1"
 _CKA_TOKEN = 0x001
 
 
@@ -38,7 +40,9 @@ _SESSION_KEY = (_Attribute(_CKA_TOKEN, _NO), _Attribute(0x002, _YES))
 """CKA_TOKEN false, CKA_PRIVATE true."""
 _SECRET = (*_SESSION_KEY, _Attribute(0x103, _YES), _Attribute(0x162, _NO))
 """And CKA_SENSITIVE true, CKA_EXTRACTABLE false."""
-_ENCRYPT, _SIGN, _VERIFY = _Attribute(0x104, _YES), _Attribute(0x108, _YES), _Attribute(0x10A, _YES)
+_ENCRYPT = _Attribute(0x104, _YES)
+_SIGN = _Attribute(0x108, _YES)
+_VERIFY = _Attribute(0x10A, _YES)
 _SECRET_KEYS = {"aes": (0x1080, _ENCRYPT), "generic": (0x350, _SIGN)}
 """CKM_AES_KEY_GEN and CKM_GENERIC_SECRET_KEY_GEN."""
 
@@ -49,7 +53,8 @@ def bench_key(module: Module, session: ModuleSession, args: Mapping[str, Any]) -
     Raises:
         Refused: The token cannot create such a key.
     """
-    kind, size = str(args.get("kind")), str(args.get("size"))
+    kind = str(args.get("kind"))
+    size = str(args.get("size"))
     handle = WORD()
     if kind in _SECRET_KEYS and size.isdecimal():
         number, use = _SECRET_KEYS[kind]
@@ -57,7 +62,8 @@ def bench_key(module: Module, session: ModuleSession, args: Mapping[str, Any]) -
         _generate(module, "C_GenerateKey", session, number, [wanted], handle)
     else:
         number, domain = _domain(kind, size)
-        public, private = (*_SESSION_KEY, _VERIFY, *domain), (*_SECRET, _SIGN)
+        public = (*_SESSION_KEY, _VERIFY, *domain)
+        private = (*_SECRET, _SIGN)
         _generate(module, "C_GenerateKeyPair", session, number, [public, private], WORD(), handle)
     return {"handle": handle.value}
 
@@ -68,8 +74,11 @@ def bench(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> di
     Raises:
         Refused: The key is stored on the token, or the token refuses the operation.
     """
-    how, data, seconds = args.get("how"), bytes_argument(args, "data"), float(args.get("seconds") or 0)
-    handle, threads = int(args.get("handle") or 0), int(args.get("threads") or 1)
+    how = args.get("how")
+    data = bytes_argument(args, "data")
+    seconds = float(args.get("seconds") or 0)
+    handle = int(args.get("handle") or 0)
+    threads = int(args.get("threads") or 1)
     if how not in _PAIRS or not 0 < seconds <= _LONGEST or not 1 <= threads <= _MOST_THREADS:
         raise Refused("CKR_ARGUMENTS_BAD", f"cannot measure {how} for {seconds} s in {threads} threads")
     _refuse_token_key(module, session, handle)
@@ -141,7 +150,8 @@ class _Work(NamedTuple):
 def _prepare_work(module: Module, session: int, key: int, how: str, args: Mapping[str, Any], data: bytes) -> _Work:
     ready = prepare_mechanism(args.get("mechanism") or {})
     begin, do = (module.functions[name] for name in _PAIRS[how])
-    output, length = ctypes.create_string_buffer(_ROOM), WORD(_ROOM)
+    output = ctypes.create_string_buffer(_ROOM)
+    length = WORD(_ROOM)
     mechanism = ready.packed()
     if ready.written is not None:
         begin = partial(_with_zero_iv, begin, ready.written)
@@ -186,7 +196,10 @@ def _repeat(work: _Work, end: float, samples: int) -> tuple[int, list[float]]:
     additional step in this loop costs measurable time.
     """
     how, begin, beginning, do, doing, length, _ = work
-    clock, latencies, count, room = time.monotonic, [], 0, _ROOM
+    clock = time.monotonic
+    latencies = []
+    count = 0
+    room = _ROOM
     now = clock()
     while True:
         length.value = room

@@ -84,7 +84,8 @@ def unwrap(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
     """
     from pkcs11 import KeyType, ObjectClass
 
-    data, wanted = bytes_argument(args, "data"), template(args.get("template") or {})
+    data = bytes_argument(args, "data")
+    wanted = template(args.get("template") or {})
     with open_session(module, session) as token:
         by = find_one(token, module.reader(session), args.get("by") or {})
         if not hasattr(by, "unwrap_key"):
@@ -116,7 +117,9 @@ def derive(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
         kind = KeyType(_number(args, "key_type")), _number(args, "bits")
         wanted = {**derived_defaults(token, kind[0]), **wanted}
         made = by.derive_key(*kind, store=not bare, capabilities=0, template=wanted, **how.arguments)
-        return {"data": made[Attribute.VALUE].hex()} if bare else _list_objects(module, session, made)
+        if bare:
+            return {"data": made[Attribute.VALUE].hex()}
+        return _list_objects(module, session, made)
 
 
 CREATING: Mapping[str, TokenOperation] = {"generate": generate, "create": create, "unwrap": unwrap, "derive": derive}
@@ -144,7 +147,8 @@ def _forms(wanted: Template) -> list[Template]:
     """The template as it is; with the curve's identifier instead of its name; and with a bare point (PKCS#11 3.0)."""
     from pkcs11 import Attribute
 
-    named, point = wanted.get(Attribute.EC_PARAMS), wanted.get(Attribute.EC_POINT, b"")
+    named = wanted.get(Attribute.EC_PARAMS)
+    point = wanted.get(Attribute.EC_POINT, b"")
     forms = [wanted]
     if named == ED25519:
         forms.append({**wanted, Attribute.EC_PARAMS: _ED25519_OID})
@@ -198,14 +202,16 @@ def _generate_objects(session: pkcs11.Session, args: Mapping[str, Any]) -> tuple
     """Generate a key or a key pair."""
     from pkcs11 import Attribute, KeyType
 
-    kind, size = args.get("kind"), str(args.get("size"))
+    kind = args.get("kind")
+    size = str(args.get("size"))
     public, secret = _templates(args)
     told: dict[str, Any] = {} if args.get("attributes") is None else {"capabilities": 0}
     pair: dict[str, Any] = {"public_template": public, "private_template": secret, "store": True, **told}
     if kind == "aes" and size.isdecimal():
         return (session.generate_key(KeyType.AES, int(size), template=secret, store=True, **told),)
     if kind == "generic" and size.isdecimal():
-        told, secret = told or {"capabilities": 0}, {**secret, **absent_uses(session, KeyType.GENERIC_SECRET)}
+        told = told or {"capabilities": 0}
+        secret = {**secret, **absent_uses(session, KeyType.GENERIC_SECRET)}
         return (session.generate_key(KeyType.GENERIC_SECRET, int(size), template=secret, store=True, **told),)
     if kind == "rsa" and size.isdecimal():
         return session.generate_keypair(KeyType.RSA, int(size), **pair)
@@ -225,7 +231,8 @@ def _generate_on_tpm(session: pkcs11.Session, args: Mapping[str, Any]) -> tuple[
     asked = args.get("attributes") or {}
     if args.get("kind") not in ("rsa", "ec"):
         return _generate_objects(session, args)
-    public, private = asked.get("public") or {"verify": True}, asked.get("private") or {"sign": True}
+    public = asked.get("public") or {"verify": True}
+    private = asked.get("private") or {"sign": True}
     sign = bool(private.get("sign"))
     decrypt = bool(private.get("decrypt")) or (sign and args["kind"] == "rsa")  # it signs by decrypting
     tied = {"public": {**public, "encrypt": sign, "verify": decrypt}, "private": {**private, "decrypt": decrypt}}
@@ -286,7 +293,9 @@ def _templates(args: Mapping[str, Any]) -> tuple[Template, Template]:
     """The templates of the public object, and of the private or secret one."""
     from pkcs11 import Attribute
 
-    label, key_id, extractable = bytes_argument(args, "label"), bytes_argument(args, "id"), args.get("extractable")
+    label = bytes_argument(args, "label")
+    key_id = bytes_argument(args, "id")
+    extractable = args.get("extractable")
     if not isinstance(extractable, bool):
         raise Refused("CKR_ARGUMENTS_BAD", "extractable must be true or false")
     public: Template = {Attribute.LABEL: label, Attribute.ID: key_id, Attribute.PRIVATE: True}

@@ -45,7 +45,8 @@ _HASHES: Mapping[str, tuple[int, int]] = {
 }
 """CKM_SHA* and CKG_MGF1_SHA*."""
 _CKD_NULL = 1
-_SALT_NULL, _SALT_DATA = 1, 2
+_SALT_NULL = 1
+_SALT_DATA = 2
 """CKF_HKDF_SALT_*."""
 _GCM_IV_BYTES = 12
 
@@ -76,7 +77,9 @@ class Prepared:
     @property
     def reply_fields(self) -> dict[str, str]:
         """The IV after the call: the caller's, or the one that the token generated."""
-        return {} if self.written is None else {"iv": self.written.raw.hex()}
+        if self.written is None:
+            return {}
+        return {"iv": self.written.raw.hex()}
 
 
 def prepare_mechanism(raw: Mapping[str, Any]) -> Prepared:
@@ -133,7 +136,8 @@ def mechanism_named(name: str) -> Mechanism:
     if number is None:
         raise Refused("CKR_MECHANISM_INVALID", f"unknown mechanism {name}")
     member = int.__new__(Mechanism, number)
-    member._name_, member._value_ = name, number
+    member._name_ = name
+    member._value_ = number
     return member
 
 

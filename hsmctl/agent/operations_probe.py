@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     import pkcs11
 
 _DATA = bytes(range(32))
-_IV, _GCM = {"iv": bytes(16).hex()}, {"tag_bits": 128}
+_IV = {"iv": bytes(16).hex()}
+_GCM = {"tag_bits": 128}
 _PSS = {"hash": "sha256", "salt": 32}
 _SYMMETRIC: tuple[Mapping[str, Any], ...] = (
     *({"name": name, **_IV} for name in ("AES_CBC", "AES_CBC_PAD", "AES_CTR")),

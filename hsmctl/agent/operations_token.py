@@ -168,7 +168,8 @@ def bytes_argument(args: Mapping[str, Any], name: str) -> bytes:
 
 def ckr_of(error: pkcs11.PKCS11Error) -> str:
     """The name of the return value for which python-pkcs11 raised this error."""
-    text, kind = str(error), type(error).__name__
+    text = str(error)
+    kind = type(error).__name__
     if text.startswith(_UNMAPPED):
         return ckr_name(int(text.removeprefix(_UNMAPPED), 16))
     name = _IRREGULAR.get(kind) or _IRREGULAR.get(text.partition(".")[0]) or _REGULAR.get(kind.upper())
@@ -196,7 +197,8 @@ def learn_key_types() -> None:
     for name, number in _KEY_TYPES.items():
         if number not in KeyType._value2member_map_:
             member = int.__new__(KeyType, number)
-            member._name_, member._value_ = name, number
+            member._name_ = name
+            member._value_ = number
             KeyType._value2member_map_[number] = member
 
 

@@ -14,7 +14,8 @@ from hsmctl.agent.operations_token import bytes_argument, find_one, open_session
 if TYPE_CHECKING:
     import pkcs11
 
-_BLOCK, _PIECE = 16, 16_000
+_BLOCK = 16
+_PIECE = 16_000
 """Bytes of an AES block, and of one call: whole blocks, below CloudHSM's limit of 16,272."""
 
 
@@ -24,7 +25,9 @@ def use(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict
     Raises:
         Refused: The key or the token does not allow it.
     """
-    how, data, raw = str(args.get("how")), bytes_argument(args, "data"), args.get("mechanism") or {}
+    how = str(args.get("how"))
+    data = bytes_argument(args, "data")
+    raw = args.get("mechanism") or {}
     if how not in ("sign", "encrypt", "decrypt"):
         raise Refused("CKR_ARGUMENTS_BAD", f"unknown operation {how}")
     with open_session(module, session) as token:
@@ -71,7 +74,8 @@ def verify(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
     Raises:
         Refused: The key or the token does not allow it.
     """
-    data, signature = bytes_argument(args, "data"), bytes_argument(args, "signature")
+    data = bytes_argument(args, "data")
+    signature = bytes_argument(args, "signature")
     with open_session(module, session) as token:
         key = _permitted_key(module, session, token, args, "verify")
         mechanism = prepare_for_token(token, args.get("mechanism") or {})

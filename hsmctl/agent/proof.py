@@ -40,7 +40,8 @@ def prove(
     maximum number of keys used in a second, at least one, null for no limit.
     """
     prover = _Prover(module, session, args, sleep)
-    handles, size = module.find(session), 1 if prover.pause else BATCH
+    handles = module.find(session)
+    size = 1 if prover.pause else BATCH
     for start in range(0, len(handles), size):
         yield prover.proved(handles[start : start + size])
 
@@ -51,7 +52,9 @@ LISTINGS: Mapping[str, Listing] = {"prove": prove}
 
 def challenge(nonce: bytes, name: Name) -> bytes:
     """The input for the key with this name in the run with this nonce, 32 bytes."""
-    object_class, key_id, label = name[0], bytes.fromhex(name[1]), bytes.fromhex(name[2])
+    object_class = name[0]
+    key_id = bytes.fromhex(name[1])
+    label = bytes.fromhex(name[2])
     identity = object_class.to_bytes(4, "big") + len(key_id).to_bytes(4, "big") + key_id + label
     return hashlib.sha256(b"hsmctl proof v1" + nonce + identity).digest()
 
@@ -65,12 +68,19 @@ class _Way(NamedTuple):
     mechanism: int
 
 
-_PUBLIC_KEY, _CERTIFICATE = 2, 1
-_PRIVATE, _SECRET = 3, 4
-_RSA, _EC, _DES3, _AES, _EDWARDS = 0x00, 0x03, 0x15, 0x1F, 0x40
+_PUBLIC_KEY = 2
+_CERTIFICATE = 1
+_PRIVATE = 3
+_SECRET = 4
+_RSA = 0x00
+_EC = 0x03
+_DES3 = 0x15
+_AES = 0x1F
+_EDWARDS = 0x40
 _HMACS = {0x10: 0x251, 0x28: 0x221, 0x2B: 0x251, 0x2C: 0x261, 0x2D: 0x271, 0x2E: 0x256}
 """CKM_SHA*_HMAC by key type: CKK_GENERIC_SECRET and CKK_SHA*_HMAC."""
-_AES_ECB, _ECDSA = 0x1081, 0x1041
+_AES_ECB = 0x1081
+_ECDSA = 0x1041
 _VENDOR = 0x80000000
 """CloudHSM has some standard mechanisms under their number with this bit."""
 _WAYS: Mapping[tuple[int, int | None], Sequence[_Way]] = {
@@ -104,7 +114,9 @@ class _Prover:
         self._sleep = sleep
         self._room = ctypes.create_string_buffer(_ROOM)
         try:
-            self._nonce, only, per_second = bytes.fromhex(args["nonce"]), args.get("only"), args.get("per_second")
+            self._nonce = bytes.fromhex(args["nonce"])
+            only = args.get("only")
+            per_second = args.get("per_second")
             self._only = None if only is None else {(name[0], name[1], name[2]) for name in only}
             self.pause = 1 / per_second if per_second else 0.0
         except (IndexError, KeyError, TypeError, ValueError) as error:
@@ -165,7 +177,8 @@ class _Prover:
 
     def _use_key(self, function: str, mechanism: _Field, handle: int, data: bytes) -> bytes:
         """The output of C_Encrypt, C_Decrypt or C_Sign for one input."""
-        output, length = self._room, _WORD(_ROOM)
+        output = self._room
+        length = _WORD(_ROOM)
         self._call(f"{function}Init", self._session, ctypes.byref(mechanism), handle)
         self._call(function, self._session, data, len(data), output, ctypes.byref(length))
         return output.raw[: length.value]
@@ -184,7 +197,10 @@ class _Prover:
 
     def _prove_by_wrapping(self, mechanism: int, handle: int, given: bytes) -> bytes:
         """Create a session key with this value and wrap it."""
-        template, output, length, made = _session_key(given), self._room, _WORD(_ROOM), _WORD()
+        template = _session_key(given)
+        output = self._room
+        length = _WORD(_ROOM)
+        made = _WORD()
         self._call("C_CreateObject", self._session, template, len(template), ctypes.byref(made))
         try:
             by = ctypes.byref(_Field.of(mechanism))
@@ -223,7 +239,9 @@ def _why_not(key: Mapping[str, Any]) -> str:
     if (key["class"], key["key_type"]) not in _WAYS:
         return "keys of this type cannot be verified cryptographically"
     uses = [use for use in _USES if _is(key, use)]
-    return f"it can only {' and '.join(uses)}" if uses else "it has no permitted uses"
+    if uses:
+        return f"it can only {' and '.join(uses)}"
+    return "it has no permitted uses"
 
 
 def _oaep(message: bytes, size: int) -> bytes:

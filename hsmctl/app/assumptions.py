@@ -116,7 +116,9 @@ class Assumptions:
         return {name: _result(outcomes[name]) for name in tests}
 
     def _permissions(self) -> Tested:
-        use, cluster, now = self._connection.use, self._cluster, self._clock.now()
+        use = self._connection.use
+        cluster = self._cluster
+        now = self._clock.now()
         reads: tuple[Callable[[], object], ...] = (
             partial(self._connection.account.backups, cluster.cluster_id),
             partial(self._samples, KEY_METRIC),
@@ -150,7 +152,8 @@ class Assumptions:
         return {hsm: values for hsm, values in found.items() if values}
 
     def _metrics(self) -> Tested:
-        total, reporting = len(self._hsms), {metric: len(self._samples(metric)) for metric in _METRICS}
+        total = len(self._hsms)
+        reporting = {metric: len(self._samples(metric)) for metric in _METRICS}
         lacking = [
             f"{metric} ({total - count} of {total} HSMs)" for metric, count in reporting.items() if count < total
         ]
@@ -165,14 +168,17 @@ class Assumptions:
         steps = [later.at - earlier.at for values in series for earlier, later in pairwise(values)]
         if not steps:
             return _not_tested(f"{KEY_METRIC} has too few values", "try again in a few minutes")
-        period, delay = min(steps), max(self._clock.now() - values[-1].at for values in series)
+        period = min(steps)
+        delay = max(self._clock.now() - values[-1].at for values in series)
         says = f"one value every {lasting(period)}; the newest is {lasting(delay)} old"
         if max(period, delay) > timedelta(minutes=5):
             return Tested(FindingLevel.WARN, says, _REPORT)
         return Tested(FindingLevel.OK, says)
 
     def _audit_log(self) -> Tested:
-        log, cluster_id, now = self._connection.use(AwsAuditLog), self._cluster.cluster_id, self._clock.now()
+        log = self._connection.use(AwsAuditLog)
+        cluster_id = self._cluster.cluster_id
+        now = self._clock.now()
         streams = log.streams(cluster_id, now - timedelta(days=1))
         if foreign := [name for name in streams if not name.startswith("hsm-")]:
             return _holds(f"{len(foreign)} of {len(streams)} log streams are not named after an HSM", holds=False)
@@ -207,7 +213,8 @@ class Assumptions:
         if not self._connection.host_names(self._cluster):
             return _not_tested("the context has no client host", ADD_CLIENT)
         with self._connection.console.open(self._cluster.cluster_id) as console:
-            serials, users = {hsm.serial for hsm in console.hsms()}, console.users()
+            serials = {hsm.serial for hsm in console.hsms()}
+            users = console.users()
             self._host = console.host
             console.quorum()
             if self._cluster.hsm_type.startswith("hsm2"):
@@ -307,7 +314,8 @@ class Assumptions:
         return _holds(f"the library {'lists' if signs else 'lacks'} {_ML_DSA[1]}", holds=signs)
 
     def _key_counts(self) -> Tested:
-        keys, certificates = self._keys, self._certificates
+        keys = self._keys
+        certificates = self._certificates
         if keys is None:
             return _not_tested("no keys were listed; see cli-keys")
         counts = {int(values[-1].value) for values in self._samples(KEY_METRIC).values()}
@@ -327,7 +335,9 @@ class Assumptions:
 
 
 def _holds(says: str, *, holds: bool) -> Tested:
-    return Tested(FindingLevel.OK, says) if holds else Tested(FindingLevel.BAD, says, _REPORT)
+    if holds:
+        return Tested(FindingLevel.OK, says)
+    return Tested(FindingLevel.BAD, says, _REPORT)
 
 
 def _not_tested(why: str, fix: str = "") -> Tested:
@@ -360,7 +370,9 @@ def _action(error: HsmctlError) -> str:
 def _unnamed(facts: TokenFacts) -> str:
     vendor = (found for found in facts.mechanisms if found.number >= _FIRST_VENDOR_NUMBER)
     others = [f"{found.number:#x}" for found in vendor if not found.name.startswith("CLOUDHSM_")]
-    return f"; it also has {', '.join(others)}" if others else ""
+    if others:
+        return f"; it also has {', '.join(others)}"
+    return ""
 
 
 def _matching(pattern: str, texts: Iterable[str]) -> str:

@@ -25,14 +25,17 @@ def machine_error(error: Exception) -> HsmctlError | None:
     """The error as one of this machine, such as a full disk or a read-only folder; None if it is a bug."""
     if not isinstance(error, OSError):
         return None
-    what, why = str(error.filename or "this machine"), error.strerror or str(error)
+    what = str(error.filename or "this machine")
+    why = error.strerror or str(error)
     if error.errno == errno.ENOENT and not error.filename:  # from getcwd
         return Conflict("the current folder", "it was deleted", "change to another folder")
     if error.errno in _FULL:
         return Unreachable(what, why, "free some space, then try again: df -h")
     if error.errno in _FORBIDDEN:
         return Denied(what, why, f"ls -ld {shell_word(what)}" if error.filename else "check your permissions")
-    return Unreachable(what, why, "hsmctl doctor") if error.errno in _EXHAUSTED else None
+    if error.errno in _EXHAUSTED:
+        return Unreachable(what, why, "hsmctl doctor")
+    return None
 
 
 def bug_report(bug: Exception, environ: Mapping[str, str], say: Callable[[str], None]) -> HsmctlError:

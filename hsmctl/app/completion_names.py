@@ -157,7 +157,8 @@ class _Cluster(NamedTuple):
 
 def _known_clusters(connection: Connection) -> Sequence[_Cluster]:
     """The clusters of the context; those of AWS are kept in a file for a few minutes."""
-    context, now = connection.context, connection.clock.now()
+    context = connection.context
+    now = connection.clock.now()
     path = connection.settings.state_folder / "completion.json"
     place = " ".join(each or "-" for each in (context.name, context.profile, context.region, context.endpoint_url))
     kept = {} if context.kind is ContextKind.LAB else _kept(path)
@@ -178,6 +179,8 @@ def _kept(path: Path) -> dict[str, Any]:
     """The content of the file; a file that cannot be read counts as empty."""
     try:
         document = json.loads(path.read_bytes())
-        return dict(document["places"]) if document["format"] == _FORMAT else {}
+        if document["format"] != _FORMAT:
+            return {}
+        return dict(document["places"])
     except (OSError, ValueError, TypeError, KeyError):
         return {}

@@ -51,7 +51,9 @@ def choice_words(field: Field, value: str) -> tuple[str, str]:
     if not value:
         return "Default", field.usual if field.name == "mode" else ""
     fits = field.name != "purpose" or known.keys() >= set(field.choices)
-    return known.get(value, (value, "")) if fits else (value, "")
+    if fits:
+        return known.get(value, (value, ""))
+    return (value, "")
 
 
 def narrowed(form: Form, values: FieldValues, cluster: Cluster | None, *, lab: bool) -> Form:
@@ -62,7 +64,8 @@ def narrowed(form: Form, values: FieldValues, cluster: Cluster | None, *, lab: b
     if form.path == ("key", "generate"):
         kinds = [kind for kind in KeyKind if any(values.get("replica", ())) or _generates(cluster, kind, lab=lab)]
         kind = next((KeyKind(each) for each in values.get("kind", ())), kinds[0])
-        sizes, purposes = _USUAL_SIZES.get(kind, SIZES[kind]), purposes_of(kind)
+        sizes = _USUAL_SIZES.get(kind, SIZES[kind])
+        purposes = purposes_of(kind)
         label = "Curve" if kind is KeyKind.EC else "Size"
         fields["kind"] = replace(_only(fields["kind"], kinds), default=kinds[0].value)
         fields["size"] = replace(_only(fields["size"], sorted(sizes)), default=sizes[0], label=label, help="")

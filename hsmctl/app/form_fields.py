@@ -93,7 +93,9 @@ def words(form: Form, filled: FieldValues) -> tuple[str, ...]:
             raise UsageError(field.label, "a value is required", field.help)
     options = [word for field in form.fields if field.option for word in _option(field, filled.get(field.name, ()))]
     values = [value for field in form.fields if not field.option for value in filled.get(field.name, ()) if value]
-    return (*options, "--", *values) if any(value.startswith("-") for value in values) else (*values, *options)
+    if any(value.startswith("-") for value in values):
+        return (*options, "--", *values)
+    return (*values, *options)
 
 
 def command_line(form: Form, filled: FieldValues, begin: Sequence[str] = ()) -> str:

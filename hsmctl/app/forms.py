@@ -57,7 +57,9 @@ def command_in(typed: Sequence[str]) -> tuple[str, ...]:
     while isinstance(found, Noun) and len(path) < len(typed):
         found = found.get_command(None, typed[len(path)])
         path.append(str(found.name) if found else "")
-    return tuple(path) if isinstance(found, Verb) else ()
+    if isinstance(found, Verb):
+        return tuple(path)
+    return ()
 
 
 def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
@@ -71,7 +73,8 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
         value == "-" for field in form.fields if field.kind is FieldKind.FILE for value in filled.get(field.name, ())
     ):
         raise UsageError("-", "the terminal UI cannot read standard input", "name a file")
-    command, found = _command(form.path), list[Plan]()
+    command = _command(form.path)
+    found = list[Plan]()
     out = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", newline="\n")
     session = Session(
         playbook=playbook_of,

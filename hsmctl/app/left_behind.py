@@ -101,7 +101,8 @@ class _Rules:
             ClusterAction.SIGN_CSR: self._authority,
         }
         for record in reversed(self.operation.steps):
-            action, done = record.step.action, record.state is StepState.DONE
+            action = record.step.action
+            done = record.state is StepState.DONE
             if action in _DELETIONS or not (record.changed or (done and action in rules)):
                 continue
             try:
@@ -116,7 +117,8 @@ class _Rules:
         name = {**first.step.inputs, **self.operation.found}.get("temporary_cluster")
         if not name:
             if first.changed:
-                says, check = "a temporary cluster named hsmctl-drill", self._command("status")
+                says = "a temporary cluster named hsmctl-drill"
+                check = self._command("status")
                 yield LeftBehind(kind="cluster", says=says, certain=False, cost=_ONLY_HSMS, check=check)
             return
         clean = self._command("recovery", "clean", name)
@@ -129,7 +131,8 @@ class _Rules:
 
     def _drill_parts(self, name: str) -> Iterator[tuple[LeftBehind, str]]:
         """The parts of a drill, each with the step that deletes it."""
-        steps, cost = self.operation.steps, hsm_cost(self.price)
+        steps = self.operation.steps
+        cost = hsm_cost(self.price)
         cleans = steps[0].step.action == ClusterAction.DELETE_HSM
         if cleans:
             yield (
@@ -137,7 +140,9 @@ class _Rules:
                 ClusterAction.DELETE_HSM,
             )
         for record in (each for each in steps if each.changed):
-            action, inputs, done = record.step.action, record.step.inputs, record.state is StepState.DONE
+            action = record.step.action
+            inputs = record.step.inputs
+            done = record.state is StepState.DONE
             if action == ClusterAction.CREATE_HSM:
                 hsm = record.found.get(inputs["name"])
                 says = f"HSM {hsm}" if hsm else f"an HSM in {inputs['zone']}"
@@ -176,7 +181,9 @@ class _Rules:
         return LeftBehind(kind="cluster", says="a new cluster", cost=_ONLY_HSMS, check=self._command("cluster", "list"))
 
     def _hsm(self, record: StepRecord) -> LeftBehind | None:
-        cluster, inputs, cost = self.operation.found["cluster_id"], record.step.inputs, hsm_cost(self.price)
+        cluster = self.operation.found["cluster_id"]
+        inputs = record.step.inputs
+        cost = hsm_cost(self.price)
         if name := record.found.get(inputs["name"]):
             # A cluster that is not initialized holds no keys and serves nobody.
             unused = record.step.states == {ClusterState.UNINITIALIZED}
@@ -189,7 +196,8 @@ class _Rules:
         return LeftBehind(kind="hsm", says=says, cost=cost, check=self._command("hsm", "list", cluster))
 
     def _backup_copy(self, record: StepRecord) -> LeftBehind:
-        source, region = record.step.inputs["backup"], record.step.inputs["region"]
+        source = record.step.inputs["backup"]
+        region = record.step.inputs["region"]
         says = f"copy of {source} in {region}, which contains all keys and never expires"
         if name := self.operation.found.get("copy_id"):
             remove = self._command("backup", "delete", name, region=region)
@@ -235,7 +243,8 @@ class _Rules:
     def _user(self, record: StepRecord) -> LeftBehind:
         if record.step.inputs.get("current"):  # a repair: the user was there before
             return _change(record)
-        name, cluster = record.step.inputs["name"], self.operation.found["cluster_id"]
+        name = record.step.inputs["name"]
+        cluster = self.operation.found["cluster_id"]
         remove = self._command("user", "delete", name, cluster)
         return LeftBehind(kind="user", says=f"user {name} of {cluster}", remove=remove)
 
@@ -270,7 +279,8 @@ class _Rules:
     def _written_files(self, record: StepRecord) -> LeftBehind:
         inputs = record.step.inputs
         one = json.loads(inputs["integration"])
-        says, named = f"files of integration {one['name']} on {one['host']}", (one["name"], "--host", one["host"])
+        says = f"files of integration {one['name']} on {one['host']}"
+        named = (one["name"], "--host", one["host"])
         if inputs["before"] and not inputs["removes"]:  # removing it would take away what worked before
             return LeftBehind(kind="file", says=f"changed {says}", check=self._command("integration", "check", *named))
         if inputs["removes"] and record.state is StepState.DONE:
@@ -296,9 +306,11 @@ Copies = Callable[[str, str], Sequence[Backup]]
 
 def with_ids(operation: Operation, playbook: Callable[[], Playbook], copies: Copies, clock: Clock) -> Operation:
     """The operation with those steps done whose result AWS shows; nothing is changed or recorded."""
-    deadline, steps = clock.monotonic() + _SECONDS, list(operation.steps)
+    deadline = clock.monotonic() + _SECONDS
+    steps = list(operation.steps)
     for index, record in enumerate(operation.steps):
-        action, known = record.step.action, {**operation.found, **record.before}
+        action = record.step.action
+        known = {**operation.found, **record.before}
         if action == BackupAction.COPY_BACKUP and record.changed and "copy_id" not in known:
             look = partial(_copy, copies, record, known)
         elif action in _CREATIONS and record.state is StepState.UNCERTAIN:
@@ -313,10 +325,15 @@ def with_ids(operation: Operation, playbook: Callable[[], Playbook], copies: Cop
 
 def _created(playbook: Callable[[], Playbook], record: StepRecord, known: StepResults) -> StepResults | None:
     look = playbook().runners[record.step.action].look
-    return look(record.step, known) if look else None
+    if look:
+        return look(record.step, known)
+    return None
 
 
 def _copy(copies: Copies, record: StepRecord, known: StepResults) -> StepResults | None:
-    earlier, inputs = known.get("known_copies", "").split(), record.step.inputs
+    earlier = known.get("known_copies", "").split()
+    inputs = record.step.inputs
     new = [each for each in copies(inputs["backup"], inputs["region"]) if each.backup_id not in earlier]
-    return {"copy_id": new[0].backup_id} if len(new) == 1 else None
+    if len(new) == 1:
+        return {"copy_id": new[0].backup_id}
+    return None

@@ -102,4 +102,6 @@ def _examples(examples: Sequence[str]) -> Iterator[str]:
 def _escaped(text: str) -> str:
     """Text for troff: a backslash, a minus and a quote as they are typed, and no line that is a request."""
     escaped = re.sub(r"[\\'-]", lambda found: {"\\": r"\e", "-": r"\-", "'": r"\(aq"}[found[0]], text)
-    return f"\\&{escaped}" if escaped.startswith(".") else escaped
+    if escaped.startswith("."):
+        return f"\\&{escaped}"
+    return escaped

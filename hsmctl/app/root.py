@@ -141,7 +141,8 @@ class Root(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the daily commands, then the other nouns."""
-        everything, width = shows_everything(ctx), max(map(len, DAILY))
+        everything = shows_everything(ctx)
+        width = max(map(len, DAILY))
         folded = () if everything else _RARE
         for title, lines in {"Daily commands": DAILY, **_SECTIONS}.items():
             left_out = () if everything or lines is DAILY else (*DAILY, *folded)
@@ -254,7 +255,8 @@ def complaint(error: click.ClickException) -> UsageError:
     context = error.ctx if isinstance(error, click.UsageError) else None
     path = context.command_path if context else "hsmctl"
     message = error.message if isinstance(error, NoSuchOption | NoSuchCommand) else error.format_message()
-    message, near = " ".join(map(str.strip, message.splitlines())), _nearest(error, context)
+    message = " ".join(map(str.strip, message.splitlines()))
+    near = _nearest(error, context)
     return UsageError(
         path.removeprefix("hsmctl").strip() or "command line",
         f"{message[:1].lower()}{message[1:]}".rstrip("."),

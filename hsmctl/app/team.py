@@ -69,9 +69,12 @@ class Team(Service):
 
     def status(self) -> tuple[TeamStatus, HsmctlError | None]:
         """Synchronize and describe the shared state, with the error that refuses changes, if there is one."""
-        shared, key, locks = self._shared, None, None
+        shared = self._shared
+        key = None
+        locks = None
         try:
-            key, locks = shared.bucket.encryption_key(), shared.locks.all()
+            key = shared.bucket.encryption_key()
+            locks = shared.locks.all()
             shared.journal.synchronize()
             shared.history.flush()
         except HsmctlError as error:
@@ -114,7 +117,8 @@ class Team(Service):
         """Record that the damage of the shared journal is known, so that changes are possible again."""
         check_reason(reason)
         self.connection.check_may_write()
-        shared, problems = self._shared, self.verify().problems
+        shared = self._shared
+        problems = self.verify().problems
         if not problems:
             raise Conflict("nothing to accept", "the journal is not damaged", "hsmctl team status")
         shared.journal.accept(problems, reason)

@@ -85,7 +85,8 @@ class Account:
         return cluster, (*clusters, *clusters_there)
 
     def _elsewhere(self, cluster_id: str) -> Cluster:
-        clock, unread = SystemClock(), []
+        clock = SystemClock()
+        unread = []
         for region, outcome in in_parallel(
             [name for name in self._aws.regions() if name != self.region],
             lambda name: self._aws.plane_in(name, 2).clusters([cluster_id]),

@@ -154,7 +154,8 @@ def _credential_problem(error: Exception) -> tuple[str, str]:
 
 def _refusal(action: str, error: ClientError) -> HsmctlError:
     """Translate an AWS error code."""
-    code, why = error.response["Error"]["Code"], error.response["Error"].get("Message", "").rstrip(".")
+    code = error.response["Error"]["Code"]
+    why = error.response["Error"].get("Message", "").rstrip(".")
     metadata = error.response["ResponseMetadata"]
     if code in _DENIED:
         return Denied(f"{action} denied", why, f"allow {action} in IAM; hsmctl iam policy ROLE prints a policy")

@@ -45,4 +45,6 @@ def _is_foreign(response: AWSResponse, parsed: Mapping[str, Any], model: Operati
     if has_id:
         return False
     members = getattr(model.output_shape, "members", {})
-    return parsed.keys().isdisjoint(members) if members else body not in (b"", b"{}")
+    if members:
+        return parsed.keys().isdisjoint(members)
+    return body not in (b"", b"{}")

@@ -15,7 +15,8 @@ from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind
 if TYPE_CHECKING:
     from hsmctl.aws.session import Aws
 
-CURRENT, PENDING = "AWSCURRENT", "AWSPENDING"
+CURRENT = "AWSCURRENT"
+PENDING = "AWSPENDING"
 
 _MISSING = ("ResourceNotFoundException", "ParameterNotFound")
 _EXISTS = ("ResourceExistsException", "ParameterAlreadyExists")
@@ -192,9 +193,13 @@ class AwsPassword:
     def _value(self) -> str | None:
         if self._is_parameter:
             found = self._call("GetParameter", Name=self._name, WithDecryption=True)
-            return str(found["Parameter"]["Value"]) if found else None
+            if found:
+                return str(found["Parameter"]["Value"])
+            return None
         version = self._version()
-        return str(version.get("SecretString", "")) if version else None
+        if version:
+            return str(version.get("SecretString", ""))
+        return None
 
     def _version(self) -> Any:  # noqa: ANN401 - boto3's answer
         return self._call("GetSecretValue", SecretId=self._name, VersionStage=self._stage)
@@ -213,7 +218,9 @@ class AwsPassword:
     @property
     def _region(self) -> str:
         parts = self._name.split(":")
-        return parts[3] if parts[0] == "arn" and len(parts) > 5 else self._aws.plane.region
+        if parts[0] == "arn" and len(parts) > 5:
+            return parts[3]
+        return self._aws.plane.region
 
     def _call(self, operation: str, **request: object) -> Any:  # noqa: ANN401 - boto3's answer
         """AWS's answer; None if what is read does not exist, or what is created does."""
@@ -225,7 +232,8 @@ class AwsPassword:
             try:
                 return getattr(self._aws.client(service, self._region), xform_name(operation))(**request)
             except ClientError as error:
-                code, why = error.response["Error"]["Code"], error.response["Error"].get("Message", "").rstrip(".")
+                code = error.response["Error"]["Code"]
+                why = error.response["Error"].get("Message", "").rstrip(".")
                 if code in (*_MISSING, *_EXISTS):
                     return None
                 if code in _KEY or _KEY_DENIED.search(why):

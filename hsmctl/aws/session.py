@@ -181,7 +181,8 @@ class Aws:
 
     def _shared(self, service: str, region: str, *, changes: bool) -> object:
         """One client for all who ask; the custom endpoint counts only if it is the lab."""
-        key, endpoint_url = (service, region, changes), self._endpoint_url if self._local else None
+        key = (service, region, changes)
+        endpoint_url = self._endpoint_url if self._local else None
         with self._making:
             if key not in self._clients and changes:
                 self._clients[key] = ThrottlingRetry(self._connect(service, region, endpoint_url, 1, _CHANGE_SECONDS))

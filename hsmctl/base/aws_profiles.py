@@ -58,7 +58,8 @@ def _profiles(environ: Mapping[str, str]) -> dict[str, dict[str, str]]:
     home = Path(environ.get("HOME") or Path.home())
     config = at_home(environ.get("AWS_CONFIG_FILE") or home / ".aws/config")
     credentials = at_home(environ.get("AWS_SHARED_CREDENTIALS_FILE") or home / ".aws/credentials")
-    keys, found = _sections(credentials), dict[str, dict[str, str]]()
+    keys = _sections(credentials)
+    found = dict[str, dict[str, str]]()
     for name, settings in (*((_profile(each), its) for each, its in _sections(config).items()), *keys.items()):
         if name:
             found.setdefault(name, {}).update(settings)
@@ -78,7 +79,11 @@ def _sign_in(settings: Mapping[str, str]) -> str:
         return "role, MFA" if "mfa_serial" in settings else "role"
     if "sso_account_id" in settings:
         return f"SSO, {settings['sso_account_id']}"
-    return "program" if "credential_process" in settings else "access key" if "aws_access_key_id" in settings else ""
+    if "credential_process" in settings:
+        return "program"
+    if "aws_access_key_id" in settings:
+        return "access key"
+    return ""
 
 
 def invalid_aws_file(path: str, error: object) -> UsageError:
@@ -109,4 +114,6 @@ def _profile(section: str) -> str:
         words = shlex.split(section)
     except ValueError:
         return ""
-    return words[1] if len(words) == 2 and words[0] == "profile" else ""
+    if len(words) == 2 and words[0] == "profile":
+        return words[1]
+    return ""

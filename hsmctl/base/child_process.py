@@ -25,7 +25,8 @@ def run_limited(
         subprocess.TimeoutExpired: it did not end in time.
         OSError: it cannot be started, or printed too much.
     """
-    pipe, deadline = subprocess.PIPE, time.monotonic() + seconds
+    pipe = subprocess.PIPE
+    deadline = time.monotonic() + seconds
     with subprocess.Popen(command, 0, stdin=pipe, stdout=pipe, stderr=pipe, process_group=process_group) as child:  # noqa: S603
         try:
             printed = _exchange(child, memoryview(stdin), deadline)

@@ -25,4 +25,6 @@ def csv_text(rows: Iterable[Iterable[str]]) -> str:
 def _cell(raw: str) -> str:
     text = _CONTROL.sub(lambda match: printable(match[0]), raw)
     marked = f"'{text}" if _FORMULA.match(text) and not _NEGATIVE.fullmatch(text) else text
-    return '"' + marked.replace('"', '""') + '"' if _QUOTED.search(marked) else marked
+    if _QUOTED.search(marked):
+        return '"' + marked.replace('"', '""') + '"'
+    return marked

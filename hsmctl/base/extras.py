@@ -14,7 +14,9 @@ from pathlib import Path
 
 def system_install_command(*, apt: str, brew: str) -> str:
     """A command that installs packages of the system: with Homebrew on macOS, otherwise with apt."""
-    return f"brew install {brew}" if sys.platform == "darwin" else f"apt install {apt}"
+    if sys.platform == "darwin":
+        return f"brew install {brew}"
+    return f"apt install {apt}"
 
 
 def install_command(extra: str) -> str:

@@ -18,9 +18,11 @@ def is_loopback(url: str) -> bool:
     """
     try:
         parts = urlsplit(url)
-        host, _ = parts.hostname, parts.port
+        host = parts.hostname
+        _ = parts.port
     except ValueError:
-        parts, host = None, None
+        parts = None
+        host = None
     if parts is None or parts.scheme not in ("http", "https") or not host:
         raise UsageError(f"endpoint {url}", "not an http or https URL", "--endpoint-url https://HOST")
     return _is_local_host(host)

@@ -86,7 +86,8 @@ def check_outputs(*outputs: tuple[Path, FileKind], inputs: Iterable[Path] = ()) 
         HsmctlError: the `refusal` or the `failure` of the kind.
         UsageError: a folder or a device stands in place of an earlier output.
     """
-    read, earlier = (*_RUNNING.get()[0], *inputs), list[Path]()
+    read = (*_RUNNING.get()[0], *inputs)
+    earlier = list[Path]()
     for main, kind in outputs:
         if _is_stream(main, kind):
             continue
@@ -147,7 +148,9 @@ def _objection(path: Path, kind: FileKind, inputs: Iterable[Path]) -> tuple[str,
     if owned := own_file(path, _RUNNING.get()[1]):
         return owned, _OTHER_NAME
     if kind.earlier is None:
-        return ("the file exists", _MOVE) if os.path.lexists(path) else None
+        if os.path.lexists(path):
+            return ("the file exists", _MOVE)
+        return None
     if not path.exists():
         return None
     if not path.is_file():
@@ -159,7 +162,9 @@ def _objection(path: Path, kind: FileKind, inputs: Iterable[Path]) -> tuple[str,
     if holds_key(content):
         return "it holds a private or secret key", _OTHER_NAME
     is_earlier = not content or re.match(kind.earlier, content, re.DOTALL)
-    return None if is_earlier else ("the file exists and is not an earlier output of this command", _MOVE)
+    if is_earlier:
+        return None
+    return ("the file exists and is not an earlier output of this command", _MOVE)
 
 
 def _same(path: Path, other: Path) -> bool:

@@ -22,7 +22,8 @@ def own_file(path: Path, environ: Mapping[str, str]) -> str:
     """A sentence that says what hsmctl needs the file for; empty if it does not."""
     from hsmctl.base.settings_loader import config_path, folders
 
-    settings, real = folders(environ), _real(path)
+    settings = folders(environ)
+    real = _real(path)
     state = _real(settings.state_folder)
     if state in real.parents and any(fnmatch(real.relative_to(state).parts[0], name) for name in _STATE):
         return "it is in hsmctl's state folder"

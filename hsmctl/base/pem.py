@@ -74,7 +74,9 @@ def read_certificates(path: Path) -> str:
 def from_hex(text: str) -> bytes:
     """Decode hexadecimal text, which may have `0x`, colons, commas and blanks; empty for other text."""
     digits = re.sub(r"\b0[xX]|[\s:,]", "", text)
-    return bytes.fromhex(digits) if len(digits) % 2 == 0 and re.fullmatch("[0-9a-fA-F]+", digits) else b""
+    if len(digits) % 2 == 0 and re.fullmatch("[0-9a-fA-F]+", digits):
+        return bytes.fromhex(digits)
+    return b""
 
 
 def from_base64(text: str) -> bytes:

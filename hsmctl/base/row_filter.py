@@ -83,10 +83,12 @@ def searchable(cells: Iterable[str]) -> str:
 
 def _term(word: re.Match[str], columns: Sequence[str], *, fuzzy: bool) -> _Term:
     """One term; an incomplete term has no needle and no effect."""
-    column, quoted = word["column"], word["quoted"]
+    column = word["column"]
+    quoted = word["quoted"]
     needle = word["bare"] if quoted is None else quoted
     if column is not None and column not in columns:
-        column, needle = None, f"{column}:{needle}"
+        needle = f"{column}:{needle}"
+        column = None
     place = None if column is None else columns.index(column)
     return _Term(needle, place, not word["not"], _pattern(needle, quoted=quoted is not None, fuzzy=fuzzy))
 

@@ -100,7 +100,9 @@ class Prompt(str):
         """For example "new password of ann, again"; `cluster` is named in the text."""
         whose = f"{owner} on {cluster}" if cluster else owner
         prompt = super().__new__(cls, f"{kind} of {whose}{', again' if again else ''}")
-        prompt.kind, prompt.owner, prompt.again = kind, owner, again
+        prompt.kind = kind
+        prompt.owner = owner
+        prompt.again = again
         prompt.cluster = cluster
         return prompt
 
@@ -196,7 +198,9 @@ class Source:
 def aws_source(text: str) -> Source | None:
     """The source that `secretsmanager:NAME` or `ssm:NAME` names; None for any other text."""
     kind, _, name = text.partition(":")
-    return Source(SourceKind(kind), (name,)) if kind in _IN_AWS and name else None
+    if kind in _IN_AWS and name:
+        return Source(SourceKind(kind), (name,))
+    return None
 
 
 def redact(text: str) -> str:

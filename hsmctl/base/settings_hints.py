@@ -105,7 +105,9 @@ def hint_lines(hint: str, context: str = "") -> list[str]:
 
 
 def _key(name: str) -> str:
-    return name if re.fullmatch(r"[\w-]+", name, re.ASCII) else json.dumps(name, ensure_ascii=False)
+    if re.fullmatch(r"[\w-]+", name, re.ASCII):
+        return name
+    return json.dumps(name, ensure_ascii=False)
 
 
 ADD_CLIENT = toml_hint('add a client host (for this machine, only name = "local")', table="clients")

@@ -17,7 +17,8 @@ def key_lines(text: str) -> Mapping[str, int]:
     elements: Counter[str] = Counter()
     table = ""
     for number, line in enumerate(text.split("\n"), 1):
-        header, key = _TABLE.match(line), _KEY.match(line)
+        header = _TABLE.match(line)
+        key = _KEY.match(line)
         if header:
             table = ".".join(part.strip("\"'") for part in _PART.findall(header[2]))
             if header[1] == "[[":

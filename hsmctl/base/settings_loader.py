@@ -170,13 +170,17 @@ def _with_state(context: Context, environ: Mapping[str, str]) -> Context:
 
 
 def _named_path(environ: Mapping[str, str], name: str) -> Path | None:
-    return at_home(environ[name]).absolute() if environ.get(name) else None
+    if environ.get(name):
+        return at_home(environ[name]).absolute()
+    return None
 
 
 def _platform_folder(kind: str) -> Path:
     import platformdirs
 
-    return platformdirs.user_state_path("hsmctl") if kind == "state" else platformdirs.user_config_path("hsmctl")
+    if kind == "state":
+        return platformdirs.user_state_path("hsmctl")
+    return platformdirs.user_config_path("hsmctl")
 
 
 def _document(path: Path) -> dict[str, Any]:
@@ -192,7 +196,9 @@ def config_text(path: Path) -> str:
         Denied: it cannot be read.
     """
     try:
-        return _piped(path) if path.is_fifo() else read_text(path)
+        if path.is_fifo():
+            return _piped(path)
+        return read_text(path)
     except (FileNotFoundError, NotADirectoryError):
         return ""
     except OSError as error:

@@ -57,7 +57,9 @@ def nearest(word: str, known: Iterable[str]) -> str:
     from difflib import get_close_matches
 
     near = get_close_matches(word, list(known), 1)
-    return f"did you mean {near[0]}?" if near else ""
+    if near:
+        return f"did you mean {near[0]}?"
+    return ""
 
 
 def table(raw: object, what: str, _: Path) -> dict[str, object]:
@@ -69,7 +71,8 @@ def table(raw: object, what: str, _: Path) -> dict[str, object]:
 
 def _example(what: str) -> str:
     """A hint with the TOML for the key of this full name, such as `FILE: context.prod.clients[0].port`."""
-    name, says = re.split(r": (?=context\b|ui\b)", what, maxsplit=1)[-1], "for example"
+    name = re.split(r": (?=context\b|ui\b)", what, maxsplit=1)[-1]
+    says = "for example"
     if found := re.fullmatch(r"ui(?:\.(theme|keys).*)?", name):
         return toml_hint(says, found[1] or "theme", table="ui")
     if found := re.fullmatch(rf"context\.(.+?)\.cluster\.(.+?)\.({'|'.join(_CLUSTER_KEYS)})\b.*", name):
@@ -202,7 +205,9 @@ def _price(raw: object, what: str, _: Path) -> Decimal:
 def _date(raw: object, what: str, _: Path) -> date:
     """A date, with or without quotes."""
     try:
-        return raw if type(raw) is date else date.fromisoformat(str(raw))
+        if type(raw) is date:
+            return raw
+        return date.fromisoformat(str(raw))
     except ValueError as error:
         raise UsageError(what, "not a date", _example(what)) from error
 

@@ -21,7 +21,9 @@ def age(now: datetime, then: datetime | None) -> str:
 
 def instant(moment: datetime | None) -> str:
     """A point in time in UTC, to the second."""
-    return "–" if moment is None else f"{moment.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
+    if moment is None:
+        return "–"
+    return f"{moment.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
 def counted(number: int, noun: str) -> str:
@@ -31,7 +33,9 @@ def counted(number: int, noun: str) -> str:
 
 def counted_of(number: int, total: int | None, noun: str) -> str:
     """The same with the total, if it is known: `5 of 12 objects`."""
-    return counted(number, noun) if total is None else f"{number:,} of {counted(total, noun)}"
+    if total is None:
+        return counted(number, noun)
+    return f"{number:,} of {counted(total, noun)}"
 
 
 def numbered(noun: str, numbers: Sequence[int], most: int = 3) -> str:
@@ -72,13 +76,17 @@ def user_names(users: Sequence[str]) -> str:
 
 def printable(text: str) -> str:
     """The text with control characters and lone surrogates escaped, so that it is always one line."""
-    return text if text.isprintable() else "".join(map(_escaped, text))
+    if text.isprintable():
+        return text
+    return "".join(map(_escaped, text))
 
 
 def _escaped(char: str) -> str:
     if char.isprintable():
         return char
-    return f"\\x{ord(char):02x}" if ord(char) < 256 else f"\\u{ord(char):04x}"
+    if ord(char) < 256:
+        return f"\\x{ord(char):02x}"
+    return f"\\u{ord(char):04x}"
 
 
 def shell_word(value: object) -> str:
@@ -92,7 +100,9 @@ def lasting(time: timedelta) -> str:
     """A length of time: `0.4 s`, `12 s`, `5 min`, `1 h 20 min`."""
     seconds = time.total_seconds()
     if seconds < 60:
-        return f"{seconds:.0f} s" if seconds >= 1 or not seconds else f"{seconds:.1f} s"
+        if seconds >= 1 or not seconds:
+            return f"{seconds:.0f} s"
+        return f"{seconds:.1f} s"
     minutes = round(seconds / 60)
     hours, left = divmod(minutes, 60)
     return " ".join(part for part in (f"{hours} h" if hours else "", f"{left} min" if left else "") if part)

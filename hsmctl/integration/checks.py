@@ -26,7 +26,8 @@ class IntegrationChecks(Service):
     ) -> list[CheckedIntegration]:
         """Check the named integrations, or all; raises Conflict if it is certain that a named one does not exist."""
         clock = self.clock
-        deadline, listing = clock.monotonic() + seconds, self.use(IntegrationRecords).list(hosts, seconds=seconds / 3)
+        deadline = clock.monotonic() + seconds
+        listing = self.use(IntegrationRecords).list(hosts, seconds=seconds / 3)
         chosen = {str(one): one for one in listing.integrations if not names or one.name in names}
         if not listing.unread and (missing := set(names) - {one.name for one in chosen.values()}):
             raise Conflict(f"no integration {min(missing)}", "it is not on any client host", "hsmctl integration list")

@@ -96,10 +96,15 @@ class ServiceHostStep:
 
     def write(self) -> None:
         """Write the files. Those of others are read again first, so that changes since the plan stay."""
-        change, after, files = self.change, self.change.after, self.host.files
-        one, parts, installed = change.integration, parts_of(None), self._installed()
+        change = self.change
+        after = self.change.after
+        files = self.host.files
+        one = change.integration
+        parts = parts_of(None)
+        installed = self._installed()
         if after:
-            hsm, values = self._keys(), token_values(self.connection, self.host, after)
+            hsm = self._keys()
+            values = token_values(self.connection, self.host, after)
             check_text(after, values)
             references = hsm.references(after.keys) if after.library in BY_REFERENCE else None
             parts = parts_of(after, hsm.pin, values, references)
@@ -120,7 +125,8 @@ class ServiceHostStep:
 
     def check(self) -> None:
         """Wait until the server uses each key."""
-        one, clock = self.change.integration, self.connection.clock
+        one = self.change.integration
+        clock = self.connection.clock
         deadline = clock.monotonic() + (_TOMCAT_START_SECONDS if one.product is Product.TOMCAT else _START_SECONDS)
         while failed := [each.says for each in handshake_findings(self.host, one) if each.fix]:
             if clock.monotonic() >= deadline:
@@ -136,7 +142,8 @@ class ServiceHostStep:
 
     def _check_host(self) -> None:
         """A resumed operation can meet another machine of the same name, or the work of another operator."""
-        change, one = self.change, self.change.integration
+        change = self.change
+        one = self.change.integration
         began = self.step.action not in (IntegrationAction.SAVE_FILES, IntegrationAction.DISCARD_SAVED)
         if began and not self.host.files.read([change.saved]):
             hint = "resume the operation with the context that started it, or abandon it"
@@ -147,7 +154,8 @@ class ServiceHostStep:
 
     def _installed(self) -> Integration | None:
         """The record on the host; it is the plan's own if the two are written alike."""
-        one, path = self.change.integration, self.change.integration.path(RECORD)
+        one = self.change.integration
+        path = self.change.integration.path(RECORD)
         file = self.host.files.read([path]).get(path)
         found = replace(parse_record(file.content, f"{path} on {one.host}"), host=one.host) if file else None
         planned = (each for each in (self.change.before, self.change.after) if each and found)
@@ -167,7 +175,8 @@ class ServiceHostStep:
 
     def _take_back(self) -> str:
         """Put back the files and the state of the service; returns what the operator must know."""
-        change, one = self.change, self.change.integration
+        change = self.change
+        one = self.change.integration
         self._restore_files()
         told = "the previous files were restored; fix the cause and run the command again"
         try:
@@ -181,7 +190,9 @@ class ServiceHostStep:
 
     def _restore_files(self) -> None:
         """A new PIN of the same user stays: with the earlier one the service would lock that user."""
-        before, one, files = self.change.before, self.change.integration, self.host.files
+        before = self.change.before
+        one = self.change.integration
+        files = self.host.files
         present = files.read(self.change.paths)
         pin = present.get(one.path("pin"))
         foreign = foreign_files(one, parts_of(one), one, present)
@@ -196,7 +207,8 @@ class ServiceHostStep:
 
     def _restore_token(self) -> None:
         """Put back the certificates that the plan replaced on the token."""
-        before, after = self.change.before, self.change.after
+        before = self.change.before
+        after = self.change.after
         if before and after and before.library is HsmLibrary.SUNPKCS11:
             for key in (old for old in before.keys if any(old.identity == new.identity for new in after.keys)):
                 self._keys().store_certificates(key)

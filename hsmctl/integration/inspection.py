@@ -53,7 +53,8 @@ class IntegrationInspection:
 
     def findings(self) -> Iterator[Finding]:
         """Causes first, then what follows from them."""
-        one, around = self.one, Surroundings(self.connection, self.host, self.one)
+        one = self.one
+        around = Surroundings(self.connection, self.host, self.one)
         foreign = foreign_files(one, self._parts, one, self._present)
         files = [*self._login(), *([foreign_finding(one, foreign)] if foreign else [])]
         files += host_checks.file_findings(one, self._parts, self._files)
@@ -117,7 +118,9 @@ class IntegrationInspection:
         return hsm
 
     def _login(self) -> Iterator[Finding]:
-        one, hsm, fix = self.one, self._hsm, self.one.command("apply")
+        one = self.one
+        hsm = self._hsm
+        fix = self.one.command("apply")
         if isinstance(hsm, HsmctlError):
             if isinstance(hsm, Denied) and isinstance(self.access, ServiceLogin) and self.access.login is None:
                 yield bad("PIN", f"no login with the PIN on the host: {hsm}", fix)
@@ -149,13 +152,15 @@ class IntegrationInspection:
 
     def _certificate(self, key: ServiceKey, public_key: str) -> Iterator[Finding]:
         path = self.one.path(f"{key.kind}.crt")
-        installed, now = read_certificates(self._files.get(path, HostFile()).content, path), self.connection.clock.now()
+        installed = read_certificates(self._files.get(path, HostFile()).content, path)
+        now = self.connection.clock.now()
         yield key_checks.certificate_finding(self.one, key, installed[0], public_key, now)
         yield chain_finding(self.one, key, "".join(each.pem for each in installed), now)
 
     def _tests(self, *, safe: bool) -> Iterator[Finding]:
         """Whether the service would start again. The tests log in with the PIN on the host, and run scripts as root."""
-        tests, what = list(configuration_tests(self.one)), "next start"
+        tests = list(configuration_tests(self.one))
+        what = "next start"
         if tests and not safe:
             yield unknown(what, "skipped until the problems with the PIN, files or permissions are fixed")
         elif tests:
@@ -168,7 +173,8 @@ class IntegrationInspection:
                 yield bad(what, str(error), "fix this before the service is restarted")
 
     def _library_copy(self) -> Finding:
-        one, copy = self.one, oracle.library_copy(self.one)
+        one = self.one
+        copy = oracle.library_copy(self.one)
         installed = self.host.files.read([one.module]).get(one.module)
         if installed and installed.content == self._files.get(copy, HostFile()).content:
             return ok("library copy", f"{copy} is the installed library")
@@ -196,7 +202,8 @@ class IntegrationInspection:
 
     def _first_seen(self, keys: Sequence[Identity]) -> Mapping[str, datetime]:
         """When each master key of the database was first listed, by label; new ones are noted in the journal."""
-        journal, fields = self.connection.journal, journal_fields(self.one)
+        journal = self.connection.journal
+        fields = journal_fields(self.one)
         same = {"kind": MASTER_KEY_SEEN, **{name: fields[name] for name in ("integration", "cluster_id", "user")}}
         noted = (record for record in journal.records() if all(record.get(name) == same[name] for name in same))
         seen = {str(record.get("label")): datetime.fromisoformat(str(record["at"])) for record in noted}

@@ -202,13 +202,15 @@ class KeyPlanner:
 
     def _ca_certificate(self, integration: Integration) -> str:
         """The CA's certificate and then any others. It is looked up now, before any key is created."""
-        source, connection = self.options.certificates, self.connection
+        source = self.options.certificates
+        connection = self.connection
         if not integration.server_names:
             raise UsageError(
                 "--ca-key", "it issues only server certificates", "--server-name NAME, or --csr-out FOLDER"
             )
         replicas = find_replicas(connection, "", source.ca_token) if source.ca_token else self.hsm.replicas
-        certificates, name = connection.use(KeyCertificates), KeyName.parse(source.ca_key)
+        certificates = connection.use(KeyCertificates)
+        name = KeyName.parse(source.ca_key)
         if source.ca_certificate:
             pem = self._pem("--ca-cert", source.ca_certificate)
             _, own = certificates.of_key(replicas, name, KeyFormats().certificates(pem.encode()), seconds=SECONDS)
@@ -250,14 +252,18 @@ class ServiceKeyStep:
 
     def _signed_by_ca(self, ca_key: str) -> bytes:
         """The key of the CA is used as the crypto user of the context."""
-        inputs, issuer = self._inputs, self.connection.use(CertificateIssuer)
+        inputs = self._inputs
+        issuer = self.connection.use(CertificateIssuer)
         replicas = find_replicas(self.connection, "", inputs.ca_token) if inputs.ca_token else self.hsm.replicas
-        name, order = KeyName.parse(ca_key), CertificateOrder(days=inputs.days)
+        name = KeyName.parse(ca_key)
+        order = CertificateOrder(days=inputs.days)
         ca_file = (inputs.ca_certificate or "").encode()
         return issuer.issue(replicas, name, self._request(), order, ca_file=ca_file, seconds=SECONDS).chain
 
     def _self_signed(self) -> bytes:
-        hsm, name, days = self.hsm, name_of(self._key), self._inputs.days
+        hsm = self.hsm
+        name = name_of(self._key)
+        days = self._inputs.days
         return hsm.certificates.self_signed(
             hsm.replicas, name, self._subject, "sha256", days, ca=False, seconds=SECONDS
         )

@@ -84,7 +84,9 @@ class IntegrationPlans(Service):
             keys = KeyPlanner(self.connection, open_keys(self.connection, integration, options.password_file), options)
             integration = keys.with_keys(_logged_in(integration, keys.hsm))
             change = IntegrationChange(integration=integration, before=before, password_file=options.password_file)
-            return self._requests(change, keys) if options.certificates.csr_folder else self._set_up(change, keys, host)
+            if options.certificates.csr_folder:
+                return self._requests(change, keys)
+            return self._set_up(change, keys, host)
 
     def remove(self, name: str, host_name: str) -> Plan:
         """Plan to take back everything that hsmctl wrote on the host. The HSM is not asked."""
@@ -107,7 +109,8 @@ class IntegrationPlans(Service):
     ) -> Integration:
         """The integration with its token, and with what the host has."""
         moved = bool(before is None or options.cluster or options.token)
-        one, software = with_product(self._placed(one, options) if moved else one, host), host.software()
+        one = with_product(self._placed(one, options) if moved else one, host)
+        software = host.software()
         if one.token and one.product is not Product.ORACLE:
             names = (*one.token_variables, *configured_values(self.connection, one))
             one = replace(one, token_variables=tuple(dict.fromkeys(names)))
@@ -122,7 +125,8 @@ class IntegrationPlans(Service):
         token = entry.name if isinstance(entry, TokenEntry) else ""
         if (replica.cluster_id or token) == (one.cluster_id or one.token):
             return one
-        user, module = options.crypto_user or entry.user, options.module
+        user = options.crypto_user or entry.user
+        module = options.module
         one = replace(one, cluster_id=replica.cluster_id, token=token, crypto_user=user, module=module, token_slot=None)
         one = replace(one, token_variables=())
         if not isinstance(entry, TokenEntry):
@@ -138,7 +142,8 @@ class IntegrationPlans(Service):
         return PlannedIntegration(self._plan(title, change, keys.steps(one), keys.preconditions(one), [later]))
 
     def _set_up(self, change: IntegrationChange, keys: KeyPlanner, host: ServiceHost) -> PlannedIntegration:
-        service, one = host.service(change.integration), change.integration
+        service = host.service(change.integration)
+        one = change.integration
         _check_service(one, service)
         one = one if change.before else replace(one, started=not service.processes)
         values = token_values(self.connection, host, one)
@@ -211,12 +216,14 @@ class IntegrationPlans(Service):
 def _uses(step: Step, found: StepResults) -> Uses:
     """Certificates are in the plan. A cluster is found by its id, whatever the name of its token."""
     change = IntegrationChange.of(step, found)
-    one, logs_in = change.integration, step.action in _WITH_LOGIN and not change.removes
+    one = change.integration
+    logs_in = step.action in _WITH_LOGIN and not change.removes
     token = one.token if logs_in and not one.cluster_id else ""
     path = ca_token = ""
     if step.action in (IntegrationAction.REQUEST_CERTIFICATE, IntegrationAction.ISSUE_CERTIFICATE):
         inputs = ServiceCertificateInputs.of(step.inputs)
-        path, ca_token = inputs.path or "", inputs.ca_token or ""
+        path = inputs.path or ""
+        ca_token = inputs.ca_token or ""
     return Uses(
         files=(change.password_file if logs_in else "", path),
         clients=(one.host,) if step.action in HOST_STEPS else (),
@@ -227,7 +234,8 @@ def _uses(step: Step, found: StepResults) -> Uses:
 def _wanted(options: IntegrationOptions, before: Integration | None) -> Integration:
     """The record with the values of the options."""
     one = before or _new(options)
-    unit, home = options.unit.removesuffix(".service"), options.home.rstrip("/")
+    unit = options.unit.removesuffix(".service")
+    home = options.home.rstrip("/")
     if before and any(
         new and new != old for new, old in ((options.product, one.product), (unit, one.unit), (home, one.home))
     ):

@@ -28,7 +28,8 @@ class IntegrationRecords(Service):
 
     def list(self, hosts: Sequence[str] = (), *, seconds: float = 30.0) -> IntegrationListing:
         """The integrations on these hosts, or on all."""
-        names, clock = tuple(dict.fromkeys(hosts)) or self._names(), self.clock
+        names = tuple(dict.fromkeys(hosts)) or self._names()
+        clock = self.clock
         outcomes = dict(each(names, self._read, clock=clock, deadline=clock.monotonic() + seconds))
         ordered = [(name, outcomes[name]) for name in names]
         return IntegrationListing(
@@ -56,7 +57,9 @@ class IntegrationRecords(Service):
         if not names:
             hint = ADD_CLIENT
             raise Conflict("no client host", "integrations run on client hosts", hint)
-        return names[:1] if self.connection.in_lab else names
+        if self.connection.in_lab:
+            return names[:1]
+        return names
 
     def _read(self, name: str) -> tuple[Integration, ...]:
         with self.use(ServiceHosts).open(name) as host:

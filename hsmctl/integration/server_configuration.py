@@ -22,7 +22,8 @@ _ASSIGNMENT = re.compile(r"""^[ \t]*(?:export[ \t]+)?(\w+)=["']?([^"'$`\n]*)["']
 
 def other_sites(host: ServiceHost, one: Integration, installed: Integration | None) -> OtherSites:
     """What else the server serves; raises Conflict if its configuration cannot be read."""
-    files, main = _ConfigurationFiles(host, one), main_file(one)
+    files = _ConfigurationFiles(host, one)
+    main = main_file(one)
     if not files.read(main):
         raise unreadable(main, "it is missing")
     listens: list[Listener] = []
@@ -65,7 +66,9 @@ class _ConfigurationFiles:
     def variables(self) -> dict[str, str]:
         """The plain values in the file that the init script reads."""
         defaults = layout_of(self.one).defaults
-        return dict(_ASSIGNMENT.findall("".join(self.read(defaults).values()))) if defaults else {}
+        if defaults:
+            return dict(_ASSIGNMENT.findall("".join(self.read(defaults).values())))
+        return {}
 
     def of_haproxy(self) -> dict[str, str]:
         """HAProxy has no includes; its command line names files and folders."""

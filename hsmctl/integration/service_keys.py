@@ -83,7 +83,8 @@ def planned_keys(connection: Connection, change: IntegrationChange) -> ServiceKe
 
 def login_of(connection: Connection, replica: Replica, user: str, password_file: str) -> Login:
     """The login of a crypto user; raises UsageError if it would certainly be refused."""
-    own, prompt = connection.login_entry(replica).user, Prompt(PromptKind.PASSWORD, user)
+    own = connection.login_entry(replica).user
+    prompt = Prompt(PromptKind.PASSWORD, user)
     if user == own:
         return connection.login(replica)
     if not own:
@@ -146,7 +147,8 @@ class ServiceKeys:
 
     def generate(self, key: ServiceKey) -> None:
         """Create a key pair that can only sign and cannot be exported."""
-        kind, identity = KeyKind(key.kind), key.identity
+        kind = KeyKind(key.kind)
+        identity = key.identity
         attributes = attributes_for(kind, Purpose.TLS, {})
         attributes["private"]["sensitive"] = True
         size = key.algorithm[len(kind) + 1 :]

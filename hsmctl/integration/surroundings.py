@@ -40,7 +40,8 @@ class Surroundings:
 
     def needed_files(self) -> list[str]:
         """The files that every worker reads when it loads the library."""
-        one, files = self.integration, [self.integration.module]
+        one = self.integration
+        files = [self.integration.module]
         for component in self.connection.clients.look(one.host).components if one.on_cloudhsm else ():
             entry = component.configuration and component.configuration.of(one.cluster_id)
             if entry and component.name == NEEDS[one.library].component:
@@ -51,7 +52,8 @@ class Surroundings:
         one = self.integration
         if not one.cluster_id:
             return
-        cluster, component = self.connection.account.cluster(one.cluster_id), NEEDS[one.library].component
+        cluster = self.connection.account.cluster(one.cluster_id)
+        component = NEEDS[one.library].component
         yield cluster_finding(cluster)
         if not one.on_cloudhsm:
             return
@@ -73,7 +75,9 @@ class Surroundings:
         yield from wrong or [ok("client", f"{component} is configured for {cluster.cluster_id}")]
 
     def _oracle(self) -> Iterator[Finding]:
-        one, files, sqlnet = self.integration, self.host.files, oracle.sqlnet_file(self.integration)
+        one = self.integration
+        files = self.host.files
+        sqlnet = oracle.sqlnet_file(self.integration)
         yield oracle.release_finding(one.home, files.find(f"{one.home}/lib", "libclntsh.so.*"))
         yield oracle.folder_finding(one, files.find(oracle.LIBRARY_FOLDER, "*"))
         yield oracle.wallet_finding(one, files.read([sqlnet]).get(sqlnet, HostFile()).content)

@@ -17,7 +17,9 @@ from hsmctl.integration.rules.plain_text import assigned
 def stored_values(host: ServiceHost, one: Integration) -> dict[str, str]:
     """The values in the integration's private file on the host."""
     path = one.path("environment")
-    return assigned(host.files.read([path]).get(path, HostFile()).content) if one.token_variables else {}
+    if one.token_variables:
+        return assigned(host.files.read([path]).get(path, HostFile()).content)
+    return {}
 
 
 def configured_values(connection: Connection, one: Integration) -> dict[str, str]:

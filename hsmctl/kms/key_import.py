@@ -94,14 +94,16 @@ class KmsImport(Service):
             key = find_one(token, name, (ObjectClass.SECRET, ObjectClass.PRIVATE), replica.name)
             key_spec(key)
             hash_name = oaep_hash(token.objects.describe())
-            public, inputs = self._public(token, key), self._planned.inputs(replica, token)
+            public = self._public(token, key)
+            inputs = self._planned.inputs(replica, token)
             return ImportSource(replica=replica, key=key, hash=hash_name, public=public, token=inputs)
 
         return self.connection.token_opener.look(replicas, seconds, look)
 
     def into_new(self, source: ImportSource, new: NewKmsKey, purpose: str | None, expires: datetime | None) -> Plan:
         """Create a KMS key and import the key into it."""
-        key, replica = source.key, source.replica
+        key = source.key
+        replica = source.replica
         description = new.description or f"{key.identity} of {replica.cluster_id or replica.name}"
         new = replace(new, spec=key_spec(key), usage=key_usage(key, purpose), description=description)
         steps = (*self.use(KmsKeys).creation_steps(new), *_import_steps(source, expires, None))
@@ -136,7 +138,8 @@ class KmsImport(Service):
     ) -> Plan:
         key = source.key
         check_expiry(expires, self.clock.now())
-        title, warnings = f"import {key.identity} into {name}", tuple(_warnings(key, expires))
+        title = f"import {key.identity} into {name}"
+        warnings = tuple(_warnings(key, expires))
         return self.connection.plan(
             "kms", title, None, steps, (can_be_wrapped(key),), subject=subject, warnings=warnings
         )
@@ -147,11 +150,16 @@ class KmsImport(Service):
 
         halves = group_of(key, token.inventory().keys).public if key.key_type == "EC" else ()
         shows = (key,) if key.key_type == "RSA" else halves
-        return KeyFormats().public(shows[0], token.objects.values(shows[0]), "der") if len(shows) == 1 else b""
+        if len(shows) == 1:
+            return KeyFormats().public(shows[0], token.objects.values(shows[0]), "der")
+        return b""
 
     def _import(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        key_id, inputs, key = key_id_of(step, found), ImportInputs.of(step.inputs), key_of_inputs(step.inputs)
-        kms, when_visible = self.use(AwsKmsKeys), self.use(KmsKeys).when_visible
+        key_id = key_id_of(step, found)
+        inputs = ImportInputs.of(step.inputs)
+        key = key_of_inputs(step.inputs)
+        kms = self.use(AwsKmsKeys)
+        when_visible = self.use(KmsKeys).when_visible
         parameters = yield from when_visible(partial(kms.import_parameters, algorithm=inputs.algorithm), step, found)
         yield f"wrapping the key on {inputs.on}"
         with self._planned.opened(step.inputs, inputs.realm, _SECONDS) as (at, token):
@@ -164,14 +172,16 @@ class KmsImport(Service):
 
     def _wrapped(self, at: Replica, token: Token, key: Key, kms: ImportParameters, hash_name: str) -> bytes:
         """The wrapped key; the temporary keys on the token are deleted, also after an interrupted run."""
-        transport, oaep = self.use(TransportKeys), Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)
+        transport = self.use(TransportKeys)
+        oaep = Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)
         transport.delete_leftovers(at, token)
         with transport.temporary(at, token) as name:
             numbers = {"modulus": kms.modulus, "public_exponent": kms.exponent}
             public = token.objects.create({**_WRAPS_ONLY, **numbers, "label": name.label, "id": name.key_id})
             if key.identity.object_class is ObjectClass.SECRET:
                 return token.uses.wrap(public, key, oaep).data
-            between, padded = transport.create_aes_key(token, name), aes_key_wrap(token.objects.describe())
+            between = transport.create_aes_key(token, name)
+            padded = aes_key_wrap(token.objects.describe())
             return token.uses.wrap(public, between, oaep).data + token.uses.wrap(between, key, padded).data
 
     def _check(self, step: Step, found: StepResults) -> Wait[StepResults]:

@@ -44,7 +44,9 @@ class KmsKeyReader(Service):
         if key is None:
             why = f"this account has none in {self.plane.region}"
             raise Conflict(f"no KMS key {reference}", why, "hsmctl kms key list")
-        return replace(key, aliases=(reference,)) if reference.startswith("alias/") else key
+        if reference.startswith("alias/"):
+            return replace(key, aliases=(reference,))
+        return key
 
     def all(self) -> tuple[Sequence[KmsKey], Mapping[str, HsmctlError]]:
         """The account's own keys by name, and the errors of those that cannot be read. KMS has no filter for them."""
@@ -97,7 +99,8 @@ class KmsKeyReader(Service):
 
     def usage(self, key: KmsKey, since: datetime) -> KmsKeyUsage:
         """The last use, and the callers since then. CloudTrail cannot be searched for the uses of one key."""
-        now, last = self.clock.now(), self.last_use(key)
+        now = self.clock.now()
+        last = self.last_use(key)
         use, unknown = (last.value, ()) if isinstance(last, Ok) else (None, (f"last use: {last.error}",))
         found = KmsKeyUsage(key=key, last_use=use, since=None, callers=(), unknown=unknown)
         since = max(since, now - _HISTORY)
@@ -121,7 +124,8 @@ class KmsKeyReader(Service):
         if cluster is None:
             return {}, f"{store.cluster_id} was deleted"
         with self.use(Admins).logged_in(access) as (console, session):
-            (keys, total), connected = session.keys(), len(console.hsms())
+            (keys, total) = session.keys()
+            connected = len(console.hsms())
         gaps = {
             f"{console.host} is connected to {counted(connected, 'HSM')} only": connected < len(cluster.active_hsms),
             f"the cluster listed {len(keys)} of {total} keys": total not in (None, len(keys)),

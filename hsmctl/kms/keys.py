@@ -244,7 +244,8 @@ class KmsKeys(Service):
 
     def _created(self, step: Step, _: StepResults) -> StepResults | None:
         """The key with the request's tag; raises Unreachable if KMS did not answer for a key that could be it."""
-        new, (keys, errors) = _new_key(step), self.use(KmsKeyReader).all()
+        new = _new_key(step)
+        (keys, errors) = self.use(KmsKeyReader).all()
         for key in keys:
             alike = key.origin in tuple(KmsOrigin) and key.description == new.description
             if alike and self._kms.tags(key.key_id).get(REQUEST_TAG) == new.tags[REQUEST_TAG]:
@@ -263,7 +264,9 @@ class KmsKeys(Service):
             every=self.connection.poll_interval,
             limit=_VISIBLE,
         )
-        return {"arn": key.arn} if key else {}
+        if key:
+            return {"arn": key.arn}
+        return {}
 
     def _name(self, step: Step, found: StepResults) -> Wait[StepResults]:
         return self._call(partial(self._kms.create_alias, AliasInputs.of(step.inputs).alias), step, found)

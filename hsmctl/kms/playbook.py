@@ -19,7 +19,8 @@ class KmsSteps(Service):
 
     def playbook(self) -> Playbook:
         """The steps of one plan; the password of kmsuser that they set is forgotten with them."""
-        stores, keys = self.use(KeyStores), self.use(KmsKeys)
+        stores = self.use(KeyStores)
+        keys = self.use(KmsKeys)
 
         @contextmanager
         def looking() -> Iterator[Mapping[str, Reader]]:

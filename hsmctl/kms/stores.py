@@ -67,7 +67,8 @@ _LIMIT = timedelta(minutes=30)
 """How long to wait for a state; AWS says that connecting takes up to 20 minutes."""
 _ERROR_RECORD = "key-store-error"
 _SET_PASSWORD = f"set the password of {KMS_USER}; create the user where it is missing"
-_UPDATE, _DESCRIBE = "kms:UpdateCustomKeyStore", "kms:DescribeCustomKeyStores"
+_UPDATE = "kms:UpdateCustomKeyStore"
+_DESCRIBE = "kms:DescribeCustomKeyStores"
 
 NewPasswords = dict[str, Secret]
 """The passwords of kmsuser that one operation has set and not yet given to KMS, by cluster."""
@@ -317,7 +318,8 @@ class KeyStores(Service):
     def _can_move(self, store: KeyStore, to: Cluster) -> Iterator[Precondition]:
         """The new cluster is a clone of the old one, and its backup is younger than all keys, as far as both exist."""
         if old := self._checks.cluster(store):
-            what, fix = f"{to.cluster_id} is a clone of {old.cluster_id}", f"hsmctl backup list {old.cluster_id}"
+            what = f"{to.cluster_id} is a clone of {old.cluster_id}"
+            fix = f"hsmctl backup list {old.cluster_id}"
             yield Precondition(
                 what=what,
                 problem=f"{to.cluster_id} is not a clone of {old.cluster_id}",
@@ -356,7 +358,9 @@ class KeyStores(Service):
 
     def _set_password(self, passwords: NewPasswords, step: Step, _: StepResults) -> Wait[StepResults]:
         planned = AdminAccess.of(step.inputs)
-        cluster_id, host, role = planned.cluster_id, planned.host, Role.CRYPTO_USER
+        cluster_id = planned.cluster_id
+        host = planned.host
+        role = Role.CRYPTO_USER
         # A resumed operation comes here from a later step, which does not have these preconditions.
         access = AdminAccess(cluster_id=cluster_id, host=host)
         for precondition in self.use(ChangePreconditions).preconditions(access, ChangeEffects(user=KMS_USER)):
@@ -407,7 +411,8 @@ class KeyStores(Service):
         return passwords.pop(cluster_id)
 
     def _create(self, passwords: NewPasswords, step: Step, _: StepResults) -> Wait[StepResults]:
-        new, cluster_id = NewStoreInputs.of(step.inputs), AdminAccess.of(step.inputs).cluster_id
+        new = NewStoreInputs.of(step.inputs)
+        cluster_id = AdminAccess.of(step.inputs).cluster_id
         password = yield from self._password(passwords, step)
         return _new_store(new.name, self._changes.create(new.name, cluster_id, new.anchor, password))
 
@@ -502,7 +507,8 @@ def create_step(name: str, anchor: str, access: AdminAccess, *, typed: bool) -> 
 
 def give_password_step(store: KeyStore, access: AdminAccess, *, typed: bool) -> Step:
     """Give KMS the password that is typed or was just set."""
-    says, inputs = f"give KMS the password of {KMS_USER}", PasswordInputs(typed="yes" if typed else "")
+    says = f"give KMS the password of {KMS_USER}"
+    inputs = PasswordInputs(typed="yes" if typed else "")
     return _step(KmsAction.GIVE_PASSWORD, says, store, _UPDATE, access, inputs)
 
 
@@ -556,7 +562,9 @@ def _store_id(step: Step) -> str:
 
 def _password_uses(step: Step, found: StepResults) -> Uses:
     """A resumed step sets the password again, unless it is typed."""
-    return Uses() if PasswordInputs.of(step.inputs).typed else admin_uses(step, found)
+    if PasswordInputs.of(step.inputs).typed:
+        return Uses()
+    return admin_uses(step, found)
 
 
 def _wait_step(store: KeyStore, state: str, says: str) -> Step:

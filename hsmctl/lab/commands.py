@@ -233,7 +233,9 @@ def _first_line(supervisor: subprocess.Popen[bytes]) -> bytes:
         raise AssertionError("the supervisor was started without a pipe")
     with supervisor.stdout as answers:
         readable, _, _ = select.select([answers], [], [], _START_SECONDS)
-        return answers.readline() if readable else b""
+        if readable:
+            return answers.readline()
+        return b""
 
 
 def _with_memory(node: Mapping[str, Any]) -> dict[str, Any]:
@@ -247,7 +249,9 @@ def _pss_kib(pid: int) -> int | None:
     except OSError:
         return None
     line = next((line for line in text.splitlines() if line.startswith("Pss:")), None)
-    return int(line.split()[1]) if line else None
+    if line:
+        return int(line.split()[1])
+    return None
 
 
 def _stopped_nodes(lab: LabFolder) -> list[dict[str, Any]]:
@@ -255,7 +259,8 @@ def _stopped_nodes(lab: LabFolder) -> list[dict[str, Any]]:
     from hsmctl.lab.hsm.managed_hsm import ManagedHsm
     from hsmctl.lab.hsm.record import NodeRecord
 
-    active, found = ActiveFaults(lab.faults), []
+    active = ActiveFaults(lab.faults)
+    found = []
     for path in sorted(lab.nodes.glob("*/node.json")):
         hsm = ManagedHsm(NodeRecord.read(NodeFolder(path.parent)).place, NodeFolder(path.parent))
         about = [fault.name for fault in active.all() if hsm.place.hsm_id in fault.hsms]

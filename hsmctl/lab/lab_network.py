@@ -75,7 +75,8 @@ class LabNetwork:
 
     def document(self) -> Document:
         """The network document with all active faults."""
-        plan, stores = self.plan, self.key_stores()
+        plan = self.plan
+        stores = self.key_stores()
         document = self._describe(plan)
         for cluster in self._clusters():
             if (store_id := stores.get(cluster.cluster_id)) and cluster.security_group in plan.groups:

@@ -105,7 +105,8 @@ class _Parts:
 
     def __init__(self, lab: LabFolder, configuration: LabConfiguration) -> None:
         active = ActiveFaults(lab.faults)
-        effects, vpc = Effects(lab, active), _vpc(configuration)
+        effects = Effects(lab, active)
+        vpc = _vpc(configuration)
         self.audit = AuditTrail(lab.audit, time.time)
         self.fleet = Fleet(lab, configuration.zones, effects, self.audit)
         self.fleet.start_all()

@@ -97,7 +97,8 @@ class SupervisorCalls:
 
     def _equip(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
         """Configure HSM addresses and customer CA on the client host."""
-        cluster_id, places = str(wanted["cluster_id"]), [hsm.place for hsm in self._fleet.hsms()]
+        cluster_id = str(wanted["cluster_id"])
+        places = [hsm.place for hsm in self._fleet.hsms()]
         addresses = sorted(place.address for place in places if place.cluster_id == cluster_id)
         authority = self._lab.ca / "customer-ca.pem"
         if addresses and authority.exists():

@@ -113,7 +113,9 @@ class LabRunner(Service):
 
     def _cluster(self, connection: Connection) -> Cluster | None:
         clusters = connection.account.clusters()
-        return clusters[0] if clusters else None
+        if clusters:
+            return clusters[0]
+        return None
 
     def _complete(self, cluster: Cluster, options: LabOptions) -> bool:
         return cluster.state is ClusterState.ACTIVE and len(cluster.active_hsms) >= options.hsms
@@ -181,7 +183,8 @@ class LabRunner(Service):
         # Each round makes a new plan from the current state, so interrupted operations are not resumed.
         for operation in connection.operations.open_on(plan):
             connection.operations.abandon(operation.operation_id, "lab up continues with a new plan")
-        said, patience = "", _PATIENCE
+        said = ""
+        patience = _PATIENCE
         usual = connection.use(AllClusterSteps).playbook()
         playbook = replace(usual, runners={**usual.runners, ClusterAction.ACTIVATE: Runner(self._activate)})
         for event in connection.operations.apply(plan, playbook):

@@ -87,7 +87,8 @@ def parse(text: str, name: str = "the scenario") -> Scenario:
     """
     document = toml_document(text, name)
     steps = document.pop("step", [])
-    title, says = str(document.pop("title", "")), str(document.pop("says", ""))
+    title = str(document.pop("title", ""))
+    says = str(document.pop("says", ""))
     if document:
         raise UsageError(name, f"unknown entry: {', '.join(document)}", _EXAMPLE)
     if not title or not isinstance(steps, list):
@@ -149,7 +150,8 @@ class Scenarios(Service):
         Raises:
             Conflict: no cluster has this HSM.
         """
-        hsm, connection = self._hsm(number), self.connection
+        hsm = self._hsm(number)
+        connection = self.connection
         there = (replica for cluster in self.account.clusters() for replica in connection.replicas(cluster))
         replica = next((replica for replica in there if replica.name == hsm), None)
         if replica is None:
@@ -233,7 +235,8 @@ def _number(table: dict[str, Any], name: str) -> float:
 
 
 def _spec(table: dict[str, Any]) -> KeySpec:
-    wanted, label = table.pop("generate"), str(table.pop("label")).encode()
+    wanted = table.pop("generate")
+    label = str(table.pop("label")).encode()
     if wanted not in set(KeyKind):
         raise ValueError(f"unknown key type {wanted!r}; known are {', '.join(KeyKind)}")
     kind = KeyKind(wanted)

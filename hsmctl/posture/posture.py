@@ -189,7 +189,9 @@ class PostureChecks(Service):
 
     def _of_account(self) -> Mapping[str, Callable[[], object]]:
         """How each fact about the account and the region is read."""
-        iam, records, vpcs = self.use(AwsAccountAccess), self.use(AwsAccountRecords), self.use(AwsVpcSettings)
+        iam = self.use(AwsAccountAccess)
+        records = self.use(AwsAccountRecords)
+        vpcs = self.use(AwsVpcSettings)
         return {
             "root": iam.root,
             "users": iam.users,
@@ -228,7 +230,8 @@ class PostureChecks(Service):
         return report
 
     def _audit_entries(self, cluster_id: str) -> Mapping[str, Sequence[AuditEntry]]:
-        log, now = self.use(AwsAuditLog), self.clock.now()
+        log = self.use(AwsAuditLog)
+        now = self.clock.now()
         since = now - timedelta(days=1)
         hsms = tuple(log.streams(cluster_id, since))
         found = in_batches(self.connection, hsms, lambda hsm: log.entries(cluster_id, hsm, since, now))
@@ -255,7 +258,8 @@ class PostureChecks(Service):
         others = [region for region in self.aws.regions() if region != here]
         found: list[Backup] = []
         unread: dict[str, str] = {}
-        read, denied = list[str](), list[str]()
+        read = list[str]()
+        denied = list[str]()
         for region, outcome in each(
             others,
             lambda region: self.aws.plane_in(region, 1).backups(),

@@ -24,7 +24,8 @@ from hsmctl.recovery.timed_reads import TimedReads
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
-_NOW, _PAST = timedelta(minutes=15), timedelta(days=90)
+_NOW = timedelta(minutes=15)
+_PAST = timedelta(days=90)
 _FEWER_KEYS = "delete keys that are not needed, or use a second cluster"
 
 Measure = Callable[[Cluster, LimitUse], LimitUse]
@@ -91,9 +92,12 @@ class Capacities(Service):
             console.login(login, Role.CRYPTO_USER) as session,
         ):
             keys = [key for key in session.keys()[0] if key.token]
-        seen, hidden = sum(key.object_class in ("private-key", "public-key") for key in keys), max(0, total - len(keys))
+        seen = sum(key.object_class in ("private-key", "public-key") for key in keys)
+        hidden = max(0, total - len(keys))
         use = measured(replace(base, note=f"lower bound ({hidden:,} keys are not visible)" if hidden else ""), seen)
-        return replace(use, level=UNKNOWN) if use.level is OK and measured(base, seen + hidden).level is not OK else use
+        if use.level is OK and measured(base, seen + hidden).level is not OK:
+            return replace(use, level=UNKNOWN)
+        return use
 
     def _region_hsms(self, cluster: Cluster, base: LimitUse) -> LimitUse:
         used = sum(len(existing_hsms(each)) for each in self.plane.clusters())
@@ -108,7 +112,9 @@ def _of_quota(base: LimitUse, used: int, quota: Quota) -> LimitUse:
     """A full quota stops nothing that runs, and it can be raised, so it is only a warning."""
     note = "AWS default; could not read the account's quota" if quota.documented else ""
     use = measured(replace(base, limit=quota.value, note=note), used)
-    return use if use.level is OK else replace(use, level=UNKNOWN if quota.documented else WARN)
+    if use.level is OK:
+        return use
+    return replace(use, level=UNKNOWN if quota.documented else WARN)
 
 
 def _settled(base: LimitUse, outcome: Outcome[LimitUse]) -> LimitUse:

@@ -97,7 +97,9 @@ class DrillReader(Service):
         if not client.families:
             addresses = self.use(AwsClusterGroups).addresses(self.account.region, source)
             return tuple(f"{address}/32" for address in addresses)
-        return (str(client.cidr or f"{client.address}/32"),) if client.families == (4,) else ()
+        if client.families == (4,):
+            return (str(client.cidr or f"{client.address}/32"),)
+        return ()
 
 
 def _configured(state: ClientState) -> tuple[ConfiguredCluster, ...]:
@@ -112,7 +114,9 @@ def _index_of(state: ClientState, source: str) -> int:
         why = "a drill takes the customer CA and the client certificate from the configuration of cloudhsm-cli"
         hint = f"hsmctl client configure {shell_word(state.host)}, or choose another --client"
         raise Conflict(f"{source} is not configured on {state.host}", why, hint)
-    return ids.index(source) if source in ids else 0
+    if source in ids:
+        return ids.index(source)
+    return 0
 
 
 def _check_can_add(state: ClientState) -> None:

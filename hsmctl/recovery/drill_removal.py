@@ -61,7 +61,9 @@ class DrillRemoval(Service):
 
     def _hsms(self, inputs: DrillInputs, cluster_id: str) -> str:
         cluster = self._checked(inputs, cluster_id)
-        return self._delete_hsms(cluster) if cluster else ""
+        if cluster:
+            return self._delete_hsms(cluster)
+        return ""
 
     def _delete_hsms(self, cluster: Cluster) -> str:
         for hsm in existing_hsms(cluster):
@@ -79,7 +81,8 @@ class DrillRemoval(Service):
 
     def _backups(self, inputs: DrillInputs, cluster_id: str) -> str:
         """AWS never deletes the last backup of a cluster itself, and these hold every key."""
-        every, source = self.plane.backups(), inputs.source
+        every = self.plane.backups()
+        source = inputs.source
         own = own_backups(every, cluster_id, inputs.backup)
         if own and not ready_backups(every, source):
             why = f"{source} no longer has a READY backup, so this may be the last copy of its keys"

@@ -94,7 +94,9 @@ class Drills(Service):
         Raises:
             Conflict: there is no fitting manifest, subnet or client host, or the backup is not READY.
         """
-        source, drill, clusters = origin(backup), secrets.token_hex(8), self.plane.clusters()
+        source = origin(backup)
+        drill = secrets.token_hex(8)
+        clusters = self.plane.clusters()
         signed = self._manifest(backup, options)
         cluster = next((each for each in clusters if each.cluster_id == source), None)
         subnet = self._subnet(options.subnet, cluster)
@@ -176,7 +178,8 @@ class Drills(Service):
         return self.use(Clusters).plan_create(new, {SafetyCheck.ZONES: "temporary"})
 
     def _compared(self, backup: Backup, signed: VerifiedManifest) -> ComparisonInputs:
-        taken, ready = self._taken(backup), ready_backups(self.use(Backups).usable(), origin(backup))
+        taken = self._taken(backup)
+        ready = ready_backups(self.use(Backups).usable(), origin(backup))
         older = next((each.backup_id for each in ready if self._taken(each) < taken), "")
         return ComparisonInputs(
             manifest=str(signed.file), sha256=signed.digest, backup_at=taken.isoformat(), older=older
@@ -251,10 +254,13 @@ class Drills(Service):
 
     def _recorded(self, step: Step, _: StepResults) -> StepResults | None:
         result = self._result_of(step)
-        return {"result": str(result)} if result else None
+        if result:
+            return {"result": str(result)}
+        return None
 
     def _read(self, step: Step, base: DrillResult) -> Wait[DrillResult]:
-        client, cluster = DrillHostInputs.of(step.inputs), self.account.cluster(base.temporary_cluster)
+        client = DrillHostInputs.of(step.inputs)
+        cluster = self.account.cluster(base.temporary_cluster)
         manifest = read_manifest(Path(base.manifest), base.manifest_sha256)
         yield f"running cloudhsm-cli on {client.host}"
         restored = self.use(DrillReader).read(client.host, cluster, base.cluster_id, own_file=bool(client.own_file))
@@ -270,7 +276,8 @@ class Drills(Service):
             samples = self.use(AwsMetrics).samples(cluster.cluster_id, ids, KEY_METRIC, _COUNT_LIMIT)
             return [values[-1].value for values in samples.values() if values]
 
-        says, every = "waiting for CloudWatch to count the keys of other users", self.connection.poll_interval
+        says = "waiting for CloudWatch to count the keys of other users"
+        every = self.connection.poll_interval
         try:
             counts = yield from until(look, bool, lambda _: says, clock=self.clock, every=every, limit=_COUNT_LIMIT)
         except HsmctlError:
@@ -317,7 +324,9 @@ def _on_temporary(runner: Runner) -> Runner:
         return {TEMPORARY if name == "cluster_id" else name: value for name, value in news.items()}
 
     def look(step: Step, found: StepResults) -> StepResults | None:
-        return runner.look(step, known(step, found)) if runner.look else None
+        if runner.look:
+            return runner.look(step, known(step, found))
+        return None
 
     return Runner(run, look, late=runner.late, uses=runner.uses)
 
@@ -343,7 +352,8 @@ def _going_on(runner: Runner, after: type[HsmctlError] = HsmctlError) -> Runner:
 
 def _begun(step: Step, temporary: str, now: datetime) -> DrillResult:
     """A result without a verdict, with the next step for a bad backup."""
-    inputs, compared = DrillInputs.of(step.inputs), ComparisonInputs.of(step.inputs)
+    inputs = DrillInputs.of(step.inputs)
+    compared = ComparisonInputs.of(step.inputs)
     older = compared.older
     return DrillResult(
         drill_id=inputs.drill,

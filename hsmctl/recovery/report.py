@@ -33,9 +33,11 @@ class RecoveryReports(Service):
         self, cluster: Cluster, *, seconds: float, region: str | None = None, most: timedelta = PROOF_AGE
     ) -> RecoveryReport:
         """The report on a cluster; `region` is the one that should take over, `most` the maximum age of a proof."""
-        reads, search = TimedReads(self.clock, seconds), TimedReads(self.clock, seconds / 2)
+        reads = TimedReads(self.clock, seconds)
+        search = TimedReads(self.clock, seconds / 2)
         searching = search.start_each(self._others(region), partial(self._region, cluster))
-        backups, drills = self.plane.backups(), self._drills(cluster.cluster_id)
+        backups = self.plane.backups()
+        drills = self._drills(cluster.cluster_id)
         past = self.use(Backups).drills()
         home = tuple(self._home(cluster, backups, drills, past, most, reads))
         usable = ready_backups(without_failed(backups, past), cluster.cluster_id)
@@ -60,7 +62,9 @@ class RecoveryReports(Service):
         if wanted is not None and wanted not in others:
             why = "it is not another region of this account with CloudHSM"
             raise UsageError(f"--to {wanted}", why, f"choose one of: {', '.join(others) or 'none'}")
-        return [wanted] if wanted else others
+        if wanted:
+            return [wanted]
+        return others
 
     def _region(self, cluster: Cluster, name: str) -> StandbyRegion:
         plane = self.aws.plane_in(name, tries=2)
@@ -80,7 +84,9 @@ class RecoveryReports(Service):
         most: timedelta,
         reads: TimedReads,
     ) -> Iterator[RecoveryFinding]:
-        name, now, operations = cluster.cluster_id, self.clock.now(), self.connection.operations.all()
+        name = cluster.cluster_id
+        now = self.clock.now()
+        operations = self.connection.operations.all()
         left = [each for each in leftovers(self.plane.clusters(), backups, operations) if each.source == name]
         running = [each.operation_id for each in operations if self.connection.operations.holder(each)]
         yield from proof.of_leftovers(left, running)

@@ -46,7 +46,8 @@ class WhatIfs(Service):
         )
 
     def _unhealthy(self, cluster: Cluster) -> frozenset[str]:
-        ids, checks = [hsm.hsm_id for hsm in cluster.active_hsms], self.use(SafetyChecks)
+        ids = [hsm.hsm_id for hsm in cluster.active_hsms]
+        checks = self.use(SafetyChecks)
         samples = self.use(AwsMetrics).samples(cluster.cluster_id, ids, UNHEALTHY, checks.span) if ids else {}
         return frozenset(name for name, values in samples.items() if values and values[-1].value)
 
@@ -66,7 +67,8 @@ class WhatIfs(Service):
         families = dict.fromkeys(family for client in clients.values() for family in client.families or (4,))
         ends = Endpoints(cluster=cluster, clients=tuple(clients.values()), families=tuple(families))
         inquiry = load(self.use(NetCollector).collect(ends).document)
-        pairs, snapshot = explain(inquiry).pairs, inquiry.snapshot
+        pairs = explain(inquiry).pairs
+        snapshot = inquiry.snapshot
         zones = {zone: hsm.zone for hsm in cluster.hsms if (zone := _zone_id(locate_hsm(snapshot, hsm, 4)))}
         return {name: _place(client, snapshot, zones, pairs) for name, client in clients.items()}
 

@@ -22,7 +22,8 @@ PAUSE_SECONDS = 10.0
 """A bucket that did not answer is not asked for this long, so that a command waits for it only once."""
 _OFFLINE_UNTIL = "offline until"
 _OFFLINE_HINT = "try again; in an emergency tell your team, then: hsmctl team offline --reason TEXT"
-_BATCH, _BATCH_SECONDS = 200, 120.0
+_BATCH = 200
+_BATCH_SECONDS = 120.0
 
 _logger = logging.getLogger("hsmctl.team")
 
@@ -66,7 +67,8 @@ class BucketAccess:
     def batches(self, keys: Sequence[str]) -> Iterator[dict[str, BucketObject]]:
         """The objects that exist, read in parallel, in batches that follow the order of the keys."""
         for start in range(0, len(keys), _BATCH):
-            deadline, found = self._clock.monotonic() + _BATCH_SECONDS, {}
+            deadline = self._clock.monotonic() + _BATCH_SECONDS
+            found = {}
             for key, outcome in each(keys[start : start + _BATCH], self.get, clock=self._clock, deadline=deadline):
                 if isinstance(outcome, Failed):
                     raise outcome.error

@@ -103,7 +103,8 @@ class EntryLog:
     def verify(self) -> Chain:
         """All entries, read again from the bucket; differences from this machine's copy are problems too."""
         with self._lock:
-            copied, found = self._chain, _chain_of(self._read_all())
+            copied = self._chain
+            found = _chain_of(self._read_all())
             found.problems = copied.lost_in(found) | found.problems
             return found
 
@@ -125,7 +126,8 @@ class EntryLog:
         return self._loaded
 
     def _put(self, entry: SharedEntry) -> bool:
-        key, body = entry_key(self._chain.last + 1), self._chain.linked(entry).encoded()
+        key = entry_key(self._chain.last + 1)
+        body = self._chain.linked(entry).encoded()
         version = self._bucket.put(key, body, None)
         if version:
             self._keep({key: BucketObject(body, version, timedelta())})

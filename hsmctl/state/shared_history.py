@@ -44,7 +44,8 @@ class SharedHistory:
 
     def checks(self, scope: str | None, since: datetime) -> tuple[PastCheck, ...]:
         """The checks of a scope, or of all scopes, oldest first."""
-        pattern, first = f"{CHECKS}*/{scope_file(scope)}", day_folder(since)
+        pattern = f"{CHECKS}*/{scope_file(scope)}"
+        first = day_folder(since)
         with self._bucket.optional(OUT_OF_DATE):
             self._pull(pattern, first)
         shared = [check for key, body in self._copy.bodies(pattern, first).items() for check in _readable(key, body)]
@@ -90,7 +91,8 @@ class SharedHistory:
         raise Unreachable(f"{self._bucket.url}/{key}", "too many machines are writing to it", "try again")
 
     def _pull(self, pattern: str, first: str) -> None:
-        listed, copied = self._listing(first), self._copy.versions(pattern)
+        listed = self._listing(first)
+        copied = self._copy.versions(pattern)
         for batch in self._bucket.batches([key for key in matching(listed, pattern) if listed[key] != copied.get(key)]):
             self._copy.keep(batch)
 

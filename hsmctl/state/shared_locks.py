@@ -89,7 +89,9 @@ class HeldLease:
     def _how_lost(self, there: Lease | None) -> str:
         if there is None:
             return "it was deleted"
-        return there.ended if there.lease_id == self._lease.lease_id else f"{there} has taken it"
+        if there.lease_id == self._lease.lease_id:
+            return there.ended
+        return f"{there} has taken it"
 
     def _busy(self, there: Lease, found: BucketObject) -> Conflict:
         unlock = f"hsmctl team unlock {shell_word(self._target)} --reason TEXT"
@@ -176,7 +178,8 @@ class SharedLocks:
         return self._lock(name, found)
 
     def _new_lease(self) -> Lease:
-        machine, now = self.journal.machine(), self.clock.now()
+        machine = self.journal.machine()
+        now = self.clock.now()
         return Lease(lease_id=token_hex(16), owner=self.user(), machine=machine, pid=os.getpid(), since=now)
 
     def _lock(self, name: str, found: BucketObject) -> TeamLock:

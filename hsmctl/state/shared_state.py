@@ -36,9 +36,12 @@ class SharedState:
 
     def __init__(self, context: Context, local: LocalState, bucket: Bucket, aws: Callable[[], Aws]) -> None:
         """Nothing is read yet. `aws` is asked only to find out which of this machine's records join."""
-        self._context, self._local, self._aws = context, local, aws
+        self._context = context
+        self._local = local
+        self._aws = aws
         self._joining = Lock()
-        url, clock = str(context.state), local.clock
+        url = str(context.state)
+        clock = local.clock
         # Every lab has a bucket of the same name, and an access key of its own.
         self.copy = StateCopy(local.folder / "team" / f"{_short_hash(url, context.access_key_id)}.sqlite")
         self.bucket = BucketAccess(url, bucket, self.copy, clock)
@@ -63,7 +66,8 @@ class SharedState:
         """Queue what this machine has stored alone; again whenever its own journal has grown."""
         note = f"joined {self._context.name} {self._context.region}"
         with self._joining:
-            before, size = self.copy.note(note), str(self._local.journal.size())
+            before = self.copy.note(note)
+            size = str(self._local.journal.size())
             if before != size:
                 self._queue_own(with_checks=not before)
                 self.copy.set_note(note, size)
@@ -96,7 +100,8 @@ class SharedState:
                 self._local.journal.append("operation-abandoned", {"operation": each.operation_id, **moved})
 
     def _names(self) -> ContextNames:
-        context, aws = self._context, self._aws()
+        context = self._context
+        aws = self._aws()
         names = {*context.clusters, *(name for token in context.tokens for name in (token.name, token.cluster) if name)}
         if context.account_id or context.clusters or not context.tokens:
             for cluster in aws.plane.clusters(context.clusters):

@@ -103,7 +103,8 @@ class TokenOpener:
         except DeviceError as error:
             if error.ckr not in LOST:
                 raise
-            why, fix = f"it lost two sessions in a row ({error.ckr})", f"hsmctl token list; hsmctl explain {error.ckr}"
+            why = f"it lost two sessions in a row ({error.ckr})"
+            fix = f"hsmctl token list; hsmctl explain {error.ckr}"
             raise Unreachable(f"no answer from {replica.name}", why, fix) from error
 
 
@@ -119,7 +120,9 @@ def time_share(deadline: float, clock: Clock, others: int) -> float:
     two.
     """
     left = max(0.0, deadline - clock.monotonic())
-    return left / 2 if others else left
+    if others:
+        return left / 2
+    return left
 
 
 @contextmanager
@@ -146,7 +149,9 @@ def permanent_identity(replica: Replica, token: Token) -> str:
 def exact_identity(replica: Replica, token: Token) -> str:
     """As `permanent_identity`; a token without a serial number, such as NSS, is identified by its address."""
     known = permanent_identity(replica, token)
-    return f"the address {_address_digest(replica.address)}" if known == replica.name != replica.cluster_id else known
+    if known == replica.name != replica.cluster_id:
+        return f"the address {_address_digest(replica.address)}"
+    return known
 
 
 @cache

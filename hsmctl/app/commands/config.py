@@ -80,7 +80,8 @@ def _ui_problems(ui: Ui) -> Iterator[tuple[str, str, str]]:
 
 def _variable_problems(environ: Mapping[str, str], contexts: Iterable[str]) -> Iterator[tuple[str, str, str]]:
     """What is wrong with the environment variables of hsmctl."""
-    where, context = config_path(environ), environ.get("HSMCTL_CONTEXT")
+    where = config_path(environ)
+    context = environ.get("HSMCTL_CONTEXT")
     if environ.get("HSMCTL_CONFIG") and not where.exists():
         yield "HSMCTL_CONFIG", f"there is no file {where}", "hsmctl config init"
     if context and context not in (LAB, *contexts):

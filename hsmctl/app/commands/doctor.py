@@ -54,7 +54,8 @@ _OUTCOMES = {
     FindingLevel.UNKNOWN: "not tested",
     FindingLevel.OK: "passed",
 }
-_USUAL_SECONDS, _SECONDS_TO_PRINT = 300.0, 1.0
+_USUAL_SECONDS = 300.0
+_SECONDS_TO_PRINT = 1.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -220,7 +221,8 @@ def _configuration(path: Path) -> CheckResult:
         )
     if path.stat().st_mode & (stat.S_IWGRP | stat.S_IWOTH):
         # The file can name commands that hsmctl runs.
-        says, step = f"other users can write {path}", f"chmod go-w {shell_word(path)}"
+        says = f"other users can write {path}"
+        step = f"chmod go-w {shell_word(path)}"
         return CheckResult(level=FindingLevel.BAD, what="configuration", says=says, next_step=step)
     return CheckResult(
         level=FindingLevel.OK, what="configuration", says=f"{path}: {', '.join(read(path)) or 'no context'}"
@@ -229,7 +231,8 @@ def _configuration(path: Path) -> CheckResult:
 
 def _state(session: Session) -> Iterator[CheckResult]:
     """The state folder, and each problem of its files."""
-    what, folder = "state folder", session.without_context.settings.state_folder
+    what = "state folder"
+    folder = session.without_context.settings.state_folder
     problems = _state_problems(session)
     for each in problems:
         yield CheckResult(level=FindingLevel.BAD, what=what, says=each.says, next_step=each.next_step)
@@ -243,9 +246,9 @@ def _state_problems(session: Session) -> tuple[StateProblem, ...]:
 
     without_context = session.without_context
     folder = without_context.settings.state_folder
-    return (
-        tuple(state_problems(folder, without_context.clock, partial(_read_state, session))) if folder.exists() else ()
-    )
+    if folder.exists():
+        return tuple(state_problems(folder, without_context.clock, partial(_read_state, session)))
+    return ()
 
 
 def _read_state(session: Session, path: Path) -> None:

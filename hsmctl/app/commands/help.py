@@ -80,7 +80,8 @@ def schema(folder: Path, name: str) -> str:
     Raises:
         UsageError: there is no such schema.
     """
-    known, wanted = schema_names(folder), name.removeprefix("hsmctl/")
+    known = schema_names(folder)
+    wanted = name.removeprefix("hsmctl/")
     found = [each for each in known if wanted in (each, each.partition("@")[0])]
     if not found:
         raise UsageError(f"no schema {name}", "", nearest(wanted, known) or "hsmctl help schema")

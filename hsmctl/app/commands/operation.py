@@ -124,7 +124,8 @@ def abandon(session: Session, operation: str, reason: str, break_glass: str, *, 
     The answer says what is left behind, what that costs, and which commands remove it.
     """
     begin(session, ChangeOptions(break_glass=break_glass, dry_run=dry_run))
-    connection, operations = session.connection, session.connection.operations
+    connection = session.connection
+    operations = session.connection.operations
     name = operations.find(operation).operation_id
     found = operations.open_one(name) if dry_run else operations.abandon(name, reason)
     shown = _shown(found, operations.holder(found), operations.running_elsewhere(found))
@@ -181,11 +182,15 @@ def _step(record: StepRecord) -> StepShown:
 def _state(row: OperationRow) -> str:
     if row.running_elsewhere:
         return f"running as {row.running_elsewhere}"
-    return f"running as process {row.pid}" if row.pid else row.state
+    if row.pid:
+        return f"running as process {row.pid}"
+    return row.state
 
 
 def _mark(row: OperationRow) -> Mark:
-    return Mark.PENDING if row.pid or row.running_elsewhere else OPERATIONS[row.state]
+    if row.pid or row.running_elsewhere:
+        return Mark.PENDING
+    return OPERATIONS[row.state]
 
 
 def _list_lines(rows: tuple[OperationRow, ...], page: Page) -> list[str]:

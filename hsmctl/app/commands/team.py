@@ -96,7 +96,9 @@ def machine_lines(machines: Sequence[MachineChain], page: Page) -> list[str]:
         Column(title="BY", cell=lambda row: row.last_user),
         Column(title="SHA-256", cell=lambda row: row.sha256 or "", wide=True),
     )
-    return ["", *table(columns, machines, wide=page.wide, width=page.width)] if machines else []
+    if machines:
+        return ["", *table(columns, machines, wide=page.wide, width=page.width)]
+    return []
 
 
 def _lock_lines(locks: Sequence[TeamLock], page: Page) -> list[str]:
@@ -109,7 +111,9 @@ def _lock_lines(locks: Sequence[TeamLock], page: Page) -> list[str]:
         Column(title="AGE", cell=lambda row: age(page.now, row.since), right=True),
         Column(title="RENEWED", cell=lambda row: age(page.now, row.renewed_at), right=True),
     )
-    return ["", *table(columns, locks, wide=page.wide, width=page.width)] if locks else []
+    if locks:
+        return ["", *table(columns, locks, wide=page.wide, width=page.width)]
+    return []
 
 
 def _status_lines(status: TeamStatus, page: Page) -> Iterator[str]:

@@ -25,7 +25,8 @@ from hsmctl.cli.session import Session, split_names
 from hsmctl.cli.verb import verb
 
 _PICTURE = FileKind(mode=0o600, failure=UsageError)
-_SMALLEST, _LARGEST = 20, 500
+_SMALLEST = 20
+_LARGEST = 500
 """Smallest and largest number of columns and lines of a screenshot."""
 
 

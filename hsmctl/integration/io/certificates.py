@@ -41,7 +41,9 @@ def root_of(authorities: str, now: datetime) -> str:
 
 def chain_finding(one: Integration, key: ServiceKey, sent: str, now: datetime) -> Finding:
     """Whether clients can verify the certificates that a service sends, PEM."""
-    chain, what, its = _chain(sent + key.root, now), "chain", f"the chain of {key.label}"
+    chain = _chain(sent + key.root, now)
+    what = "chain"
+    its = f"the chain of {key.label}"
     fix = f"{one.command('apply')} --cert FILE, with the certificate and those of all its issuers"
     if fault := chain.fault(now):
         return bad(what, f"{its} is not valid: {fault}", fix)

@@ -218,4 +218,6 @@ def _socket(text: str) -> tuple[str, int]:
 
 
 def _as(user: str, *words: str) -> tuple[str, ...]:
-    return words if user == "root" else ("runuser", "-u", user, "--", *words)
+    if user == "root":
+        return words
+    return ("runuser", "-u", user, "--", *words)

@@ -53,7 +53,8 @@ class ApacheConfiguration:
         top = list(self._active([_Directive(main, 1, "include", [main])], {}, 0))
         inherited = [each for each in top if each.name in ("servername", "sslengine", _PROXY)]
         sites = [site for each in top if each.name == "<virtualhost" for site in _sites(each, inherited)]
-        serves, tls = any(each.name in _CONTENT for each in top), _tls(top)
+        serves = any(each.name in _CONTENT for each in top)
+        tls = _tls(top)
         listens = (each for each in top if each.name == "listen" and each.values)
         return sites, [replace(_listener(each, each.values[0]), site=serves or tls, tls=tls) for each in listens]
 
@@ -93,7 +94,8 @@ class ApacheConfiguration:
 
     def _holds(self, section: _Directive) -> bool | None:
         """None if only the running server knows: it can get definitions on its command line."""
-        name, wanted = section.values[0].removeprefix("!"), not section.values[0].startswith("!")
+        name = section.values[0].removeprefix("!")
+        wanted = not section.values[0].startswith("!")
         if section.name == "<ifmodule":
             return (_module(name) in self._modules) is wanted
         return wanted if section.name == "<ifdefine" and name in self.variables else None

@@ -15,7 +15,9 @@ from hsmctl.integration.rules.oracle import DATA_LOSS, MASTER_KEY
 from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.token.rules.key import text
 
-APPLIED, REMOVED, MASTER_KEY_SEEN = "integration-applied", "integration-removed", "master-key-seen"
+APPLIED = "integration-applied"
+REMOVED = "integration-removed"
+MASTER_KEY_SEEN = "master-key-seen"
 _ON_KEYS = (KeyAction.DELETE_KEY, KeyAction.CHANGE_KEY)
 _RISKY = (
     *_ON_KEYS,
@@ -67,10 +69,14 @@ def _needed(plan: Plan, step: Step, record: _Record) -> str:
     inputs = step.inputs
     if step.action in _ON_KEYS:
         used = [inputs.get("label"), inputs.get("id")] in record.get("keys", ())
-        return f"uses the key {text(bytes.fromhex(inputs['label']))}" if used else ""
+        if used:
+            return f"uses the key {text(bytes.fromhex(inputs['label']))}"
+        return ""
     if step.action == BackupAction.DELETE_BACKUP:
         is_database = record.get("product") == Product.ORACLE and record.get("cluster_id")
-        return f"has its master keys in the backups of {record['cluster_id']}" if is_database else ""
+        if is_database:
+            return f"has its master keys in the backups of {record['cluster_id']}"
+        return ""
     if plan.cluster_id != record.get("cluster_id"):
         return ""
     if step.action == ClusterAction.DELETE_CLUSTER:

@@ -128,7 +128,8 @@ def with_block(name: str, block: MarkedBlock, text: str, *, was_empty: bool = Fa
     place = _find(name, block.path, text) or re.search(block.before, text, re.MULTILINE)
     if place is None:
         raise Conflict(f"cannot edit {block.path}", "hsmctl finds no place for its lines", "check the file's syntax")
-    head, (begin, end) = text[: place.start()], _marks(name, block.path)
+    head = text[: place.start()]
+    (begin, end) = _marks(name, block.path)
     line_end = "\n" if head and not head.endswith("\n") else ""
     return f"{head}{line_end}{begin}\n{note}{block.content}{end}\n{text[place.end() :]}"
 
@@ -143,7 +144,9 @@ def without_block(name: str, path: str, text: str) -> str:
 def with_blank_block(name: str, path: str, text: str) -> str:
     """The text with empty lines instead of the block."""
     found = _find(name, path, text)
-    return text[: found.start()] + "\n" * found[0].count("\n") + text[found.end() :] if found else text
+    if found:
+        return text[: found.start()] + "\n" * found[0].count("\n") + text[found.end() :]
+    return text
 
 
 def _marked(name: str, block: MarkedBlock, file: HostFile | None) -> EditedFile:
@@ -154,7 +157,9 @@ def _marked(name: str, block: MarkedBlock, file: HostFile | None) -> EditedFile:
 def _unmarked(name: str, path: str, text: str) -> EditedFile | None:
     """None if the file was created for the block and has nothing else."""
     rest = without_block(name, path, text)
-    return EditedFile(rest) if rest or not text or _WAS_EMPTY in text else None
+    if rest or not text or _WAS_EMPTY in text:
+        return EditedFile(rest)
+    return None
 
 
 def _is_there(change: OwnFile | EditedFile | None, file: HostFile | None) -> bool:

@@ -62,7 +62,9 @@ def paths_of(*integrations: Integration | None) -> list[str]:
 def own_folders(integration: Integration) -> list[str]:
     """The folders that hsmctl may have created, innermost first. They are removed when they are empty."""
     folders = [integration.path(), FOLDER, str(PurePosixPath(FOLDER).parent), LAB_TOKENS, _drop_ins(integration)]
-    return [*folders, *oracle.FOLDERS] if integration.product is Product.ORACLE else folders
+    if integration.product is Product.ORACLE:
+        return [*folders, *oracle.FOLDERS]
+    return folders
 
 
 def foreign_files(
@@ -149,4 +151,6 @@ def _sourcing(integration: Integration) -> str:
 def _may_change(part: FilePart, file: HostFile, *, recorded: bool) -> bool:
     if file.dangling or not isinstance(part, OwnFile):
         return not file.dangling
-    return part.mark in file.content if part.mark and file.content.strip() else recorded
+    if part.mark and file.content.strip():
+        return part.mark in file.content
+    return recorded

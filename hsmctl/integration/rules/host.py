@@ -150,7 +150,9 @@ def main_file(integration: Integration) -> str:
 def configured_user(configuration: str) -> str:
     """The user of the workers in the files of NGINX, Apache or HAProxy; empty if they name none."""
     found = re.search(r"^\s*(?:[Uu]ser\s+|export APACHE_RUN_USER=)(\w[\w.-]*)", configuration, re.MULTILINE)
-    return found[1] if found else ""
+    if found:
+        return found[1]
+    return ""
 
 
 def version_of(text: str) -> tuple[int, ...]:

@@ -51,7 +51,9 @@ def _difference(part: FilePart, file: HostFile | None) -> str:
     if isinstance(part, OwnFile) and not part.derived:
         return ""
     if isinstance(part, OwnFile) and (part.secret or part.topic == "certificate"):
-        return "" if file.content == part.content else f"{part.path} differs from what hsmctl would write"
+        if file.content == part.content:
+            return ""
+        return f"{part.path} differs from what hsmctl would write"
     there = {line.strip() for line in file.content.splitlines()}
     line = next((line for line in map(str.strip, part.content.splitlines()) if line not in there), "")
     return line and _with_effect(f"{part.path} lacks '{line}'", line.split()[0], part.topic)
@@ -93,7 +95,8 @@ def access_finding(integration: Integration, closed: Sequence[str]) -> Finding:
 
 def service_finding(integration: Integration, state: ServiceState) -> Finding:
     """Whether the service runs and has loaded the library."""
-    unit, fix = integration.unit, integration.command("apply")
+    unit = integration.unit
+    fix = integration.command("apply")
     loaded = {each.has_module for each in state.processes}
     if not loaded:
         return bad("service", f"{unit} is not running", fix)
@@ -115,7 +118,8 @@ def connections_of(state: ServiceState) -> int:
 
 def limit_findings(state: ServiceState, others: int = 0) -> Iterator[Finding]:
     """Whether the limits of a cluster hold; `others` is the number of processes of its other integrations."""
-    own, fix = connections_of(state), "configure fewer worker processes"
+    own = connections_of(state)
+    fix = "configure fewer worker processes"
     beside = f", and {others:,} of other integrations" if others else ""
     says = f"{counted(own, 'connection')} of running or configured processes{beside}; the limit is {CONNECTIONS}"
     if own + others > CONNECTIONS:

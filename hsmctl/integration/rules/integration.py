@@ -153,7 +153,9 @@ class Integration:
     @property
     def lab_folder(self) -> str:
         """The folder of its copy of the lab's keys; empty if it has none."""
-        return "" if self.token or self.product is Product.ORACLE else f"{LAB_TOKENS}/{self.name}"
+        if self.token or self.product is Product.ORACLE:
+            return ""
+        return f"{LAB_TOKENS}/{self.name}"
 
     @property
     def address(self) -> str:

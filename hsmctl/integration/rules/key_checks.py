@@ -64,7 +64,8 @@ def presence_finding(identity: Identity, readings: Sequence[Reading]) -> Finding
 
 def coverage_finding(identity: Identity, reported: Sequence[ReportedKey], connected: int, active: int) -> Finding:
     """Whether cloudhsm-cli reports the key on every HSM; PKCS#11 shows a cluster as one token."""
-    coverage, hsms = {key.coverage for key in reported}, connected_hsms(connected, active)
+    coverage = {key.coverage for key in reported}
+    hsms = connected_hsms(connected, active)
     if "inconsistent" in coverage:
         return bad("coverage", f"{identity} is not on every HSM", "hsmctl sync check")
     if coverage != {"full"}:
@@ -76,11 +77,9 @@ def coverage_finding(identity: Identity, reported: Sequence[ReportedKey], connec
 
 def signing_finding(key: Key) -> Finding:
     """Whether a private key can sign, and has only ever been in the HSM."""
-    name, what, fix = (
-        key.identity,
-        "key attributes",
-        "create another key with hsmctl key generate, and apply it with --key",
-    )
+    name = key.identity
+    what = "key attributes"
+    fix = "create another key with hsmctl key generate, and apply it with --key"
     if "sign" not in key.attributes | key.unknown:
         return bad(
             what, f"{name} has no permission to sign", f"hsmctl key set {shell_word(uri_to_type(name))} sign=true"
@@ -96,8 +95,10 @@ def certificate_finding(
     integration: Integration, key: ServiceKey, certificate: ServiceCertificate, public_key: str, now: datetime
 ) -> Finding:
     """Whether a certificate belongs to the key on the HSM, is valid now, and has the names of the site."""
-    what, fix = "certificate", f"{integration.command('apply')} with --ca-key KEY, or with --csr-out and then --cert"
-    its, until = f"the certificate of {key.label}", f"{certificate.not_after:%Y-%m-%d}"
+    what = "certificate"
+    fix = f"{integration.command('apply')} with --ca-key KEY, or with --csr-out and then --cert"
+    its = f"the certificate of {key.label}"
+    until = f"{certificate.not_after:%Y-%m-%d}"
     if certificate.public_key != public_key:
         return bad(what, f"{its} ({certificate.subject}) does not match the key on the HSM", fix)
     if not certificate.not_before <= now <= certificate.not_after:

@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from hsmctl.base.errors import Conflict
 from hsmctl.base.text_format import printable
 
-ANY, ANY6 = "0.0.0.0", "::"  # noqa: S104 - nothing listens here
+ANY = "0.0.0.0"  # noqa: S104 - nothing listens here
+ANY6 = "::"
 EVERY_PORT = range(65_536)
 MAX_DEPTH = 20
 """Of files that include each other."""
@@ -119,7 +120,9 @@ def haproxy_listeners(files: Mapping[str, str], variables: Mapping[str, str]) ->
 
 def tomcat_listeners(main: str, read: ReadFiles) -> Iterator[Listener]:
     """Every connector and the shutdown port; raises Conflict if a file that server.xml includes is missing."""
-    home, files, offset = posixpath.dirname(main), dict(read(main)), 0
+    home = posixpath.dirname(main)
+    files = dict(read(main))
+    offset = 0
     properties = "".join(read(f"{home}/catalina.properties").values())
     known = dict(re.findall(r"^[ \t]*([\w.-]+)[ \t]*[=:][ \t]*(\S*)", properties, re.MULTILINE))
     for entity in re.findall(r"""<!ENTITY\s+\S+\s+SYSTEM\s+["'](?:file:(?://)?)?([^"']+)""", _bare(files[main])):

@@ -70,7 +70,9 @@ def _server(server: _Directive, body: Sequence[_Directive], read: ReadFiles, *, 
 def _spelled_out(name: str) -> tuple[str, ...]:
     if name.startswith("~"):
         return (name,)
-    return (name[1:].lower(), f"*{name.lower()}") if name.startswith(".") else (name.lower(),)
+    if name.startswith("."):
+        return (name[1:].lower(), f"*{name.lower()}")
+    return (name.lower(),)
 
 
 def _included(body: Sequence[_Directive], home: str, read: ReadFiles, depth: int = 0) -> Iterator[_Directive]:

@@ -11,7 +11,9 @@ from hsmctl.integration.rules.file_parts import OwnFile, lines
 from hsmctl.integration.rules.integration import BY_REFERENCE, HsmLibrary, Integration, Product, ServiceKey
 from hsmctl.integration.rules.plain_text import openssl_value
 
-_SEQUENCE, _VISIBLE_STRING, _UTF8_STRING = 0x30, 0x1A, 0x0C
+_SEQUENCE = 0x30
+_VISIBLE_STRING = 0x1A
+_UTF8_STRING = 0x0C
 
 
 def openssl_variables(integration: Integration, pin: str) -> Mapping[str, str]:

@@ -113,7 +113,8 @@ def check_options_fit(options: IntegrationOptions, product: Product) -> None:
 
 def _given(options: IntegrationOptions) -> Iterator[tuple[str, str, tuple[Product, ...]]]:
     """Each option that was given, with its value and the products that it is for."""
-    every, keyed = tuple(Product), (*CERTIFIED, Product.PKCS11)
+    every = tuple(Product)
+    keyed = (*CERTIFIED, Product.PKCS11)
     rows = (
         ("--listen", options.listen, SERVERS),
         ("--upstream", options.upstream, OPENSSL_SERVERS),

@@ -24,7 +24,8 @@ _HSM_WALLET = r"(?i:[ \t]*encryption_wallet_location *= *\( *source *= *\( *meth
 
 def oracle_parts(integration: Integration) -> Iterator[FilePart]:
     """The copy of the library, and the line in sqlnet.ora."""
-    path, module = library_copy(integration), integration.module
+    path = library_copy(integration)
+    module = integration.module
     yield OwnFile(path=path, topic="library", mode=0o755, owner=integration.user, derived=False, copy_of=module)
     content = lines("encryption_wallet_location=(source=(method=hsm))")
     yield MarkedBlock(path=sqlnet_file(integration), topic="configuration", content=content, disables=_HSM_WALLET)

@@ -56,7 +56,9 @@ class OtherSites:
 
     def obstacles(self) -> Iterator[Finding]:
         """Why clients would not get the site of the integration."""
-        one, path, port = self.one, site_path(self.one), self._port
+        one = self.one
+        path = site_path(self.one)
+        port = self._port
         if one.product not in (Product.NGINX, Product.APACHE):
             return
         own = [each for each in self.listeners if each.file == path and each.site]
@@ -132,7 +134,8 @@ class OtherSites:
         return any(each.file == site_path(self.one) for each in self.listeners[: self.listeners.index(other)])
 
     def _conflicts(self) -> Iterator[Finding]:
-        port, name = self._port, self.one.name
+        port = self._port
+        name = self.one.name
         for each in self._others:
             if not each.site and overlap(each.address, self._address):
                 yield bad(TOPIC, f"{each} also listens on port {port}", self._moving(each))
@@ -180,7 +183,9 @@ class OtherSites:
         return self._is_later(site) and (fnmatchcase(theirs, ours) or bool({"*", "?"} & set(theirs)))
 
     def _default_conflicts(self) -> Iterator[Finding]:
-        default, port, nginx = self._default, self._port, self.one.product is Product.NGINX
+        default = self._default
+        port = self._port
+        nginx = self.one.product is Product.NGINX
         if default is None:
             return
         if not (any(each.tls for each in self._beside) if nginx else default.tls):
@@ -207,7 +212,8 @@ class OtherSites:
         return any(port == self._port and overlap(address, self._address) for address, port in self.sockets)
 
     def _elsewhere(self, address: str) -> str:
-        taken, lines = {port for _, port in self.sockets}, (*self.listeners, *self.listens)
+        taken = {port for _, port in self.sockets}
+        lines = (*self.listeners, *self.listens)
         used = [each for each in lines if each.ports != EVERY_PORT]
         free = next(port for port in count(8443) if port not in taken and not any(each.on(port) for each in used))
         again = f"run {self.one.command('apply')}" if self.installed else "repeat the command with"
@@ -216,7 +222,8 @@ class OtherSites:
 
     def _moving(self, other: Listener) -> str:
         """How the other site gets the keys, while the site of hsmctl stays out of its way."""
-        one, file = self.one, printable(other.file)
+        one = self.one
+        file = printable(other.file)
         if one.product is Product.NGINX and other.site and other.tls:
             lines = "ssl_certificate, ssl_certificate_key, ssl_protocols and ssl_ciphers"
             edit = f"replace {lines} in {file} by 'include {one.path('tls.conf')};' and reload {one.unit}"

@@ -21,7 +21,8 @@ def check_text(one: Integration, values: Mapping[str, str]) -> None:
         why = f"the files of {one.library} cannot hold a character of this path"
         raise UsageError(f"module '{printable(one.module)}'", why, "name a link with a plain path: --module PATH")
     for name, value in values.items():
-        what, hint = f"variable '{brief(printable(name))}' of the token {one.token}", "correct its environment"
+        what = f"variable '{brief(printable(name))}' of the token {one.token}"
+        hint = "correct its environment"
         if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", name):
             raise UsageError(what, "a name can have only letters, digits and underscores", hint)
         if re.search(r"[\x00-\x08\x0b-\x1f\x7f]", value):

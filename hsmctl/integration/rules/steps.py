@@ -154,7 +154,8 @@ def _writing(integration: Integration, files: FileChanges) -> str:
 
 def _verb(change: IntegrationChange, files: FileChanges, service: ServiceState) -> str:
     """A reload keeps connections, but also the environment, the login, and the keys that the library has listed."""
-    one, before = change.integration, change.before
+    one = change.integration
+    before = change.before
     if change.removes:
         return "restart" if change.running and (service.enabled or not one.started) else "stop"
     reloads = (

@@ -41,7 +41,12 @@ def list_keys(session: Session, store: str | None, reach: AdminOptions, *, compa
     else:
         found = use(KmsKeyReader).list((one,) if one else use(AwsKeyStores).all(), imported=one is None)
     partial = found.unknown or any(entry.backing is Backing.UNKNOWN for entry in found.entries)
-    code = ExitCode.NO if any(each.problem for each in found.entries) else ExitCode.PARTIAL if partial else ExitCode.OK
+    if any(each.problem for each in found.entries):
+        code = ExitCode.NO
+    elif partial:
+        code = ExitCode.PARTIAL
+    else:
+        code = ExitCode.OK
     return session.show(LIST, found, region=session.connection.account.region, warnings=found.unknown, code=code)
 
 
@@ -54,7 +59,8 @@ def usage(session: Session, kms_key: str, since: TimeOption.Value) -> int:
 
     Exit 6 if a source, or a part of the time, could not be read.
     """
-    use, now = session.connection.use, session.connection.clock.now()
+    use = session.connection.use
+    now = session.connection.clock.now()
     if since.at(now) > now:
         raise UsageError(f"--since {instant(since.at(now))}", "it is in the future", "--since 24h")
     found = use(KmsKeyReader).usage(use(KmsKeyReader).find(kms_key), since.at(now))

@@ -37,7 +37,8 @@ def _new_key_options(function: Callable[..., int]) -> Callable[..., int]:
 
     @functools.wraps(function)
     def call(*values: object, alias: str, description: str, policy: str, tag: tuple[str, ...], **named: object) -> int:
-        alias, policy = alias and alias_name(alias), policy and _policy(Path(policy))
+        alias = alias and alias_name(alias)
+        policy = policy and _policy(Path(policy))
         new = NewKmsKey(alias=alias, description=description, policy=policy, tags=parse_tags(tag))
         return function(*values, new=new, **named)
 
@@ -96,12 +97,16 @@ def import_key(
     """
     if into is not None and (purpose or new != NewKmsKey()):
         raise UsageError("--into", "--for, --alias, --description, --policy and --tag are for new keys", "omit them")
-    use, name, end = session.connection.use, choice.key_name(key), _expiry(expires, session.connection.clock.now())
+    use = session.connection.use
+    name = choice.key_name(key)
+    end = _expiry(expires, session.connection.clock.now())
 
     def plan() -> Plan:
         target = None if into is None else use(KmsKeyReader).find(into)
         found = use(KmsImport).source(choice.single_token(name.uri), name, choice.seconds)
-        return use(KmsImport).into(found, target, end) if target else use(KmsImport).into_new(found, new, purpose, end)
+        if target:
+            return use(KmsImport).into(found, target, end)
+        return use(KmsImport).into_new(found, new, purpose, end)
 
     return run_change(session, options, plan)
 

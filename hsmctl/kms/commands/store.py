@@ -139,7 +139,12 @@ def _row(store: KeyStore) -> KeyStoreRow:
 
 
 def _requirement(each: Precondition) -> RequirementRow:
-    result = "met" if each.holds else "unknown" if each.unknown else "not met"
+    if each.holds:
+        result = "met"
+    elif each.unknown:
+        result = "unknown"
+    else:
+        result = "not met"
     fix, problem = (None, None) if each.holds else (each.fix, each.refusal)
     return RequirementRow(
         what=each.what, result=result, grade=each.grade, why=each.why or None, fix=fix, problem=problem
@@ -148,7 +153,11 @@ def _requirement(each: Precondition) -> RequirementRow:
 
 def _code(rows: Sequence[RequirementRow]) -> ExitCode:
     results = {row.result for row in rows}
-    return ExitCode.NO if "not met" in results else ExitCode.PARTIAL if "unknown" in results else ExitCode.OK
+    if "not met" in results:
+        return ExitCode.NO
+    if "unknown" in results:
+        return ExitCode.PARTIAL
+    return ExitCode.OK
 
 
 def _state(row: KeyStoreRow) -> str:

@@ -104,7 +104,12 @@ def repair(
     """
     if new_password and ask_password:
         raise UsageError("--new-password and --ask-password", "they are mutually exclusive", "give only one")
-    password = KmsPassword.NEW if new_password else KmsPassword.ASK if ask_password else None
+    if new_password:
+        password = KmsPassword.NEW
+    elif ask_password:
+        password = KmsPassword.ASK
+    else:
+        password = None
 
     def plan() -> Plan:
         connection = session.connection

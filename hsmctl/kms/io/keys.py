@@ -63,7 +63,8 @@ class AwsKmsKeys(Service):
         """The last successful cryptographic operation."""
         with translated("kms:GetKeyLastUsage"):
             answer = self.aws.client("kms").get_key_last_usage(KeyId=key_id)
-        last, since = answer.get("KeyLastUsage", {}), answer["TrackingStartDate"].astimezone(UTC)
+        last = answer.get("KeyLastUsage", {})
+        since = answer["TrackingStartDate"].astimezone(UTC)
         return LastUse(at=_time(last, "Timestamp"), operation=last.get("Operation"), recorded_since=since)
 
     def public_key(self, key_id: str) -> bytes:
@@ -159,4 +160,6 @@ def _key(raw: Mapping[str, Any]) -> KmsKey:
 
 
 def _time(raw: Mapping[str, Any], member: str) -> datetime | None:
-    return raw[member].astimezone(UTC) if member in raw else None
+    if member in raw:
+        return raw[member].astimezone(UTC)
+    return None

@@ -34,4 +34,6 @@ class AwsStoreNetwork(Service):
         chosen = [{"Name": "group-id", "Values": [cluster.security_group]}]
         with translated("ec2:DescribeSecurityGroups"):
             found = rows(self.aws.client("ec2").describe_security_groups, "SecurityGroups", Filters=chosen)
-        return SecurityGroup.read(Row(found[0], cluster.security_group), {}) if found else None
+        if found:
+            return SecurityGroup.read(Row(found[0], cluster.security_group), {})
+        return None

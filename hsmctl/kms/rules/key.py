@@ -59,7 +59,9 @@ class KmsKey:
     @property
     def name(self) -> str:
         """Its first alias, else its id."""
-        return self.aliases[0] if self.aliases else self.key_id
+        if self.aliases:
+            return self.aliases[0]
+        return self.key_id
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,7 +86,9 @@ def key_reference(text: str) -> str:
     """
     if _KEY_ID.fullmatch(text.lower()):
         return text.lower()
-    return text if text.startswith(("arn:", "alias/aws/")) else alias_name(text)
+    if text.startswith(("arn:", "alias/aws/")):
+        return text
+    return alias_name(text)
 
 
 def alias_name(text: str) -> str:

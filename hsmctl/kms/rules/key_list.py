@@ -54,7 +54,11 @@ class KmsKeyEntry:
     @property
     def state(self) -> str:
         """The state of the KMS key."""
-        return self.key.state if self.key else "deleted" if self.backing is Backing.ORPHAN else "not listed"
+        if self.key:
+            return self.key.state
+        if self.backing is Backing.ORPHAN:
+            return "deleted"
+        return "not listed"
 
     @property
     def mark(self) -> Mark:
@@ -69,7 +73,9 @@ class KmsKeyEntry:
     def ends(self) -> str:
         """The day on which KMS deletes the key or its material."""
         day = self.key and (self.key.deletion or self.key.expires)
-        return f"{day:%Y-%m-%d}" if day else ""
+        if day:
+            return f"{day:%Y-%m-%d}"
+        return ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,14 +90,15 @@ class KmsKeyList:
 def store_entry(key: KmsKey, store: KeyStore) -> KmsKeyEntry:
     """The entry of a key of a key store. KMS can show it as Enabled although the key store has failed."""
     entry = KmsKeyEntry(arn=key.arn, key=key, store=store.name, backing=Backing.NOT_COMPARED)
-    return (
-        replace(entry, problem="its key store has failed", fix=next_command(store)) if store.state == FAILED else entry
-    )
+    if store.state == FAILED:
+        return replace(entry, problem="its key store has failed", fix=next_command(store))
+    return entry
 
 
 def imported_entry(key: KmsKey, now: datetime) -> KmsKeyEntry:
     """The entry of a key with imported material."""
-    entry, fix = KmsKeyEntry(arn=key.arn, key=key), f"hsmctl kms key import --from KEY --into {key.name} --expires WHEN"
+    entry = KmsKeyEntry(arn=key.arn, key=key)
+    fix = f"hsmctl kms key import --from KEY --into {key.name} --expires WHEN"
     if key.state == KmsKeyState.PENDING_IMPORT:
         return replace(entry, problem="it has no key material: never imported, expired or deleted", fix=fix)
     if key.expires and not key.deletion and key.expires - now < EXPIRY_WARNING:

@@ -115,7 +115,8 @@ def user_suits(facts: StoreFacts) -> Precondition:
 
 def user_can_log_in(facts: StoreFacts, fix: str) -> Precondition:
     """Whether kmsuser is on every HSM and not locked."""
-    what, active = f"{KMS_USER} is on every HSM and not locked", len(facts.cluster.active_hsms)
+    what = f"{KMS_USER} is on every HSM and not locked"
+    active = len(facts.cluster.active_hsms)
     if isinstance(facts.users, Failed):
         return _unknown(what, str(facts.users.error), facts.users.error.hint)
     found = facts.users.value
@@ -187,7 +188,9 @@ def _full(subnets: Sequence[ClusterSubnet]) -> str:
 def _too_few_private(cluster: Cluster, public: Collection[str]) -> str:
     if len(set(cluster.subnets.values()) - set(public)) >= 2:
         return ""
-    return f"{', '.join(sorted(public))}: route to an internet gateway" if public else "it has only one subnet"
+    if public:
+        return f"{', '.join(sorted(public))}: route to an internet gateway"
+    return "it has only one subnet"
 
 
 def _closed(group: SecurityGroup | None) -> str:
@@ -195,7 +198,9 @@ def _closed(group: SecurityGroup | None) -> str:
         return "the group was deleted"
     directions = {"inbound": group.ingress, "outbound": group.egress}
     lacking = [name for name, rules in directions.items() if not all(_allows(rules, group, port) for port in _PORTS)]
-    return f"no {' and no '.join(lacking)} rule references the group itself" if lacking else ""
+    if lacking:
+        return f"no {' and no '.join(lacking)} rule references the group itself"
+    return ""
 
 
 def _allows(rules: Sequence[Permission], group: SecurityGroup, port: int) -> bool:
@@ -204,7 +209,8 @@ def _allows(rules: Sequence[Permission], group: SecurityGroup, port: int) -> boo
 
 
 def _no_mtls(users: Outcome[KmsUserFacts]) -> Precondition:
-    what, fix = "mTLS is not enforced", "hsmctl mtls status"
+    what = "mTLS is not enforced"
+    fix = "hsmctl mtls status"
     if isinstance(users, Failed):
         return _unknown(what, str(users.error), users.error.hint)
     if users.value.may_enforce_mtls:

@@ -14,8 +14,11 @@ from hsmctl.base.text_format import counted, shell_word
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 
-CONNECTED, CONNECTING, FAILED = "connected", "connecting", "failed"
-DISCONNECTED, DISCONNECTING = "disconnected", "disconnecting"
+CONNECTED = "connected"
+CONNECTING = "connecting"
+FAILED = "failed"
+DISCONNECTED = "disconnected"
+DISCONNECTING = "disconnecting"
 STATE_CHECK = "key-store-state"
 NEEDS_PASSWORD = ("INVALID_CREDENTIALS", "USER_LOCKED_OUT", "USER_NOT_FOUND")
 NEEDS_CLUSTER = ("CLUSTER_NOT_FOUND", "SUBNET_NOT_FOUND")
@@ -53,7 +56,9 @@ def store_mark(state: str) -> Mark:
 
 def cause(code: str) -> str:
     """A ConnectionErrorCode with its meaning."""
-    return f"{code}: {KEY_STORE_ERRORS[code].means}" if code in KEY_STORE_ERRORS else code
+    if code in KEY_STORE_ERRORS:
+        return f"{code}: {KEY_STORE_ERRORS[code].means}"
+    return code
 
 
 def store_command(verb: str, store: KeyStore) -> str:
@@ -64,7 +69,9 @@ def store_command(verb: str, store: KeyStore) -> str:
 def next_command(store: KeyStore) -> str:
     """The command that brings the key store into use; empty if there is nothing to do."""
     verb = {FAILED: "repair", DISCONNECTED: "connect"}.get(store.state)
-    return store_command(verb, store) if verb else ""
+    if verb:
+        return store_command(verb, store)
+    return ""
 
 
 def has_state(store: KeyStore, *states: str, fix: str = "") -> Precondition:

@@ -28,7 +28,9 @@ class LastUse:
     recorded_since: datetime
 
     def __str__(self) -> str:
-        return f"{self.operation} on {instant(self.at)}" if self.at else f"none since {instant(self.recorded_since)}"
+        if self.at:
+            return f"{self.operation} on {instant(self.at)}"
+        return f"none since {instant(self.recorded_since)}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,13 +82,13 @@ def callers(arn: str, events: Iterable[CloudTrailEvent]) -> tuple[KeyCaller, ...
 def unused(key: KmsKey, use: Outcome[LastUse], now: datetime) -> Precondition:
     """Whether the key has not been used for a month."""
     if isinstance(use, Failed):
-        why, unknown, recent = str(use.error), True, False
+        why = str(use.error)
+        unknown = True
+        recent = False
     else:
         recent = use.value.at is not None and now - use.value.at < UNUSED
-        why, unknown = (
-            f"last use: {use.value}",
-            not recent and use.value.recorded_since > max(key.created, now - UNUSED),
-        )
+        why = f"last use: {use.value}"
+        unknown = not recent and use.value.recorded_since > max(key.created, now - UNUSED)
     return Precondition(
         what=f"{key.name} has not been used for {UNUSED.days} days",
         problem=f"{key.name} was used in the last {UNUSED.days} days",

@@ -58,16 +58,20 @@ def backup_to_restore(context: ServiceContext, cluster: ClusterRecord) -> Backup
     source = backups.get(cluster.source_backup or "")
     own = [backup for backup in backups.values() if backup.cluster_id == cluster.cluster_id]
     ready = [backup for backup in (source, *own) if backup and backup.state is BackupState.READY]
-    return ready[-1] if ready else None
+    if ready:
+        return ready[-1]
+    return None
 
 
 def apply_backup_changes(context: ServiceContext) -> None:
     """Apply all state changes of backups that are due."""
     for backup in list(context.region.backups.values()):
         if backup.state is BackupState.CREATE_IN_PROGRESS and context.due(backup.since):
-            backup.state, backup.since = BackupState.READY, context.now
+            backup.state = BackupState.READY
+            backup.since = context.now
         elif backup.state is BackupState.PENDING_DELETION and (backup.deleted or 0) <= context.now:
-            backup.state, backup.since = BackupState.DELETED, context.now
+            backup.state = BackupState.DELETED
+            backup.since = context.now
         elif backup.state is BackupState.DELETED and backup.since + KEPT_DELETED <= context.now:
             _remove(context, backup)
     for cluster in context.region.clusters.values():
@@ -96,7 +100,8 @@ def describe_backups(context: ServiceContext, request: Members) -> Members:
 
 def copy_backup_to_region(context: ServiceContext, request: Members) -> Members:
     """CopyBackupToRegion. The copy gets a new id in the other region, which this answer does not contain."""
-    source, destination = context.backup(request["BackupId"]), request["DestinationRegion"]
+    source = context.backup(request["BackupId"])
+    destination = request["DestinationRegion"]
     if source.state is not BackupState.READY:
         raise invalid(f"Backup '{source.backup_id}' is {source.state.upper()}, not READY.")
     if destination == context.region.name or destination not in standard_regions():
@@ -127,7 +132,9 @@ def restore_backup(context: ServiceContext, request: Members) -> Members:
     backup = context.backup(request["BackupId"])
     if backup.state is not BackupState.PENDING_DELETION:
         raise invalid(f"Backup '{backup.backup_id}' is {backup.state.upper()}, not PENDING_DELETION.")
-    backup.state, backup.since, backup.deleted = BackupState.READY, context.now, None
+    backup.state = BackupState.READY
+    backup.since = context.now
+    backup.deleted = None
     return {"Backup": _view(context, backup)}
 
 
@@ -182,7 +189,9 @@ def _apply_retention(context: ServiceContext, cluster: ClusterRecord) -> None:
 
 def _schedule_deletion(context: ServiceContext, backup: BackupRecord) -> None:
     """Schedule the deletion of a backup; until then it can be restored."""
-    backup.state, backup.since, backup.deleted = BackupState.PENDING_DELETION, context.now, context.now + _RESTORABLE
+    backup.state = BackupState.PENDING_DELETION
+    backup.since = context.now
+    backup.deleted = context.now + _RESTORABLE
 
 
 def _view(context: ServiceContext, backup: BackupRecord) -> Members:
@@ -222,7 +231,8 @@ def get_resource_policy(context: ServiceContext, request: Members) -> Members:
 def delete_resource_policy(context: ServiceContext, request: Members) -> Members:
     """DeleteResourcePolicy."""
     backup = _backup(context, request)
-    policy, backup.policy = _present(backup), None
+    policy = _present(backup)
+    backup.policy = None
     return {"ResourceArn": request["ResourceArn"], "Policy": policy}
 
 

@@ -124,7 +124,8 @@ def delete_cluster(context: ServiceContext, request: Members) -> Members:
 
 def _subnets(context: ServiceContext, subnet_ids: Sequence[str]) -> tuple[str, dict[str, str]]:
     """The VPC, and its subnets by zone; one subnet for each zone is allowed (API reference, CreateCluster)."""
-    vpcs, mapping = set[str](), dict[str, str]()
+    vpcs = set[str]()
+    mapping = dict[str, str]()
     for subnet_id in subnet_ids:
         place = context.subnets.get(subnet_id)
         if place is None:

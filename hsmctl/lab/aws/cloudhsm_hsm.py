@@ -49,10 +49,13 @@ def delete_hsm(context: ServiceContext, request: Members) -> Members:
     if cluster.state is ClusterState.INITIALIZE_IN_PROGRESS:
         raise invalid(f"Cluster '{cluster.cluster_id}' is INITIALIZE_IN_PROGRESS.")
     if cluster.state is ClusterState.UNINITIALIZED:
-        cluster.certificates, cluster.hsm_key = {}, ""
+        cluster.certificates = {}
+        cluster.hsm_key = ""
     if cluster.state is ClusterState.ACTIVE:
         take_backup(context, cluster)
-    hsm.state, hsm.since, hsm.message = HsmState.DELETE_IN_PROGRESS, context.now, ""
+    hsm.state = HsmState.DELETE_IN_PROGRESS
+    hsm.since = context.now
+    hsm.message = ""
     cluster.former_addresses = [*cluster.former_addresses, hsm.address][-_REMEMBERED:]
     context.state.save()
     if context.processes.state(hsm.hsm_id) is not ProcessState.GONE:  # one that could not be created has no process
@@ -95,7 +98,8 @@ def _check_may_create(context: ServiceContext, cluster: ClusterRecord, zone: str
 
 def _address(context: ServiceContext, cluster: ClusterRecord, request: Members) -> str:
     """The requested address, or a free one of the zone's subnet; a zone without one of the lab's uses the first."""
-    zone, wanted = request["AvailabilityZone"], request.get("IpAddress")
+    zone = request["AvailabilityZone"]
+    wanted = request.get("IpAddress")
     avoided = {*context.addresses, *(() if wanted else cluster.former_addresses)}
     served = zone if zone in context.vpc.subnets else min(context.vpc.subnets)
     address = context.processes.free_address(served, wanted, avoided)

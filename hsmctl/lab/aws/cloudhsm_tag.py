@@ -54,4 +54,6 @@ def checked_tags(given: Sequence[Mapping[str, str]]) -> dict[str, str]:
 
 def _resource(context: ServiceContext, resource_id: str) -> ClusterRecord | BackupRecord:
     """The cluster or backup with this id."""
-    return context.cluster(resource_id) if resource_id.startswith("cluster-") else context.backup(resource_id)
+    if resource_id.startswith("cluster-"):
+        return context.cluster(resource_id)
+    return context.backup(resource_id)

@@ -26,7 +26,9 @@ def apply_cluster_changes(context: ServiceContext) -> None:
 
 def set_state(context: ServiceContext, record: ClusterRecord, state: ClusterState, message: str = "") -> None:
     """Set the state of a cluster."""
-    record.state, record.since, record.message = state, context.now, message
+    record.state = state
+    record.since = context.now
+    record.message = message
 
 
 def build(context: ServiceContext, cluster: ClusterRecord, hsm: HsmRecord) -> None:
@@ -73,11 +75,15 @@ def _update_hsm(context: ServiceContext, cluster: ClusterRecord, hsm: HsmRecord)
     if hsm.state is HsmState.DELETE_IN_PROGRESS and process is ProcessState.GONE:
         del cluster.hsms[hsm.hsm_id]
     elif hsm.state is HsmState.CREATE_IN_PROGRESS and process is ProcessState.RUNNING:
-        hsm.state, hsm.since, hsm.message = HsmState.ACTIVE, context.now, ""
+        hsm.state = HsmState.ACTIVE
+        hsm.since = context.now
+        hsm.message = ""
         if cluster.state is ClusterState.UNINITIALIZED:
             _add_certificates(context, cluster, hsm)
     elif hsm.state is HsmState.CREATE_IN_PROGRESS and process is ProcessState.FAILED:
-        hsm.state, hsm.since, hsm.message = HsmState.DEGRADED, context.now, CREATION_FAILED
+        hsm.state = HsmState.DEGRADED
+        hsm.since = context.now
+        hsm.message = CREATION_FAILED
         context.processes.remove(hsm.hsm_id)  # the record keeps its interface and address
     elif hsm.state is HsmState.CREATE_IN_PROGRESS and process is ProcessState.DEAD:
         hsm.message = "The process of this HSM has ended; the log of the lab says why."

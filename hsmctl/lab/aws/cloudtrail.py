@@ -77,7 +77,8 @@ class EventHistory:
             raise AwsError("InvalidLookupAttributesException", "Only one lookup attribute can be given.")
         newest_first = sorted([*self._reads.copy(), *self._records()], key=lambda record: record["eventTime"])[::-1]
         found = [record for record in newest_first if record["awsRegion"] == call.region and _matches(record, asked)]
-        first, size = int(asked.get("NextToken", "0")), int(asked.get("MaxResults", _PAGE))
+        first = int(asked.get("NextToken", "0"))
+        size = int(asked.get("MaxResults", _PAGE))
         page = [_event(record) for record in found[first : first + size]]
         more = str(first + size) if first + size < len(found) else None
         return self._model.answer("LookupEvents", {"Events": page, "NextToken": more})

@@ -50,7 +50,8 @@ class HsmCertificates:
 
 def create_certificates(folder: Path, hsm_id: str, mode: str, moment: datetime) -> HsmCertificates:
     """Create the certificates of a new HSM; the root CAs are in `folder` and are created if missing."""
-    hardware_key, hsm_key = ec.generate_private_key(ec.SECP384R1()), rsa.generate_private_key(65537, 2048)
+    hardware_key = ec.generate_private_key(ec.SECP384R1())
+    hsm_key = rsa.generate_private_key(65537, 2048)
     hardware = _name(f"{hsm_id} hardware", "LiquidSecurity")
     subject = _name(f"HSM:{hsm_id}:PARTN:1, for {mode.replace('_', '-')} mode", "N3FIPS")
     aws, manufacturer = (_root(folder / name, moment) for name in (AWS_ROOT, MANUFACTURER_ROOT))

@@ -40,7 +40,12 @@ def _listed_rows(kind: NetworkKind, *path: str) -> Describe:
         rows = select_rows(document[kind], parse_request)
         answer: Any = rows
         for key in reversed(path):
-            answer = {key: answer} if key == path[0] else [{key: answer}] if rows else []
+            if key == path[0]:
+                answer = {key: answer}
+            elif rows:
+                answer = [{key: answer}]
+            else:
+                answer = []
         found: Answer = answer
         return found
 
@@ -184,7 +189,9 @@ def member_paths(name: str) -> tuple[tuple[str, ...], ...]:
     first, dot, rest = name.partition(".")
     spelt = _OTHER_NAMES.get(name) or f"{_OTHER_NAMES.get(first, _camel(first))}{dot}{_camel(rest)}"
     path = tuple(spelt.split("."))
-    return (path, ("Groups", *path)) if name == "group-id" else (path,)
+    if name == "group-id":
+        return (path, ("Groups", *path))
+    return (path,)
 
 
 def _matches_filter(row: Row, name: str, patterns: Sequence[str]) -> bool:
@@ -200,7 +207,9 @@ def _pattern(wildcards: str) -> re.Pattern[str]:
 
 
 def _text(value: object) -> str:
-    return str(value).lower() if isinstance(value, bool) else str(value)
+    if isinstance(value, bool):
+        return str(value).lower()
+    return str(value)
 
 
 def _camel(words: str) -> str:

@@ -35,7 +35,9 @@ def parse_form(body: bytes) -> Form:
 
 def parse_request(given: Form) -> DescribeRequest:
     """The selection in the parameters of a describe request."""
-    names, filters, ids = {}, dict[str, list[str]](), dict[str, list[str]]()
+    names = {}
+    filters = dict[str, list[str]]()
+    ids = dict[str, list[str]]()
     for key, value in given.items():
         if match := _FILTER_NAME.fullmatch(key):
             names[match[1]] = value

@@ -92,7 +92,9 @@ class Gateway:
     def _answer_in_its_protocol(self, call: Call | None, headers: Mapping[str, str]) -> Answer:
         """Answer an AWS request in JSON 1.1, CBOR or XML, as it was made."""
         if not speaks_cbor(headers):
-            return self._answer_aws(call) if call else error_answer(unsigned(headers), headers)
+            if call:
+                return self._answer_aws(call)
+            return error_answer(unsigned(headers), headers)
         if call is None:
             return self._cbor.answer(error_answer(unsigned(headers), headers))
         try:

@@ -74,7 +74,9 @@ class JsonModel:
     def typed(self, operation: str, result: Members) -> Any:  # noqa: ANN401 - any value
         """The output of an operation with times and bytes as such, not as JSON has them."""
         output = self._document["operations"][operation].get("output")
-        return self._typed(output["shape"], result) if output else {}
+        if output:
+            return self._typed(output["shape"], result)
+        return {}
 
     @cached_property
     def _document(self) -> dict[str, Any]:

@@ -70,7 +70,9 @@ class EmulatedKms:
             case name if name in kms_stores.OPERATIONS:
                 return kms_stores.OPERATIONS[name](state, asked)
             case "CreateKey":
-                return kms_keys.create_key(state, asked) if asked.get("Origin") in _OWN_ORIGINS else None
+                if asked.get("Origin") in _OWN_ORIGINS:
+                    return kms_keys.create_key(state, asked)
+                return None
             case "ListKeys":
                 own = [{"KeyId": key["KeyId"], "KeyArn": key["Arn"]} for key in state.keys]
                 return _page("Keys", own + self._of_moto(call, "Keys"), asked)
@@ -104,7 +106,9 @@ class EmulatedKms:
         return [row for row in own + self._of_moto(call, "Aliases") if key_id in ("", row.get("TargetKeyId"))]
 
     def _of_moto(self, call: Call, member: str) -> list[Entry]:
-        return list(json.loads(self._rest.answer(replace(call, body=b"{}")).body)[member]) if self._beside() else []
+        if self._beside():
+            return list(json.loads(self._rest.answer(replace(call, body=b"{}")).body)[member])
+        return []
 
 
 def _elsewhere(operation: str) -> Members | None:

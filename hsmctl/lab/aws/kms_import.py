@@ -31,12 +31,14 @@ _CURVES = {
 
 def _parameters(state: KmsState, key: Entry, asked: Members) -> Members:
     _check_importable(state, key)
-    algorithm, bits = asked["WrappingAlgorithm"], asked["WrappingKeySpec"].removeprefix("RSA_")
+    algorithm = asked["WrappingAlgorithm"]
+    bits = asked["WrappingKeySpec"].removeprefix("RSA_")
     if not algorithm.startswith(_WRAPPINGS.get(key["KeySpec"][:3], "RSAES_OAEP")) or not bits.isdecimal():
         raise AwsError("UnsupportedOperationException", f"{algorithm} is not valid for {key['KeySpec']}.")
     private = _wrapping_key(int(bits))
     der = private.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
-    token, end = blob(secrets.token_bytes(48)), state.lab.clock() + DAY
+    token = blob(secrets.token_bytes(48))
+    end = state.lab.clock() + DAY
     key.setdefault("tokens", {})[token] = {"key": der.hex(), "algorithm": algorithm, "end": end}
     return {"KeyId": key["Arn"], "ImportToken": token, "PublicKey": blob(public_der(private)), "ParametersValidTo": end}
 
@@ -73,7 +75,8 @@ def _check_importable(state: KmsState, key: Entry) -> None:
 
 
 def _expiry(asked: Members, now: float) -> Members:
-    model, end = asked.get("ExpirationModel", _EXPIRES), asked.get("ValidTo")
+    model = asked.get("ExpirationModel", _EXPIRES)
+    end = asked.get("ValidTo")
     if (model == _EXPIRES) != (end is not None):
         raise AwsError("ValidationException", f"ValidTo must be given with {_EXPIRES}, and only then.")
     if end is not None and not now < end <= now + 365 * DAY:
@@ -92,7 +95,8 @@ def _token(state: KmsState, key: Entry, asked: Members) -> Members:
 
 def _unwrapped(token: Members, data: bytes) -> bytes:
     """The material. With RSA_AES, the data is an AES key under RSA-OAEP, then the material under that key."""
-    private, padding = private_key(bytes.fromhex(token["key"])), oaep(token["algorithm"])
+    private = private_key(bytes.fromhex(token["key"]))
+    padding = oaep(token["algorithm"])
     size = private.key_size // 8
     try:
         if token["algorithm"].startswith("RSA_AES"):

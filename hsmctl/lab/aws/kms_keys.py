@@ -73,7 +73,9 @@ def _locks_out(policy: str) -> bool:
     """Whether a key policy allows PutKeyPolicy to nobody."""
 
     def listed(value: object) -> list[Any]:
-        return value if isinstance(value, list) else [value]
+        if isinstance(value, list):
+            return value
+        return [value]
 
     try:
         allowing = [each for each in listed(json.loads(policy)["Statement"]) if each["Effect"] == "Allow"]

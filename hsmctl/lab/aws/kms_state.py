@@ -56,7 +56,8 @@ class KmsState:
         """Read a file again that was edited while the lab runs, for example to try a key store in another state."""
         for path, entries in zip(self._written, (self.stores, self.keys), strict=True):
             if path.exists() and (text := path.read_text()) != self._written[path]:
-                entries[:], self._written[path] = json.loads(text), text
+                entries[:] = json.loads(text)
+                self._written[path] = text
 
     def save(self) -> None:
         """Write the files whose content changed."""

@@ -171,7 +171,9 @@ def _log_out(state: KmsState, store: Entry) -> None:
 def _certificate(state: KmsState, store: Entry) -> str | None:
     """The certificate of the key store's cluster; older labs did not keep it with the key store."""
     cluster = state.cluster(store["CloudHsmClusterId"])
-    return cluster.certificates["ClusterCertificate"] if cluster else store.get("certificate")
+    if cluster:
+        return cluster.certificates["ClusterCertificate"]
+    return store.get("certificate")
 
 
 def _check_name(state: KmsState, name: str | None) -> None:

@@ -29,7 +29,8 @@ from hsmctl.lab.aws.kms_state import Entry, KeyOperation, KmsState
 from hsmctl.lab.aws.kms_stores import in_cluster
 from hsmctl.lab.aws.protocol import AwsError
 
-_ID_BYTES, _SALT_BYTES = 16, 32
+_ID_BYTES = 16
+_SALT_BYTES = 32
 _NONCE = bytes(12)
 """Every message has a key of its own."""
 _ALGORITHMS = {"SYM": SYMMETRIC, "RSA": "RSA", "ECC": "ECDSA", "HMA": "HMAC"}
@@ -89,7 +90,8 @@ def _decrypt(state: KmsState, key: Entry, asked: Members) -> Members:
     data = b64decode(asked.get("CiphertextBlob", ""))
     if key["KeySpec"] != SYMMETRIC:
         return {"Plaintext": blob(_private(key).decrypt(data, oaep(asked["EncryptionAlgorithm"])))}
-    salt, encrypted = data[_ID_BYTES:][:_SALT_BYTES].ljust(_SALT_BYTES), data[_ID_BYTES + _SALT_BYTES :]
+    salt = data[_ID_BYTES:][:_SALT_BYTES].ljust(_SALT_BYTES)
+    encrypted = data[_ID_BYTES + _SALT_BYTES :]
     return {"Plaintext": blob(_message_key(state, key, salt).decrypt(_NONCE, encrypted, _context(key, asked)))}
 
 
@@ -99,7 +101,8 @@ def _data_key(state: KmsState, key: Entry, asked: Members, *, shown: bool = True
 
 
 def _sign(_: KmsState, key: Entry, asked: Members) -> Members:
-    algorithm, data = asked["SigningAlgorithm"], b64decode(asked["Message"])
+    algorithm = asked["SigningAlgorithm"]
+    data = b64decode(asked["Message"])
     digest = _hash(algorithm)
     hashing = utils.Prehashed(digest) if asked.get("MessageType") == "DIGEST" else digest
     pad = padding.PSS(padding.MGF1(digest), digest.digest_size) if "PSS" in algorithm else padding.PKCS1v15()

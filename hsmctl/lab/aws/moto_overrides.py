@@ -20,7 +20,9 @@ def gaps(account_id: str, access_key_id: str, rest: AwsService) -> Mapping[tuple
 
     def caller(call: Call) -> Answer:
         # moto does not know the lab's own access key, and the answer must not wait for moto's start.
-        return identity.answer(call) if call.access_key_id == access_key_id else rest.answer(call)
+        if call.access_key_id == access_key_id:
+            return identity.answer(call)
+        return rest.answer(call)
 
     return {
         ("sts", "GetCallerIdentity"): caller,
@@ -40,7 +42,9 @@ def caller_arn(account_id: str, access_key_id: str, rest: AwsService, call: Call
     headers = {"authorization": scope, "content-type": "application/x-www-form-urlencoded", "host": "sts.amazonaws.com"}
     asked = replace(call, service="sts", headers=headers, body=b"Action=GetCallerIdentity&Version=2011-06-15")
     found = re.search(rb"<Arn>([^<]+)</Arn>", rest.answer(asked).body)
-    return found[1].decode() if found else f"access key {call.access_key_id}"
+    if found:
+        return found[1].decode()
+    return f"access key {call.access_key_id}"
 
 
 def _with_default_key(call: Call) -> Call:

@@ -140,7 +140,8 @@ class MotoService:
         from moto.moto_api._internal import mock_random
         from werkzeug.test import run_wsgi_app
 
-        call, environ = entry.call, self._environ(entry.call)
+        call = entry.call
+        environ = self._environ(entry.call)
         if not self._has(environ):
             raise not_implemented(f"The service {call.service}")
         self._used.add(call.service)

@@ -28,7 +28,8 @@ def network_gaps(
 
     `rest` (moto) answers for other regions and has the objects created by users; `beside` tells whether there are any.
     """
-    processes, lines = _Ec2(document, region, rest, beside), _DirectConnect(document, region)
+    processes = _Ec2(document, region, rest, beside)
+    lines = _DirectConnect(document, region)
     return {
         **{("ec2", name): partial(processes.answer, name) for name in EC2},
         ("ec2", "AssociateIamInstanceProfile"): processes.associate_profile,
@@ -66,7 +67,9 @@ class _Ec2:
         if operation in _CHANGEABLE:
             every = replace(call, body=f"Action={operation}&Version=2016-11-15".encode())
             found = _with_changes(found, self._rest.answer(every), *_CHANGEABLE[operation])
-        return found if named else _merged(found, self._rest.answer(call), ours)
+        if named:
+            return found
+        return _merged(found, self._rest.answer(call), ours)
 
     def associate_profile(self, call: Call) -> Answer:
         form = parse_form(call.body)
@@ -117,7 +120,8 @@ def _merged(ours: Answer, others: Answer, own: set[str]) -> Answer:
     """The answer from the document plus the rows of moto's answer that have no id of the document."""
     if others.status != 200:
         return ours
-    document, other = ElementTree.fromstring(ours.body), ElementTree.fromstring(others.body)  # noqa: S314 - both ours
+    document = ElementTree.fromstring(ours.body)  # noqa: S314 - the lab wrote it
+    other = ElementTree.fromstring(others.body)  # noqa: S314 - the lab wrote it
     rows = _rows(document)
     for row in _rows(other):
         if own.isdisjoint(text for element in row.iter() if _is_id(element.tag) and (text := element.text)):
@@ -129,7 +133,8 @@ def _with_changes(
     ours: Answer, others: Answer, key: str, change: Callable[[ElementTree.Element, ElementTree.Element], None]
 ) -> Answer:
     """The rows of the document, each with what users changed in its copy in moto; `key` is the element of the id."""
-    document, other = ElementTree.fromstring(ours.body), ElementTree.fromstring(others.body)  # noqa: S314 - both ours
+    document = ElementTree.fromstring(ours.body)  # noqa: S314 - the lab wrote it
+    other = ElementTree.fromstring(others.body)  # noqa: S314 - the lab wrote it
     copies = {row.findtext(key): row for row in _rows(other)}
     for row in _rows(document):
         if (copy := copies.get(row.findtext(key))) is not None:

@@ -123,7 +123,8 @@ def unknown_key(call: Call) -> AwsError:
 def error_answer(error: AwsError, headers: Mapping[str, str], service: str = "") -> Answer:
     """The answer for an error, in the format of the service."""
     if _is_query(headers) or service in _REST_XML:
-        text, content_type = _xml(error, service), "text/xml"
+        text = _xml(error, service)
+        content_type = "text/xml"
     else:
         text = json.dumps({"__type": error.code, "Message": error.message})
         content_type = "application/x-amz-json-1.1"

@@ -43,7 +43,8 @@ class LabData:
 
 def create_moto(folder: LabFolder, access_key_id: str, sources: LabData, clock: Callable[[], float]) -> MotoService:
     """The services answered by moto; `clock` gives seconds since the epoch."""
-    vpc, clusters = sources.vpc, sources.cloudhsm.clusters
+    vpc = sources.vpc
+    clusters = sources.cloudhsm.clusters
     return MotoService(
         vpc.account_id,
         access_key_id,

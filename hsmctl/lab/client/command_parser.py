@@ -72,7 +72,8 @@ _MORE = "\nFor more information, try '--help'."
 
 def _values(command: Command, words: Sequence[str]) -> Values:
     """Parse the options of a command."""
-    known, rest = {option.name: option for option in command.options}, list(words)
+    known = {option.name: option for option in command.options}
+    rest = list(words)
     values: dict[str, str | list[str] | bool] = {}
     while rest:
         word = rest.pop(0)
@@ -108,7 +109,12 @@ def _so_far(values: Mapping[str, object], option: Option) -> list[str]:
 
 
 def _one(option: Option, inline: str | None, rest: list[str]) -> str:
-    value = inline if inline is not None else (rest.pop(0) if rest else None)
+    if inline is not None:
+        value = inline
+    elif rest:
+        value = rest.pop(0)
+    else:
+        value = None
     if value is None:
         raise UsageMessage(f"error: a value is required for '{option.shown}' but none was supplied\n{_MORE}")
     if option.choices and value not in option.choices:

@@ -19,7 +19,8 @@ UNCONFIGURED = "%%HSM_IP_ADDRESS%%"
 PORT = 2223
 NO_DISCOVERY = "lab_no_discovery"
 """A member of a server entry that only the lab has: the client has not learned of other HSMs yet."""
-CERTIFICATE_STORAGE, ECDH_WITHOUT_KDF = "enable_certificate_storage", "enable_ecdh_without_kdf"
+CERTIFICATE_STORAGE = "enable_certificate_storage"
+ECDH_WITHOUT_KDF = "enable_ecdh_without_kdf"
 """Options of the PKCS#11 library. UNCONFIRMED: their names in the file."""
 COMPONENTS = ("cli", "pkcs11")
 """The components installed on the lab's client host."""

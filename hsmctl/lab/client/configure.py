@@ -39,7 +39,8 @@ class _Parser(argparse.ArgumentParser):
 def main(words: Sequence[str]) -> int:
     """Configure a component; `words` are the installation folder, the component and its options."""
     os.umask(0o077)
-    installation, component = Installation(Path(words[0])), words[1]
+    installation = Installation(Path(words[0]))
+    component = words[1]
     arguments = _parser(component).parse_args(words[2:])
     path = installation.configuration(component)
     try:

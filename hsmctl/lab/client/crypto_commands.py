@@ -53,7 +53,8 @@ def wrap(session: ToolSession, asked: ParsedCommand) -> Data:
 
 def unwrap(session: ToolSession, asked: ParsedCommand) -> Data:
     """Unwrap a key and store it as a new key."""
-    cluster, kind = session.connect_logged_in(asked), asked.text("key-type-class")
+    cluster = session.connect_logged_in(asked)
+    kind = asked.text("key-type-class")
     if kind not in ("aes", "generic-secret"):
         raise CommandError(f"Unwrapping {kind} is not emulated")
     reference = key_commands.select_key(session, cluster, asked.many("filter"))

@@ -142,7 +142,8 @@ class EmulatedHost:
 
     def _configure(self) -> None:
         """Write the configuration files of server and client."""
-        folder, user = self._folder, getpass.getuser()
+        folder = self._folder
+        user = getpass.getuser()
         public = (folder / "host_key.pub").read_text()
         write_private(folder / "known_hosts", f"[{ADDRESS}]:{self.port} {public}".encode())
         server = (

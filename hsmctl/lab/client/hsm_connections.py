@@ -19,7 +19,8 @@ from hsmctl.lab.client.answer import CommandError, SetupError
 from hsmctl.lab.client.configuration_file import PORT, ClusterEntry
 from hsmctl.lab.client.connection import Disconnected, HsmConnection, Refusal
 
-FULL, INCONSISTENT = "full", "inconsistent"
+FULL = "full"
+INCONSISTENT = "inconsistent"
 
 
 Dial = Callable[[str, int, ClusterEntry, float], HsmConnection]
@@ -132,7 +133,9 @@ class ClusterConnections:
                 made on the other HSMs.
             SetupError: all HSMs are disconnected.
         """
-        before, sentences, there = len(self.hsms), list[str](), list[str]()
+        before = len(self.hsms)
+        sentences = list[str]()
+        there = list[str]()
         sentence = ""
         for line in tuple(self.hsms):
             try:
@@ -206,7 +209,9 @@ def coverage(there: int, of: int) -> str:
 
 def common_value(values: Sequence[Any]) -> Any:  # noqa: ANN401 - JSON
     """The common value, or `inconsistent` if the values differ."""
-    return values[0] if all(value == values[0] for value in values) else INCONSISTENT
+    if all(value == values[0] for value in values):
+        return values[0]
+    return INCONSISTENT
 
 
 def _ipv4(host: str) -> str:

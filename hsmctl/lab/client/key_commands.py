@@ -34,8 +34,10 @@ def list_keys(session: ToolSession, asked: ParsedCommand) -> Data:
     """List one page of the matching keys."""
     cluster = session.connect_logged_in(asked)
     check_availability(session, cluster)
-    start, login_of = _number(asked, "starting-token", 0), session.login_of(cluster)
-    groups, filters = cluster.grouped("key digest", continued=start > 0), asked.many("filter")
+    start = _number(asked, "starting-token", 0)
+    login_of = session.login_of(cluster)
+    groups = cluster.grouped("key digest", continued=start > 0)
+    filters = asked.many("filter")
     if not start or cluster.last_listing[0] != (groups, filters, login_of):
         cluster.last_listing = (groups, filters, login_of), find_keys(cluster, filters, groups)
     found = cluster.last_listing[1]
@@ -218,7 +220,9 @@ def _filter(text: str) -> tuple[str, str]:
 
 def _matches(reference: str, attributes: Mapping[str, Any], name: str, value: str) -> bool:
     if name == "key-reference":
-        return int(reference, 16) == int(value, 16) if value.startswith("0x") else False
+        if value.startswith("0x"):
+            return int(reference, 16) == int(value, 16)
+        return False
     known = attributes.get(name)
     return (str(known).lower() if isinstance(known, bool) else str(known)) == value
 
@@ -249,4 +253,6 @@ def _number(asked: ParsedCommand, name: str, usual: int) -> int:
     text = asked.text(name)
     if text and not text.isdecimal():
         raise CommandError(f"Invalid value {text} for {name}")
-    return int(text) if text else usual
+    if text:
+        return int(text)
+    return usual

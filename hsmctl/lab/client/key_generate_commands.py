@@ -63,7 +63,8 @@ def generate_ec(session: ToolSession, asked: ParsedCommand) -> Data:
 
 def import_pem(session: ToolSession, asked: ParsedCommand) -> Data:
     """Import a public key."""
-    cluster, given = _connect(session, asked), attributes(asked.many("attributes"))
+    cluster = _connect(session, asked)
+    given = attributes(asked.many("attributes"))
     full = {**dict.fromkeys(_USES, "false"), "local": "false", **changeable(given)}
     wanted = {
         **_public_key(session.read_file(asked.text("path")), asked.text("key-type-class")),

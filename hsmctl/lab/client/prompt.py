@@ -37,7 +37,8 @@ class Prompt:
 
     def new_password(self) -> str:
         """Ask for a new password, twice."""
-        first, second = self.password(), self.password("Confirm password:")
+        first = self.password()
+        second = self.password("Confirm password:")
         if first != second:
             raise CommandError("Passwords do not match")
         return first

@@ -22,7 +22,8 @@ def generate(session: ToolSession, asked: ParsedCommand) -> Data:
     login_of = session.login_of(cluster)
     if login_of is None:
         raise CommandError("You must be logged in to run this command")
-    service, path = asked.text("service"), asked.text("token")
+    service = asked.text("service")
+    path = asked.text("token")
     if service == "registration":
         session.write_file(path, token_file(cluster.challenge(login_of.username), with_data=True))
     elif service in _OPENED:

@@ -15,20 +15,24 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 
 from hsmctl.lab.client.answer import CommandError
 
-_SEQUENCE, _INTEGER, _OCTETS = 0x30, 0x02, 0x04
+_SEQUENCE = 0x30
+_INTEGER = 0x02
+_OCTETS = 0x04
 _CONTEXT = 0xA0
 
 
 def reference_pem(public: bytes, reference: str) -> bytes:
     """The file for a key pair, from its public key in PEM and its key-reference."""
-    key, number = load_pem_public_key(public), int(reference, 16)
+    key = load_pem_public_key(public)
+    number = int(reference, 16)
     if isinstance(key, RSAPublicKey):
         numbers = key.public_numbers()
         parts = (0, numbers.n, numbers.e, number, *[1] * 5)
         return _pem("RSA PRIVATE KEY", _der(_SEQUENCE, b"".join(map(_integer, parts))))
     if isinstance(key, EllipticCurvePublicKey):
         size = (key.curve.key_size + 7) // 8
-        curve, point = _curve(key), key.public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
+        curve = _curve(key)
+        point = key.public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
         value = _integer(1) + _der(_OCTETS, number.to_bytes(size, "big")) + _der(_CONTEXT, curve)
         return _pem("EC PRIVATE KEY", _der(_SEQUENCE, value + _der(_CONTEXT + 1, _der(0x03, b"\0" + point))))
     raise CommandError("Invalid encoding for this key type")  # UNCONFIRMED wording

@@ -8,7 +8,8 @@ Release = tuple[int, ...]
 
 NEWEST = "5.18.1"
 """The release that is emulated unless `lab.json` beside the tool's configuration names another one."""
-QUORUM, KEY_QUORUM = (5, 8), (5, 16)
+QUORUM = (5, 8)
+KEY_QUORUM = (5, 16)
 """The releases that brought quorums for users and for keys. UNCONFIRMED: the second one."""
 _SINCE: Mapping[str, Release] = {"quorum": QUORUM, "key-quorum-values": KEY_QUORUM}
 """The first release with a member of an answer."""
@@ -19,4 +20,6 @@ def as_printed_by(release: Release, data: object) -> object:
     if isinstance(data, Mapping):
         known = {name: value for name, value in data.items() if release >= _SINCE.get(name, release)}
         return {name: as_printed_by(release, value) for name, value in known.items()}
-    return [as_printed_by(release, item) for item in data] if isinstance(data, list) else data
+    if isinstance(data, list):
+        return [as_printed_by(release, item) for item in data]
+    return data

@@ -34,7 +34,8 @@ def install(folder: Path) -> Installation:
     installation = Installation.below(folder)
     for each in (installation.bin, installation.etc, installation.run):
         each.mkdir(mode=0o700, parents=True, exist_ok=True)
-    root, role = str(installation.root), _role(folder)
+    root = str(installation.root)
+    role = _role(folder)
     _launcher(installation.bin / "cloudhsm-cli", "", "hsmctl.lab.client.cloudhsm_cli", root)
     for component in COMPONENTS:
         _launcher(installation.bin / f"configure-{component}", role, "hsmctl.lab.client.configure", root, component)

@@ -33,7 +33,8 @@ def hsm_info(session: ToolSession, asked: ParsedCommand) -> Data:
 def login(session: ToolSession, asked: ParsedCommand) -> Data:
     """Log in, with the second factor if requested."""
     cluster = session.cluster(asked)
-    username, role = asked.text("username").lower(), asked.text("role")
+    username = asked.text("username").lower()
+    role = asked.text("role")
     password = asked.text("password") or session.prompt.password()
     tokens = _signed_tokens(session, cluster, asked) if asked.typed("mfa-token-sign") else []
     session.log_in(cluster, ToolCredentials(username, role, password, tokens))

@@ -48,7 +48,8 @@ class BackupFaults:
             return
         folder = self.lab.node(fault.detail["content"])
         for name in fault.detail["objects"]:
-            kept, lost = folder.tokens / name, folder.path / name.replace("/", "-")
+            kept = folder.tokens / name
+            lost = folder.path / name.replace("/", "-")
             source, target = (kept, lost) if fault in self.active.all() else (lost, kept)
             if source.exists():
                 source.replace(target)

@@ -89,7 +89,8 @@ def _issued(right: x509.Certificate, own: _Key, issuer: _Key, end: datetime) -> 
         .not_valid_after(end)
         .sign(issuer, hashes.SHA384())
     )
-    pem, pkcs8 = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
+    pem = serialization.Encoding.PEM
+    pkcs8 = serialization.PrivateFormat.PKCS8
     private = own.private_bytes(pem, pkcs8, serialization.NoEncryption())
     return (private + certificate.public_bytes(pem)).decode()
 

@@ -73,9 +73,14 @@ class FaultKind:
     """Whether it affects all HSMs if none is named."""
 
 
-_HSM, _KEY, _USER = (Parameter.HSM,), (Parameter.HSM, Parameter.KEY), (Parameter.HSM, Parameter.USER)
+_HSM = (Parameter.HSM,)
+_KEY = (Parameter.HSM, Parameter.KEY)
+_USER = (Parameter.HSM, Parameter.USER)
 _TIMED = (Parameter.HSM, Parameter.SECONDS)
-_PROCESS, _KEYS, _USERS, _CLOUD = Family.PROCESS, Family.KEYS, Family.USERS, Family.CLOUD
+_PROCESS = Family.PROCESS
+_KEYS = Family.KEYS
+_USERS = Family.USERS
+_CLOUD = Family.CLOUD
 _NETWORK = Family.NETWORK
 
 _KINDS = (

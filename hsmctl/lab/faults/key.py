@@ -32,7 +32,8 @@ from hsmctl.lab.hsm.softhsm import has_object, object_files, remove_object, writ
 Edit = Mapping[int, Attribute] | None
 """The change of one object: its new attributes, or None if it is deleted."""
 
-_TRUE, _FALSE = b"\xff", b"\0"
+_TRUE = b"\xff"
+_FALSE = b"\0"
 
 
 def edits(name: str, objects: Mapping[str, StoredObject], token_key: bytes) -> dict[str, Edit]:
@@ -78,7 +79,8 @@ class KeyFaults:
 
     def prepare(self, fault: Fault) -> Fault:
         """Determine the changes by HSM and object file."""
-        hsm, key = str(fault.hsm), str(fault.key)
+        hsm = str(fault.hsm)
+        key = str(fault.key)
         if not self._found(hsm, key)[0]:
             raise Conflict(f"no key {key} on {hsm}", "no object has this label", "hsmctl --lab key list")
         bent = self.siblings(hsm) if fault.name == "key-sole" else [hsm]
@@ -109,7 +111,8 @@ class KeyFaults:
         wanted = self._edits(hsm)
         kept = {str(path.relative_to(folder.held)) for path in folder.held.glob("*/*.object")}
         for path in sorted(kept | wanted.keys()):
-            held, token = folder.held / path, folder.tokens / Path(path).parent
+            held = folder.held / path
+            token = folder.tokens / Path(path).parent
             if not held.exists():
                 write_private(held, (folder.tokens / path).read_bytes() if (folder.tokens / path).exists() else b"")
             stored = _whole(held)

@@ -20,10 +20,13 @@ class SubnetFaults:
         """The free addresses of the subnet while it has a fault; None if it is deleted."""
         if self.active.of("subnet-deleted"):
             return {self.subnet_id: None}
-        return {self.subnet_id: 0} if self.active.of("subnet-full") else {}
+        if self.active.of("subnet-full"):
+            return {self.subnet_id: 0}
+        return {}
 
     def shown_in(self, document: Document) -> Document:
         """The network document with the faults."""
-        free, count = self.free_addresses(), "AvailableIpAddressCount"
+        free = self.free_addresses()
+        count = "AvailableIpAddressCount"
         rows = [{**row, count: free.get(row["SubnetId"], row[count])} for row in document["Subnets"]]
         return {**document, "Subnets": [row for row in rows if row[count] is not None]}

@@ -18,7 +18,9 @@ from hsmctl.lab.hsm.key_attributes import reference
 from hsmctl.lab.hsm.user import UserRole
 from hsmctl.lab.hsm_processes import HsmPlace
 
-_NO_LOG, _KEY_LOG, _USER_LOG = "MINIMAL_LOG_ENTRY (0)", "MGMT_KEY_DETAILS_LOG (1)", "MGMT_USER_DETAILS_LOG (2)"
+_NO_LOG = "MINIMAL_LOG_ENTRY (0)"
+_KEY_LOG = "MGMT_KEY_DETAILS_LOG (1)"
+_USER_LOG = "MGMT_USER_DETAILS_LOG (2)"
 _CRYPTO_USER = "CN_CRYPTO_USER (1)"
 _ADMIN = "CN_CRYPTO_OFFICER (2)"
 _APPLIANCE = "CN_APPLIANCE_USER (5)"

@@ -116,7 +116,9 @@ class Fleet:
 
     def counts(self, hsm_id: str) -> Mapping[str, Any] | None:
         """The HSM's number of `objects` and `sessions`, and its `users`; None if it does not answer."""
-        return hsm.counts() if (hsm := self._hsms.get(hsm_id)) else None
+        if hsm := self._hsms.get(hsm_id):
+            return hsm.counts()
+        return None
 
     def running(self, hsm_id: str) -> NodeProcess | None:
         """The running process of the HSM, or None."""
@@ -220,7 +222,9 @@ class Fleet:
     def _replicas(self, hsm_id: str) -> list[str]:
         """The targets of an HSM's changes: the other HSMs of its cluster and its key copies; none if it is removed."""
         hsm = self._hsms.get(hsm_id)
-        return [*self.siblings(hsm_id), *self._program_clones.names_in(hsm.place.cluster_id)] if hsm else []
+        if hsm:
+            return [*self.siblings(hsm_id), *self._program_clones.names_in(hsm.place.cluster_id)]
+        return []
 
     def _folder(self, replica: str) -> NodeFolder:
         return self._program_clones.folder(replica) or self._lab.node(replica)

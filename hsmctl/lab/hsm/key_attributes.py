@@ -95,8 +95,20 @@ def attributes(stored: StoredObject, token_key: bytes) -> Attributes:
     kind = TYPES.get(stored.number(CKA_KEY_TYPE) or 0, "other")
     paired = stored.number(CKA_CLASS) != CKO_SECRET_KEY
     known = not paired or kind == "rsa" or (kind == "ec" and bool(curve_name(stored, token_key)))
-    part = (public_part(stored, token_key) if paired else decrypted(stored, CKA_VALUE, token_key)) if known else b""
-    check = (public_check_value(part) if paired else secret_check_value(kind, part)) if known else b""
+    if known:
+        if paired:
+            part = public_part(stored, token_key)
+        else:
+            part = decrypted(stored, CKA_VALUE, token_key)
+    else:
+        part = b""
+    if known:
+        if paired:
+            check = public_check_value(part)
+        else:
+            check = secret_check_value(kind, part)
+    else:
+        check = b""
     return {
         "key-type": kind,
         "label": label(stored, token_key),

@@ -51,7 +51,9 @@ class KeyListing:
         tokens = (self._tokens / user for user in sorted(self._keyring.users))
         folders = {token: (token.stat().st_mtime_ns, read_file(token, "generation")) for token in tokens}
         if always or folders != self._folders:
-            self._folders, self._digest, self._keys = folders, "", {}
+            self._folders = folders
+            self._digest = ""
+            self._keys = {}
 
     def _file_digests(self, token: Path) -> Iterator[bytes]:
         """The digest of each object file and its name; a file is read again only after a change."""

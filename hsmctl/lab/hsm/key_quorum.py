@@ -6,7 +6,8 @@ from typing import NamedTuple
 
 CKA_QUORUM = 0x110
 """CKA_START_DATE, which CloudHSM's keys do not have. Unlike a vendor's attribute, SoftHSM shows it to the library."""
-MANAGEMENT, USAGE = "key-management", "key-usage"
+MANAGEMENT = "key-management"
+USAGE = "key-usage"
 
 
 class KeyQuorum(NamedTuple):
@@ -18,7 +19,9 @@ class KeyQuorum(NamedTuple):
     @classmethod
     def of(cls, stored: bytes | None) -> KeyQuorum:
         """The values in the attribute; a real date is none."""
-        return cls(*stored[-2:]) if stored and stored.startswith(b"quorum") else cls()
+        if stored and stored.startswith(b"quorum"):
+            return cls(*stored[-2:])
+        return cls()
 
     @property
     def stored(self) -> bytes:

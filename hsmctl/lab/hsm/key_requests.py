@@ -71,7 +71,9 @@ def _shown(hsm: Administration, key: HsmKey, *, full: bool) -> dict[str, object]
         "shared": key.sharers,
         "attributes": attributes,
     }
-    return {**shown, "quorum": key_attributes.quorum(key.stored, key_of_tokens)} if full else shown
+    if full:
+        return {**shown, "quorum": key_attributes.quorum(key.stored, key_of_tokens)}
+    return shown
 
 
 def _guarded(hsm: Administration, key: HsmKey, service: str) -> GuardedKey:
@@ -93,7 +95,8 @@ def _open_token(hsm: Administration, client: ClientLogin, args: Arguments) -> An
 
 def _generate(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     """Generate a key or key pair; answered after replication to the other HSMs."""
-    keyring, wanted = hsm.node.keyring, args["attributes"]
+    keyring = hsm.node.keyring
+    wanted = args["attributes"]
 
     def set_attributes(names: tuple[str, ...]) -> None:
         for name in names:
@@ -127,7 +130,8 @@ def _delete(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer
 
 
 def _set_attribute(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
-    name, value = str(args["name"]), str(args["value"])
+    name = str(args["name"])
+    value = str(args["value"])
     with hsm.node.lock:
         if name == "trusted":
             key = hsm.node.keyring.find(str(args["reference"]), None)
@@ -193,7 +197,8 @@ def _use(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
 def _read(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     """Export a key as it is stored, for a clone of this cluster (cloudhsm_cli-key-replicate)."""
     with hsm.node.lock:
-        keyring, reference = hsm.node.keyring, str(args["reference"])
+        keyring = hsm.node.keyring
+        reference = str(args["reference"])
         key = keyring.find(reference, None) if client.role is UserRole.ADMIN else keyring.owned(reference, client.user)
         file = base64.b64encode(serialize(key.stored)).decode()
     return {"name": key.name, "file": file, "owner": key.owner, "shared": key.sharers, "family": _family(hsm)}
@@ -204,7 +209,8 @@ def _write(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     if args["family"] != _family(hsm):
         raise Refused("", "The clusters are not clones of each other")
     stored = parse_complete(base64.b64decode(args["file"]))
-    key, keyring = HsmKey(str(args["name"]), str(args["owner"]), tuple(args["shared"]), stored), hsm.node.keyring
+    key = HsmKey(str(args["name"]), str(args["owner"]), tuple(args["shared"]), stored)
+    keyring = hsm.node.keyring
     if _whose(client) not in (None, key.owner):
         raise Refused("", "Only the owner of the key can do this")
     for name in (key.owner, *key.sharers):

@@ -37,7 +37,9 @@ def _sign(key: StoredObject, _: StoredObject | None, args: Arguments, token_key:
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
     from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 
-    algorithm, data, signer = str(args["algorithm"]), base64.b64decode(args["data"]), private_key(key, token_key)
+    algorithm = str(args["algorithm"])
+    data = base64.b64decode(args["data"])
+    signer = private_key(key, token_key)
     digest = _digest(args)
     if algorithm == "ecdsa" and isinstance(signer, ec.EllipticCurvePrivateKey):
         if digest.name == "sha1":  # since SDK 5.16, in FIPS mode
@@ -56,7 +58,9 @@ def _verify(key: StoredObject, _: StoredObject | None, args: Arguments, token_ke
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
     from cryptography.hazmat.primitives.asymmetric.utils import encode_dss_signature
 
-    algorithm, digest, verifier = str(args["algorithm"]), _digest(args), public_key(key, token_key)
+    algorithm = str(args["algorithm"])
+    digest = _digest(args)
+    verifier = public_key(key, token_key)
     data, signature = (base64.b64decode(args[name]) for name in ("data", "signature"))
     half = len(signature) // 2
     try:

@@ -103,7 +103,9 @@ def new_values(objects: Mapping[str, StoredObject], token_key: bytes) -> dict[st
 
 def secret_check_value(kind: str, secret: bytes) -> bytes:
     """The CKA_CHECK_VALUE of a secret key; generic secrets have none (cloudhsm_cli-key-attributes)."""
-    return _encrypted_zeros(secret)[:_CHECK_VALUE_BYTES] if kind == "aes" else b""
+    if kind == "aes":
+        return _encrypted_zeros(secret)[:_CHECK_VALUE_BYTES]
+    return b""
 
 
 def public_check_value(public: bytes) -> bytes:
@@ -144,7 +146,9 @@ def public_key(stored: StoredObject, token_key: bytes) -> rsa.RSAPublicKey | ec.
 
 def raw_point(octets: bytes) -> bytes:
     """The point in a DER octet string."""
-    return octets[3:] if octets[1:2] == b"\x81" else octets[2:]
+    if octets[1:2] == b"\x81":
+        return octets[3:]
+    return octets[2:]
 
 
 def curve_name(stored: StoredObject, token_key: bytes) -> str:
@@ -173,7 +177,8 @@ def _seal(value: bytes, token_key: bytes) -> bytes:
     from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
     from cryptography.hazmat.primitives.padding import PKCS7
 
-    vector, padder = secrets.token_bytes(_BLOCK), PKCS7(8 * _BLOCK).padder()
+    vector = secrets.token_bytes(_BLOCK)
+    padder = PKCS7(8 * _BLOCK).padder()
     encryptor = Cipher(algorithms.AES(token_key), modes.CBC(vector)).encryptor()
     return vector + encryptor.update(padder.update(value) + padder.finalize()) + encryptor.finalize()
 
@@ -221,7 +226,8 @@ def new_ec_pair(parameters: bytes) -> tuple[Values, Values]:
     """The public and private values of a new key pair on the curve with these CKA_EC_PARAMS."""
     from cryptography.hazmat.primitives.asymmetric import ec
 
-    key, curve = ec.generate_private_key(_named_curve(parameters)), {CKA_EC_PARAMS: parameters}
+    key = ec.generate_private_key(_named_curve(parameters))
+    curve = {CKA_EC_PARAMS: parameters}
     return {**curve, CKA_EC_POINT: _point(key)}, {**curve, CKA_VALUE: _number(key.private_numbers().private_value)}
 
 

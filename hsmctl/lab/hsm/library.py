@@ -44,7 +44,8 @@ from hsmctl.lab.hsm.record import NodeRecord
 
 _CERTIFICATES = 60
 """Most certificates in a cluster."""
-_READS, _WRITES = 10, 1
+_READS = 10
+_WRITES = 1
 """Operations on certificates in a second, for each HSM."""
 _CKF_RW_SESSION = 0x2
 _GENERATED = {
@@ -93,7 +94,9 @@ class Library:
         self, folder: NodeFolder, record: NodeRecord, keyring: Keyring, others: Callable[[int], Iterable[int]]
     ) -> None:
         """`others` gives, for a slot, a logged-in session of every other user who has objects."""
-        self._folder, self._record, self._others = folder, record, others
+        self._folder = folder
+        self._record = record
+        self._others = others
         self._fips = record.place.mode == "FIPS"
         self._cluster = _Cluster(folder, record)
         self._pairs = PairValues(keyring)
@@ -219,16 +222,19 @@ class Library:
         value = self._read_attributes(session, handle, address, count)
         if rooms and (added := self._pairs.of(self._softhsm, session, handle, form)):
             for place, room in rooms.items():
-                data, target = added[asked[place]], fields[3 * place + 1]
+                data = added[asked[place]]
+                target = fields[3 * place + 1]
                 if target and room < len(data):
-                    fields[3 * place + 2], value = UNAVAILABLE, Ckr.BUFFER_TOO_SMALL
+                    fields[3 * place + 2] = UNAVAILABLE
+                    value = Ckr.BUFFER_TOO_SMALL
                 else:
                     ctypes.memmove(target, data, len(data) if target else 0)
                     fields[3 * place + 2] = len(data)
             if value == Ckr.ATTRIBUTE_TYPE_INVALID and UNAVAILABLE not in fields[2::3]:
                 value = 0
         for place in _missing_places(form, asked):
-            fields[3 * place + 2], value = UNAVAILABLE, value or Ckr.ATTRIBUTE_TYPE_INVALID
+            fields[3 * place + 2] = UNAVAILABLE
+            value = value or Ckr.ATTRIBUTE_TYPE_INVALID
         if form.key_type == templates.EDWARDS and Cka.KEY_TYPE in asked:
             _, target, length = fields[3 * asked.index(Cka.KEY_TYPE) :][:3]
             if target and length != UNAVAILABLE:
@@ -261,8 +267,10 @@ class Library:
         return [each for key, each in found.items() if key not in own]
 
     def _search(self, session: int, address: int, most: int, count: int) -> None:
-        page, self._found[session] = self._found[session][:most], self._found[session][most:]
-        words(address, len(page))[:], words(count)[0] = [*page], len(page)
+        page = self._found[session][:most]
+        self._found[session] = self._found[session][most:]
+        words(address, len(page))[:] = [*page]
+        words(count)[0] = len(page)
 
     def _end_search(self, session: int) -> None:
         self._found.pop(session, None)
@@ -275,7 +283,8 @@ class Library:
     def _generate_pair(
         self, session: int, mechanism: int, public: int, publics: int, private: int, privates: int, one: int, other: int
     ) -> None:
-        key_type, how = _generated_type(mechanism), Mechanism.at(mechanism)
+        key_type = _generated_type(mechanism)
+        how = Mechanism.at(mechanism)
         shown = self._template(Call.GENERATE, Form(PUBLIC, key_type), template_at(public, publics))
         hidden = self._template(Call.GENERATE, Form(PRIVATE, key_type), template_at(private, privates))
         if shown.get(Cka.EC_PARAMS) == templates.ED25519:
@@ -400,7 +409,8 @@ class Library:
 
     def _keep_rate(self, rate: int, refusal: Ckr) -> None:
         """Count an operation on certificates. Above the rate it takes longer, or fails if retries are off."""
-        recent, now = self._recent[rate], time.monotonic()
+        recent = self._recent[rate]
+        now = time.monotonic()
         while recent and recent[0] <= now - 1:
             recent.popleft()
         if len(recent) >= rate * self._cluster.hsms:
@@ -412,7 +422,8 @@ class Library:
     def _form(self, session: int, handle: int) -> Form:
         if (form := self._forms.get(handle)) is None:
             values = (ctypes.c_ulong * 2)(UNAVAILABLE, UNAVAILABLE)
-            size, address = len(packed(0)), ctypes.addressof(values)
+            size = len(packed(0))
+            address = ctypes.addressof(values)
             fields = (ctypes.c_ulong * 6)(Cka.CLASS, address, size, Cka.KEY_TYPE, address + size, size)
             self._read_attributes(session, handle, ctypes.addressof(fields), 2)
             form = Form(*values)
@@ -441,7 +452,8 @@ def _generated_type(mechanism: int) -> int:
 
 
 def _mechanism_list(_slot: int, address: int, count: int) -> None:
-    room, words(count)[0] = words(count)[0], len(mechanisms.LISTED)
+    room = words(count)[0]
+    words(count)[0] = len(mechanisms.LISTED)
     if address and room < len(mechanisms.LISTED):
         raise Failed(Ckr.BUFFER_TOO_SMALL)
     if address:

@@ -17,7 +17,8 @@ from hsmctl.agent.ckr import FUNCTIONS
 WORD = ctypes.c_ulong
 UNAVAILABLE = WORD(-1).value
 """CK_UNAVAILABLE_INFORMATION."""
-YES, NO = b"\1", b"\0"
+YES = b"\1"
+NO = b"\0"
 Template = Mapping[int, bytes]
 """Values by CKA_*."""
 
@@ -122,7 +123,9 @@ def words(address: int, count: int = 1) -> ctypes.Array[ctypes.c_ulong]:
 
 def data_at(address: int, length: int) -> bytes:
     """The caller's bytes at an address."""
-    return ctypes.string_at(address, length) if address else b""
+    if address:
+        return ctypes.string_at(address, length)
+    return b""
 
 
 def template_at(address: int, count: int) -> dict[int, bytes]:
@@ -138,12 +141,15 @@ def packed(*values: int) -> bytes:
 
 def number_of(value: bytes | None) -> int | None:
     """A CK_ULONG attribute, if it is there."""
-    return int.from_bytes(value, sys.byteorder) if value else None
+    if value:
+        return int.from_bytes(value, sys.byteorder)
+    return None
 
 
 def deliver(data: bytes, address: int, length: int) -> None:
     """Write a result to the caller's buffer; without a buffer, only its length."""
-    room, words(length)[0] = words(length)[0], len(data)
+    room = words(length)[0]
+    words(length)[0] = len(data)
     if address and room < len(data):
         raise Failed(Ckr.BUFFER_TOO_SMALL)
     if address:
@@ -186,7 +192,8 @@ class SoftHsm:
 
     def output(self, name: str, *arguments: object) -> bytes:
         """Call a function whose last arguments are a buffer and its length."""
-        buffer, length = ctypes.create_string_buffer(4 * _ROOM), WORD(4 * _ROOM)
+        buffer = ctypes.create_string_buffer(4 * _ROOM)
+        length = WORD(4 * _ROOM)
         self.call(name, *arguments, buffer, ctypes.byref(length))
         return ctypes.string_at(buffer, length.value)
 
@@ -195,11 +202,14 @@ class SoftHsm:
         buffer = ctypes.create_string_buffer(_ROOM)
         field = (WORD * 3)(attribute, ctypes.addressof(buffer), _ROOM)
         failed = self._untyped["C_GetAttributeValue"](WORD(session), WORD(handle), field, WORD(1))
-        return None if failed else ctypes.string_at(buffer, field[2])
+        if failed:
+            return None
+        return ctypes.string_at(buffer, field[2])
 
     def find(self, session: int, template: Template) -> list[int]:
         """The handles of all objects with these attributes."""
-        page, count = (WORD * 1000)(), WORD(1)
+        page = (WORD * 1000)()
+        count = WORD(1)
         handles: list[int] = []
         self.call("C_FindObjectsInit", session, dict(template))
         try:

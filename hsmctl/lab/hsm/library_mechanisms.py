@@ -18,11 +18,34 @@ from hsmctl.token.rules.mechanism import Mechanism as Padding
 from hsmctl.token.rules.rsa_padding import oaep_message
 
 _VENDOR = 0x80000000
-RSA_PKCS, RSA_X_509, OAEP, RSA_AES, ECDSA_SHA1, ECDH = 0x1, 0x3, 0x9, 0x1054, 0x1042, 0x1050
-RSA_PAIR, EC_PAIR, EDWARDS_PAIR, DES3_KEY, GENERIC_KEY, AES_KEY = 0x0, 0x1040, 0x1055, 0x131, 0x350, 0x1080
-_ECB, GCM, _KW, _KWP, _EDDSA = 0x1081, 0x1087, 0x2109, 0x210A, 0x1057
-_OWN_GCM, _NO_PAD, _PKCS5_PAD, _ZERO_PAD = _VENDOR | GCM, _VENDOR | _KW, _VENDOR | _KWP, _VENDOR | 0x216F
-_CRYPTS, _DIGESTS, _SIGNS, _MAKES, _PAIRS, _WRAPS, _DERIVES = 0x300, 0x400, 0x2800, 0x8000, 0x10000, 0x60000, 0x80000
+RSA_PKCS = 0x1
+RSA_X_509 = 0x3
+OAEP = 0x9
+RSA_AES = 0x1054
+ECDSA_SHA1 = 0x1042
+ECDH = 0x1050
+RSA_PAIR = 0x0
+EC_PAIR = 0x1040
+EDWARDS_PAIR = 0x1055
+DES3_KEY = 0x131
+GENERIC_KEY = 0x350
+AES_KEY = 0x1080
+_ECB = 0x1081
+GCM = 0x1087
+_KW = 0x2109
+_KWP = 0x210A
+_EDDSA = 0x1057
+_OWN_GCM = _VENDOR | GCM
+_NO_PAD = _VENDOR | _KW
+_PKCS5_PAD = _VENDOR | _KWP
+_ZERO_PAD = _VENDOR | 0x216F
+_CRYPTS = 0x300
+_DIGESTS = 0x400
+_SIGNS = 0x2800
+_MAKES = 0x8000
+_PAIRS = 0x10000
+_WRAPS = 0x60000
+_DERIVES = 0x80000
 """CKF_*."""
 _GCM_IV_BYTES = 12
 _HASHES = {0x220: ("sha1", 1), 0x255: ("sha224", 5), 0x250: ("sha256", 2), 0x260: ("sha384", 3), 0x270: ("sha512", 4)}
@@ -83,7 +106,9 @@ def for_softhsm(mechanism: Mechanism, *, signs: bool) -> Mechanism:
         _hash_name(*mechanism.fields(3)[:2])
     if mechanism.number == OAEP:
         return Mechanism(RSA_X_509)
-    return Mechanism(_EDDSA) if mechanism.number == _VENDOR | _EDDSA else mechanism
+    if mechanism.number == _VENDOR | _EDDSA:
+        return Mechanism(_EDDSA)
+    return mechanism
 
 
 def generate_iv(mechanism: Mechanism) -> None:
@@ -136,7 +161,8 @@ class KeyWraps:
         if number == OAEP:
             return self.oaep_encrypted(by, oaep_hash(mechanism), self._value(key))
         if number == RSA_AES:
-            between, hash_name = secrets.token_bytes(mechanism.fields(2)[0] // 8), _inner_hash(mechanism)
+            between = secrets.token_bytes(mechanism.fields(2)[0] // 8)
+            hash_name = _inner_hash(mechanism)
             return self.oaep_encrypted(by, hash_name, between) + aes_key_wrap_with_padding(between, self._value(key))
         if number not in (_ZERO_PAD, GCM, _OWN_GCM):
             raise Failed(Ckr.MECHANISM_INVALID)
@@ -257,11 +283,13 @@ def _with_iv(mechanism: Mechanism, iv: ctypes.Array[ctypes.c_char]) -> Mechanism
 
 def _padded_key_wrap(encrypt: Callable[[bytes], bytes], value: bytes) -> bytes:
     """RFC 5649, with a function that encrypts one block."""
-    head, padded = bytes.fromhex("a65959a6") + len(value).to_bytes(4), value + bytes(-len(value) % 8)
+    head = bytes.fromhex("a65959a6") + len(value).to_bytes(4)
+    padded = value + bytes(-len(value) % 8)
     if len(padded) == 8:
         return encrypt(head + padded)
     parts = [padded[start : start + 8] for start in range(0, len(padded), 8)]
     for step in range(6 * len(parts)):
         block = encrypt(head + parts[step % len(parts)])
-        head, parts[step % len(parts)] = (int.from_bytes(block[:8]) ^ step + 1).to_bytes(8), block[8:]
+        head = (int.from_bytes(block[:8]) ^ step + 1).to_bytes(8)
+        parts[step % len(parts)] = block[8:]
     return head + b"".join(parts)

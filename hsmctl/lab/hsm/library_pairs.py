@@ -41,7 +41,9 @@ class PairValues:
             public = self._point(softhsm, session, handle)
         else:
             public = softhsm.read(session, handle, Cka.MODULUS if form.key_type == RSA else Cka.EC_POINT)
-        return {Cka.CHECK_VALUE: public_check_value(public), Cka.EC_POINT: public} if public else {}
+        if public:
+            return {Cka.CHECK_VALUE: public_check_value(public), Cka.EC_POINT: public}
+        return {}
 
     def _point(self, softhsm: SoftHsm, session: int, handle: int) -> bytes | None:
         name = tuple(softhsm.read(session, handle, each) or b"" for each in _NAME)
@@ -50,7 +52,9 @@ class PairValues:
         found = self._secrets.setdefault(name, [])
         if len(found) > 1:  # nothing else links a handle to its file
             found = [each for each in found if handle in softhsm.find(session, {Cka.VALUE: each})]
-        return _point(name[2], found[0]) if found else None
+        if found:
+            return _point(name[2], found[0])
+        return None
 
     def _read_files(self) -> dict[tuple[bytes, ...], list[bytes]]:
         found: dict[tuple[bytes, ...], list[bytes]] = {}

@@ -11,12 +11,21 @@ from typing import NamedTuple
 from hsmctl.lab.hsm.library_calls import NO, YES, Cka, Ckr, Failed, Template, number_of
 from hsmctl.token.rules.key import CURVES
 
-CERTIFICATE, PUBLIC, PRIVATE, SECRET = 1, 2, 3, 4
-RSA, EC, GENERIC, DES3, AES, EDWARDS = 0x00, 0x03, 0x10, 0x15, 0x1F, 0x40
+CERTIFICATE = 1
+PUBLIC = 2
+PRIVATE = 3
+SECRET = 4
+RSA = 0x00
+EC = 0x03
+GENERIC = 0x10
+DES3 = 0x15
+AES = 0x1F
+EDWARDS = 0x40
 ED25519 = bytes.fromhex("06032b6570")
 _CURVES = {bytes.fromhex(der) for der, name in CURVES.items() if not name.endswith("25519")}
 _RSA_BITS = range(2048, 4097, 256)
-_GENERIC_BYTES, _FIPS_GENERIC_BYTES = range(1, 801), 14
+_GENERIC_BYTES = range(1, 801)
+_FIPS_GENERIC_BYTES = 14
 """UNCONFIRMED: 1 byte is known to fail in FIPS mode and 16 to work; 112 bits is NIST's minimum."""
 _USES = (Cka.ENCRYPT, Cka.DECRYPT, Cka.WRAP, Cka.UNWRAP, Cka.SIGN, Cka.VERIFY, Cka.DERIVE)
 _SET_BY_THE_HSM = {Cka.LOCAL, Cka.NEVER_EXTRACTABLE, Cka.ALWAYS_SENSITIVE, Cka.CHECK_VALUE}
@@ -117,7 +126,8 @@ def _check_type(call: Call, form: Form, template: Template, *, fips: bool) -> No
         fails = not valid and (call, form.object_class) == (Call.CREATE, PRIVATE)
     elif form.key_type == EC:
         curve = template.get(Cka.EC_PARAMS)
-        valid, fails = curve in (None, *_CURVES) or (curve == ED25519 and call is Call.GENERATE and not fips), False
+        valid = curve in (None, *_CURVES) or (curve == ED25519 and call is Call.GENERATE and not fips)
+        fails = False
     elif form.key_type == GENERIC:
         valid = length is None or length in _GENERIC_BYTES
         fails = fips and length is not None and length < _FIPS_GENERIC_BYTES

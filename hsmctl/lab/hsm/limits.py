@@ -22,7 +22,8 @@ from hsmctl.token.rules.key import PAIRED, SIZES, KeyKind
 
 def check_size(wanted: Mapping[str, Any]) -> None:
     """Check that CloudHSM supports the size of a new key (user guide, PKCS#11 key types)."""
-    kind, size = wanted.get("kind"), wanted.get("size")
+    kind = wanted.get("kind")
+    size = wanted.get("size")
     if kind == KeyKind.X25519:
         raise Refused("CKR_CURVE_NOT_SUPPORTED", "CloudHSM makes no X25519 keys")
     if kind in set(KeyKind) and size not in SIZES[KeyKind(kind)]:

@@ -62,7 +62,8 @@ class ManagedHsm:
 
     def observed(self) -> ProcessState:
         """The state of the process, after checking that it answers."""
-        state, process = self.state, self.running
+        state = self.state
+        process = self.running
         if state is not ProcessState.RUNNING or process is None:
             return state
         if process.stopped:
@@ -106,8 +107,11 @@ class ManagedHsm:
 
     def counts(self) -> Mapping[str, Any] | None:
         """Its number of `objects` and `sessions`, and its `users`; None if it does not answer."""
+        process = self.running
+        if process is None:
+            return None
         try:
-            return process.call("counts", _COUNT_SECONDS) if (process := self.running) else None
+            return process.call("counts", _COUNT_SECONDS)
         except Unreachable:
             return None
 

@@ -32,7 +32,8 @@ from hsmctl.lab.hsm.object_file import (
 from hsmctl.token.rules.key import CLASSES, KeyKind, KeySpec
 from hsmctl.token.rules.key_purpose import HALVES, attributes_for
 
-_CKA_MODULUS_BITS, _CKA_KEY_GEN_MECHANISM = 0x121, 0x166
+_CKA_MODULUS_BITS = 0x121
+_CKA_KEY_GEN_MECHANISM = 0x166
 _MECHANISMS = {KeyKind.AES: 0x1080, KeyKind.RSA: 0x0000, KeyKind.EC: 0x1040}
 """CKM_AES_KEY_GEN, CKM_RSA_PKCS_KEY_PAIR_GEN, CKM_EC_KEY_PAIR_GEN."""
 _FLAGS = {
@@ -55,7 +56,8 @@ _OF_KEYS = {0x110: Kind.BYTES, 0x111: Kind.BYTES, 0x40000600: Kind.MECHANISMS}
 """CKA_START_DATE, CKA_END_DATE, CKA_ALLOWED_MECHANISMS."""
 _OF_PAIRS = {0x101: Kind.BYTES, 0x129: Kind.BYTES}
 """CKA_SUBJECT, CKA_PUBLIC_KEY_INFO."""
-_WRAP_TEMPLATE, _UNWRAP_TEMPLATE = {0x40000211: Kind.MAP}, {0x40000212: Kind.MAP}
+_WRAP_TEMPLATE = {0x40000211: Kind.MAP}
+_UNWRAP_TEMPLATE = {0x40000212: Kind.MAP}
 _EMPTY = {
     CKO_SECRET_KEY: _OF_KEYS | _WRAP_TEMPLATE | _UNWRAP_TEMPLATE,
     CKO_PUBLIC_KEY: _OF_KEYS | _OF_PAIRS | _WRAP_TEMPLATE,
@@ -71,9 +73,11 @@ def new_objects(spec: KeySpec, token_key: bytes) -> tuple[StoredObject, ...]:
         values = {CKA_VALUE: secret, CKA_CHECK_VALUE: secret_check_value(spec.kind, secret)}
         return (_object(spec, CKO_SECRET_KEY, {CKA_VALUE_LEN: len(secret)}, values, token_key),)
     if spec.kind is KeyKind.RSA:
-        (public, private), size = new_rsa_pair(int(spec.size)), {_CKA_MODULUS_BITS: int(spec.size)}
+        (public, private) = new_rsa_pair(int(spec.size))
+        size = {_CKA_MODULUS_BITS: int(spec.size)}
     else:
-        (public, private), size = new_ec_pair(CURVES[spec.size]), {}
+        (public, private) = new_ec_pair(CURVES[spec.size])
+        size = {}
     return (
         _object(spec, CKO_PUBLIC_KEY, size, public, token_key),
         _object(spec, CKO_PRIVATE_KEY, {}, private, token_key),

@@ -98,7 +98,9 @@ class Node:
 
     def count_objects(self, user: str) -> int:
         """The number of objects in a user's token."""
-        return sum(1 for _ in object_files(self.folder.tokens / user)) if user in self.record.tokens else 0
+        if user in self.record.tokens:
+            return sum(1 for _ in object_files(self.folder.tokens / user))
+        return 0
 
     def add_token(self, user: str, reopeners: Iterable[Callable[[], None]]) -> None:
         """Create an empty token for a user; no connection may be in the middle of a request.
@@ -115,7 +117,8 @@ class Node:
             # A separate thread: SoftHSM leaves errors in OpenSSL's queue, which TLS in this thread would read.
             with ThreadPoolExecutor(1) as apart:
                 apart.submit(self._restart_module).result()
-            kept, self._sessions = tuple(self._sessions), {}
+            kept = tuple(self._sessions)
+            self._sessions = {}
             for name in kept:
                 self._log_in(name)
             for reopen in reopeners:
@@ -141,7 +144,8 @@ class Node:
         check_size(wanted)
         with self.restart_lock.shared(), self.lock:
             self.key_limits.check(wanted)
-            call, names = self.begin(user), tuple[str, ...]()
+            call = self.begin(user)
+            names = tuple[str, ...]()
             try:
                 with self.library.bypassed():
                     generate(self.module, self._sessions[user], wanted)
@@ -200,7 +204,8 @@ class Node:
 
     def _completed_report(self, entry: ChangeReport) -> ChangeReport:
         """The report of an interrupted call, with the objects that it completed."""
-        token, quarantine = self.folder.tokens / entry.user, self.folder.quarantine / entry.user
+        token = self.folder.tokens / entry.user
+        quarantine = self.folder.quarantine / entry.user
         token_key = bytes.fromhex(self.record.token_key)
         for sentence in quarantine_incomplete_pairs(token, entry.names or (), token_key, quarantine):
             self.send_event({"event": "said", "text": sentence})

@@ -15,11 +15,25 @@ from typing import NamedTuple
 LABEL, SERIAL, FLAGS, SO_BLOB, USER_BLOB = range(0x80005349, 0x8000534E)
 """The attributes of `token.object`."""
 
-CKA_CLASS, CKA_KEY_TYPE, CKA_PRIVATE, CKA_LABEL, CKA_EXTRACTABLE = 0x000, 0x100, 0x002, 0x003, 0x162
-CKA_ID, CKA_CHECK_VALUE, CKA_PUBLIC_EXPONENT, CKA_VALUE_LEN, CKA_EC_PARAMS = 0x102, 0x090, 0x122, 0x161, 0x180
-CKA_VALUE, CKA_MODULUS, CKA_PRIVATE_EXPONENT, CKA_EC_POINT = 0x011, 0x120, 0x123, 0x181
-CKO_PUBLIC_KEY, CKO_PRIVATE_KEY, CKO_SECRET_KEY = 2, 3, 4
-CKK_RSA, CKK_EC = 0x00, 0x03
+CKA_CLASS = 0x000
+CKA_KEY_TYPE = 0x100
+CKA_PRIVATE = 0x002
+CKA_LABEL = 0x003
+CKA_EXTRACTABLE = 0x162
+CKA_ID = 0x102
+CKA_CHECK_VALUE = 0x090
+CKA_PUBLIC_EXPONENT = 0x122
+CKA_VALUE_LEN = 0x161
+CKA_EC_PARAMS = 0x180
+CKA_VALUE = 0x011
+CKA_MODULUS = 0x120
+CKA_PRIVATE_EXPONENT = 0x123
+CKA_EC_POINT = 0x181
+CKO_PUBLIC_KEY = 2
+CKO_PRIVATE_KEY = 3
+CKO_SECRET_KEY = 4
+CKK_RSA = 0x00
+CKK_EC = 0x03
 _CURVE_TYPES = (CKK_EC, 0x40, 0x41)
 
 
@@ -74,12 +88,16 @@ class StoredObject:
     def boolean(self, attribute: int) -> bool | None:
         """The value of a boolean attribute, or None."""
         stored = self.attributes.get(attribute)
-        return stored.value != b"\0" if stored and stored.kind is Kind.BOOLEAN else None
+        if stored and stored.kind is Kind.BOOLEAN:
+            return stored.value != b"\0"
+        return None
 
     def number(self, attribute: int) -> int | None:
         """The value of an unsigned long attribute, or None."""
         stored = self.attributes.get(attribute)
-        return int.from_bytes(stored.value) if stored and stored.kind is Kind.ULONG else None
+        if stored and stored.kind is Kind.ULONG:
+            return int.from_bytes(stored.value)
+        return None
 
 
 def parse(data: bytes) -> StoredObject:
@@ -123,7 +141,10 @@ def parse_complete(data: bytes) -> StoredObject:
 def _attributes(data: bytes) -> dict[int, Attribute]:
     """The attributes of a file, in one loop: an HSM reads every file at its start."""
     attributes: dict[int, Attribute] = {}
-    place, end, boolean, ulong = 8, len(data), Kind.BOOLEAN, Kind.ULONG
+    place = 8
+    end = len(data)
+    boolean = Kind.BOOLEAN
+    ulong = Kind.ULONG
     while place < end:
         number, kind = _HEAD.unpack_from(data, place)
         if kind == boolean:
@@ -133,7 +154,8 @@ def _attributes(data: bytes) -> dict[int, Attribute]:
             place += 24
             attributes[number] = Attribute(ulong, data[place - 8 : place])
         elif kind in _UNITS:
-            start, (kind, unit) = place + 24, _UNITS[kind]
+            start = place + 24
+            (kind, unit) = _UNITS[kind]
             place = start + unit * int.from_bytes(data[start - 8 : start])
             attributes[number] = Attribute(kind, data[start:place])
         else:

@@ -65,7 +65,9 @@ class Outbox:
 
     def _read(self, path: Path) -> ChangeReport:
         kept = json.loads(path.read_text())
-        user, names, destroys = kept["user"], kept["names"], bool(kept.get("destroys"))
+        user = kept["user"]
+        names = kept["names"]
+        destroys = bool(kept.get("destroys"))
         if names is not None:
             return ChangeReport(_number(path), user, tuple(names), destroys=destroys)
         if destroys:
@@ -75,7 +77,8 @@ class Outbox:
 
     def _created_since(self, path: Path, user: str) -> tuple[str, ...]:
         """The complete objects created after an entry was written; replicated ones among them do no harm."""
-        began, token = path.stat().st_mtime_ns, self._tokens / user
+        began = path.stat().st_mtime_ns
+        token = self._tokens / user
         return tuple(
             name
             for name in sorted(object_files(token))

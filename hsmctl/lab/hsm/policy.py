@@ -16,7 +16,8 @@ from typing import Any, Self
 from hsmctl.agent.inventory import Refused
 from hsmctl.lab.folder import write_private
 
-OFF, MAX_QUORUM = 1, 8
+OFF = 1
+MAX_QUORUM = 8
 """A quorum value of 1 is off, as on every new cluster; real quorums are 2 to 8 (cloudhsm_cli-qm-token-set-qm)."""
 MAX_ANCHORS = 2
 MAX_CHAIN_BYTES = 6980

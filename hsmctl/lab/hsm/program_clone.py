@@ -173,7 +173,8 @@ class Cloner:
         return clone
 
     def _make(self, order: CloneOrder, pin: str) -> ProgramClone:
-        name, user = order.name, pin.partition(":")[0].lower()
+        name = order.name
+        user = pin.partition(":")[0].lower()
         origin = self._hsm_with(user, order.cluster_id)
         folder = self.clones.create_folder(name, order.out)
         snapshot = NodeFolder(folder.path / "snapshot")

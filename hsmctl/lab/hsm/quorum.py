@@ -110,7 +110,8 @@ class Quorum:
             return False
         if approval is None:
             raise Refused("", QUORUM_FAILED if key else APPROVAL_REQUIRED)
-        data, given = _decoded(approval.get("data")), list(approval.get("signatures") or ())
+        data = _decoded(approval.get("data"))
+        given = list(approval.get("signatures") or ())
         if not given:
             raise Refused("", NO_SIGNATURES)
         own = [each for each in self._tokens if (each.user, each.service) == (user, service) and each.number in data]
@@ -127,7 +128,9 @@ class Quorum:
         return True
 
     def _needed(self, service: str, key: GuardedKey | None) -> int:
-        return key.needed if key else self._policies().quorum[service]
+        if key:
+            return key.needed
+        return self._policies().quorum[service]
 
     def _valid(self) -> tuple[OpenToken, ...]:
         self._tokens = tuple(each for each in self._tokens if self._seconds_left(each) > 0)
@@ -170,7 +173,8 @@ def _approvers(
     users: HsmUsers, given: list[Mapping[str, Any]], digest: bytes, key: GuardedKey | None
 ) -> set[str] | None:
     """The admins, or users of the key, who signed the digest; None if a signature is not that of the named one."""
-    names, role = set(), UserRole.CRYPTO_USER if key else UserRole.ADMIN
+    names = set()
+    role = UserRole.CRYPTO_USER if key else UserRole.ADMIN
     for each in given:
         user = users.get(str(each.get("username")))
         if user is None or user.role is not role or not user.quorum or not user.public_key:

@@ -178,8 +178,10 @@ class Replicator:
 
     def _deliver(self, hsm_id: str) -> None:
         """Apply the pending changes of an HSM, oldest first, except delayed ones; stop if its folder is locked."""
-        waiting, later = deque[_PendingChange](), math.inf
-        all_pending, self._waiting[hsm_id] = self._waiting[hsm_id], waiting
+        waiting = deque[_PendingChange]()
+        later = math.inf
+        all_pending = self._waiting[hsm_id]
+        self._waiting[hsm_id] = waiting
         while all_pending:
             pending = all_pending.popleft()
             left = pending.sent + self._interference.replication_delay(pending.change.hsm_id, hsm_id) - time.monotonic()

@@ -123,7 +123,8 @@ def write_object(token: Path, name: str, stored: StoredObject) -> None:
         if path.exists():
             # A process that has read the old object reloads it only if the write count is higher.
             stored = StoredObject(max(stored.generation, _generation(path)) + 1, stored.attributes)
-        lock, temporary = lock_file(token, name), token / f".{name}.new"
+        lock = lock_file(token, name)
+        temporary = token / f".{name}.new"
         lock.touch(mode=0o600)
         write_file(temporary, serialize(stored))
         _set_owner(token, lock, temporary)
@@ -181,7 +182,8 @@ def _encrypt_token_key(token_key: bytes, pin: str) -> bytes:
     from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
     from cryptography.hazmat.primitives.padding import PKCS7
 
-    salt, vector = secrets.token_bytes(8), secrets.token_bytes(16)
+    salt = secrets.token_bytes(8)
+    vector = secrets.token_bytes(16)
     key = hashlib.sha256(salt + pin.encode()).digest()
     for _ in range(_PBE_ROUNDS + salt[-1] - 1):
         key = hashlib.sha256(key).digest()
@@ -223,7 +225,9 @@ def _generation(path: Path) -> int:
     """The write count of an object file; 0 if it is incomplete."""
     with path.open("rb") as stream:
         data = stream.read(8)
-    return int.from_bytes(data) if len(data) == 8 else 0
+    if len(data) == 8:
+        return int.from_bytes(data)
+    return 0
 
 
 @contextmanager

@@ -143,7 +143,8 @@ class HsmUsers:
             Conflict: the user does not exist.
         """
         user = self.named(name)
-        mfa, quorum = user.mfa and keep_mfa, user.quorum and keep_quorum and not user.mfa
+        mfa = user.mfa and keep_mfa
+        quorum = user.quorum and keep_quorum and not user.mfa
         key = user.public_key if mfa or quorum else None
         proof = _verifier(password)
         with self._lock:
@@ -165,7 +166,9 @@ class HsmUsers:
     def place(self, name: str) -> int:
         """The position of a user in the order of creation; after the last one if the user does not exist."""
         names = list(self._users)
-        return names.index(name.lower()) if name.lower() in names else len(names)
+        if name.lower() in names:
+            return names.index(name.lower())
+        return len(names)
 
     def put(self, name: str, user: User | None, place: int) -> None:
         """Set the user with this name at this position, or remove it if None; the rules are not checked."""

@@ -87,7 +87,8 @@ def _sign_in(hsm: Administration, client: ClientLogin, args: Arguments) -> Answe
     user = hsm.authenticate_client(client, str(args["username"]), str(args["password"]), args.get("tokens"))
     if user.role is not UserRole.ADMIN:
         raise Refused("CKR_PIN_INCORRECT", LOGIN_FAILED)
-    client.user, client.role = user.name, user.role
+    client.user = user.name
+    client.role = user.role
     return {}
 
 

@@ -86,7 +86,9 @@ class NetworkPlan:
     @property
     def client_vpc_id(self) -> str:
         """The VPC of the client host; with same-vpc, that of the HSMs."""
-        return self.vpc_id if self.topology is Topology.SAME_VPC else self.id("vpc", "client")
+        if self.topology is Topology.SAME_VPC:
+            return self.vpc_id
+        return self.id("vpc", "client")
 
     @property
     def client_cidr(self) -> str:
@@ -104,7 +106,9 @@ class NetworkPlan:
     @property
     def client_name(self) -> str:
         """The instance id of the client host, or its address if it is on premises."""
-        return self.client_address if self.topology.on_premises else self.id("i", "client")
+        if self.topology.on_premises:
+            return self.client_address
+        return self.id("i", "client")
 
     @property
     def client(self) -> Client:

@@ -12,7 +12,11 @@ def ipv6(ipv4: str) -> str:
     """The IPv6 address or prefix that belongs to an IPv4 one."""
     address, _, length = ipv4.partition("/")
     mapped = str(IPv6Address(f"::ffff:{address}"))
-    return "::/0" if length == "0" else f"{mapped}/{96 + int(length)}" if length else mapped
+    if length == "0":
+        return "::/0"
+    if length:
+        return f"{mapped}/{96 + int(length)}"
+    return mapped
 
 
 def ipv6_block(cidr: str) -> Row:

@@ -19,7 +19,10 @@ _NETWORK_HEADER = 0xFFF00000
 _SOURCE = 12
 """The offset of the source address in an IPv4 header (RFC 791)."""
 _LAB_MASK = 0xFFFFFF00
-_LOAD_WORD, _AND, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x54, 0x15, 0x06
+_LOAD_WORD = 0x20
+_AND = 0x54
+_JUMP_IF_EQUAL = 0x15
+_RETURN = 0x06
 _EVERYTHING = 0xFFFFFFFF
 
 

@@ -49,7 +49,8 @@ def _peering(document: Document, plan: NetworkPlan) -> None:
 
 def _transit_gateway(document: Document, plan: NetworkPlan) -> None:
     """A transit gateway with an attachment for each VPC, in all its zones, and one route table with their routes."""
-    gateway_id, table_id = plan.id("tgw", "client"), plan.id("tgw-rtb", "client")
+    gateway_id = plan.id("tgw", "client")
+    table_id = plan.id("tgw-rtb", "client")
     _route_both(document, plan, "TransitGatewayId", gateway_id)
     zones = tuple(plan.subnets)
     ends = [
@@ -118,8 +119,10 @@ def _vpn(document: Document, plan: NetworkPlan) -> None:
 
 def _direct_connect(document: Document, plan: NetworkPlan) -> None:
     """A private virtual interface to a Direct Connect gateway that is associated with the VPC's gateway."""
-    gateway_id, dx_id = _vpn_gateway(document, plan), plan.id("dxgw", "client")
-    connection_id, interface_id = plan.id("dxcon", "client"), plan.id("dxvif", "client")
+    gateway_id = _vpn_gateway(document, plan)
+    dx_id = plan.id("dxgw", "client")
+    connection_id = plan.id("dxcon", "client")
+    interface_id = plan.id("dxvif", "client")
     shared = {"directConnectGatewayId": dx_id, "virtualInterfaceId": interface_id}
     key = {"authKey": plan.secret("bgp")}
     peer = {"addressFamily": "ipv4", "bgpStatus": "up", "bgpPeerState": "available", **key}
@@ -250,8 +253,10 @@ def healthy_network(plan: NetworkPlan) -> Document:
 
 def _add_client(document: Document, plan: NetworkPlan) -> None:
     """Add the client host as an EC2 instance; in the HSMs' VPC it is a member of the clusters' security groups."""
-    vpc_id, subnet_id = plan.client_vpc_id, plan.id("subnet", "client")
-    group_id, eni_id = plan.id("sg", "client"), plan.id("eni", "client")
+    vpc_id = plan.client_vpc_id
+    subnet_id = plan.id("subnet", "client")
+    group_id = plan.id("sg", "client")
+    eni_id = plan.id("eni", "client")
     zone = next(iter(plan.subnets))
     outside = plan.topology is not Topology.SAME_VPC
     cidr = plan.client_address.rpartition(".")[0] + ".0/24"

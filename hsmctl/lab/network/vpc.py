@@ -102,7 +102,8 @@ def hsm_table(plan: NetworkPlan, zone: str) -> Row:
 
 def hsm_interface(plan: NetworkPlan, hsm: HsmInterface) -> Row:
     """The network interface of an HSM."""
-    subnet_id, groups = plan.subnets[hsm.zone], (hsm.group_id,)
+    subnet_id = plan.subnets[hsm.zone]
+    groups = (hsm.group_id,)
     return {
         **interface(plan, hsm.eni_id, plan.vpc_id, subnet_id, hsm.zone, hsm.address, groups),
         "Description": f"CloudHSM {hsm.hsm_id}",

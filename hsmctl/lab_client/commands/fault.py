@@ -149,7 +149,9 @@ def shown(fault: LabFault) -> FaultRow:
 
 
 def _moment(seconds: float | None) -> datetime | None:
-    return None if seconds is None else datetime.fromtimestamp(seconds, UTC)
+    if seconds is None:
+        return None
+    return datetime.fromtimestamp(seconds, UTC)
 
 
 def _list_lines(found: FaultList, page: Page) -> Iterator[str]:

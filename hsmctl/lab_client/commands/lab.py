@@ -141,7 +141,12 @@ def _report(status: LabStatus) -> LabReport:
 
 
 def _status_lines(lab: LabReport, page: Page) -> Iterator[str]:
-    mark = Mark.REPORTED if lab.healthy else Mark.BAD if lab.running else Mark.ATTENTION
+    if lab.healthy:
+        mark = Mark.REPORTED
+    elif lab.running:
+        mark = Mark.BAD
+    else:
+        mark = Mark.ATTENTION
     running = "running" if lab.healthy else "running, but some components are down"
     yield f"{mark.glyph} the lab is {running if lab.running else 'not running'}"
     yield ""

@@ -119,7 +119,9 @@ def up(
 def spread(status: LabStatus) -> Spread | None:
     """Memory of the HSM processes; None if no size is known."""
     sizes = sorted(node.pss_kib for node in status.nodes if node.pss_kib is not None)
-    return Spread(minimum=sizes[0], median=sizes[len(sizes) // 2], maximum=sizes[-1]) if sizes else None
+    if sizes:
+        return Spread(minimum=sizes[0], median=sizes[len(sizes) // 2], maximum=sizes[-1])
+    return None
 
 
 def sizes(pss: Spread) -> str:

@@ -12,7 +12,8 @@ from hsmctl.posture.commands.check_document import PostureRuleRow, PostureShown
 from hsmctl.posture.rules.observation import PostureOutcome
 
 _SCHEMA = "1.5.0"
-_CLASS, _CREATED = 2003, 1
+_CLASS = 2003
+_CREATED = 1
 _AWS_ACCOUNT = 10
 """The type of an account object."""
 _INFORMATIONAL = 1
@@ -24,7 +25,9 @@ _SEVERITIES = {
 }
 _COMPLIANCE = {PostureOutcome.KEPT: 1, PostureOutcome.WAIVED: 2, PostureOutcome.BROKEN: 3, PostureOutcome.UNKNOWN: 0}
 """Pass, Warning, Fail, Unknown."""
-_NEW, _SUPPRESSED, _RESOLVED = 1, 3, 4
+_NEW = 1
+_SUPPRESSED = 3
+_RESOLVED = 4
 
 
 def ocsf(shown: PostureShown) -> str:
@@ -72,4 +75,6 @@ def _event(row: PostureRuleRow, shown: PostureShown) -> Mapping[str, Any]:
         },
         "resources": [{"uid": row.scope, "name": shown.clusters.get(row.scope) or row.scope, "region": shown.region}],
     }
-    return {**event, "remediation": {"desc": "; ".join(fixes)}} if fixes else event
+    if fixes:
+        return {**event, "remediation": {"desc": "; ".join(fixes)}}
+    return event

@@ -29,7 +29,8 @@ _MOST_BYTES = 256 * 1024 * 1024
 _HTML = rb"<!DOCTYPE html>.{0,500}<title>CloudHSM security posture"
 _PDF = rb"%PDF-1\.\d\n%\xf0\x9f\x96\xa4"  # WeasyPrint's mark; the title is compressed
 _REPORT = FileKind(earlier=_HTML + b"|" + _PDF, mode=0o644, failure=UsageError)
-_SIGNATURE, _PUBLIC_KEY = replace(SIGNATURE, mode=0o644), replace(PUBLIC_KEY, mode=0o644)
+_SIGNATURE = replace(SIGNATURE, mode=0o644)
+_PUBLIC_KEY = replace(PUBLIC_KEY, mode=0o644)
 _SIGNED = replace(_REPORT, beside={".sig": _SIGNATURE, ".pem": _PUBLIC_KEY})
 
 

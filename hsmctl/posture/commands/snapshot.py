@@ -96,7 +96,8 @@ def diff(session: Session, old: Path | None, new: Path | None, deadline: float) 
             "they are from different accounts or regions",
             "compare two snapshots of the same account and region",
         )
-    changes, unread = differences(before, after), tuple[str, ...]()
+    changes = differences(before, after)
+    unread = tuple[str, ...]()
     if changes and new is None:
         who, unread = session.connection.use(ChangeAuthors).find(changes, before, after)
         changes = with_authors(changes, who)

@@ -19,7 +19,8 @@ _SECONDS = 120.0
 
 def in_batches(connection: Connection, targets: Sequence[Target], read: Callable[[Target], Value]) -> list[Value]:
     """What is read of each target, in their order; raises the error of the first that fails."""
-    clock, values = connection.clock, list[Value]()
+    clock = connection.clock
+    values = list[Value]()
     for start in range(0, len(targets), _AT_ONCE):
         batch = targets[start : start + _AT_ONCE]
         outcomes = dict(FanOut(batch, read, clock).outcomes(clock.monotonic() + (connection.time_limit or _SECONDS)))

@@ -91,7 +91,9 @@ def _verdict(broken: Sequence[PostureResult], unknown: int) -> str:
     severities = [each.severity for each in broken]
     told = ", ".join(f"{severities.count(each)} {each}" for each in Severity if each in severities)
     says = f"{counted(len(broken), 'requirement')} not met ({told})" if broken else "All checked rules passed"
-    return f"{says}; {counted(unknown, 'requirement')} could not be checked." if unknown else f"{says}."
+    if unknown:
+        return f"{says}; {counted(unknown, 'requirement')} could not be checked."
+    return f"{says}."
 
 
 def _finding(result: PostureResult) -> Iterator[Element]:
@@ -121,7 +123,8 @@ def _chapters(report: PostureReport) -> Iterator[Child]:
 
 
 def _control(result: PostureResult, report: PostureReport) -> Element:
-    rule, outcome = result.rule, result.outcome
+    rule = result.rule
+    outcome = result.outcome
     word = f"{SYMBOLS[outcome]} {outcome.word}" + (f", {result.severity}" if outcome in _OPEN else "")
     several = len(report.clusters) > 1 and result.scope != report.account
     steps = dict.fromkeys(each.fix for each in result.observations if each.fix and each.outcome in _OPEN)

@@ -37,7 +37,8 @@ class AwsAccountRecords(Service):
         return tuple(in_batches(self.connection, here, self._trail))
 
     def _trail(self, raw: _Row) -> Trail:
-        client, name = self.aws.client("cloudtrail"), raw["TrailARN"]
+        client = self.aws.client("cloudtrail")
+        name = raw["TrailARN"]
         home_region, owner = name.split(":")[3:5]
         trail = Trail(
             name=raw["Name"],

@@ -24,8 +24,14 @@ _COLOURS = {
     PostureOutcome.WAIVED: "#8a5a00",
     PostureOutcome.KEPT: "#1b6e3c",
 }
-_BAR, _LABEL, _ROW, _WIDTH = 440, 250, 24, 760
-_BOX_WIDTH, _BOX_HEIGHT, _GAP, _COLUMNS = 184, 40, 8, 4
+_BAR = 440
+_LABEL = 250
+_ROW = 24
+_WIDTH = 760
+_BOX_WIDTH = 184
+_BOX_HEIGHT = 40
+_GAP = 8
+_COLUMNS = 4
 
 
 def chapter_bars(counts: Mapping[str, Mapping[PostureOutcome, int]]) -> Element:
@@ -37,7 +43,8 @@ def chapter_bars(counts: Mapping[str, Mapping[PostureOutcome, int]]) -> Element:
 
 
 def _bar(name: str, found: Mapping[PostureOutcome, int], place: int, most: int) -> Element:
-    top, left = place * _ROW, float(_LABEL)
+    top = place * _ROW
+    left = float(_LABEL)
     parts = [tag("text", name, x=0, y=top + 16)]
     for outcome, colour in _COLOURS.items():
         number = found.get(outcome, 0)

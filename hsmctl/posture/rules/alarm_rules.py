@@ -74,11 +74,14 @@ def _watched(metric: _Metric, alarms: Sequence[MetricAlarm], facts: ClusterFacts
     if found.outcome is PostureOutcome.KEPT:
         names = dict.fromkeys(each.about for each in by_hsm if each.outcome is PostureOutcome.KEPT)
         return kept(f"{some(list(names))} reports {metric.name}")
-    return replace(found, fix=_new_alarm(metric, alarms, facts)) if found.outcome is PostureOutcome.BROKEN else found
+    if found.outcome is PostureOutcome.BROKEN:
+        return replace(found, fix=_new_alarm(metric, alarms, facts))
+    return found
 
 
 def _of_alarm(alarm: MetricAlarm, metric: _Metric, cluster: Cluster) -> Observation:
-    name, names = f"alarm {alarm.name}", set(alarm.dimensions)
+    name = f"alarm {alarm.name}"
+    names = set(alarm.dimensions)
     told = replace(_told(name, alarm.recipients), about=alarm.name)
     if not alarm.statistic or alarm.operator not in _COMPARISONS:
         review = unknown(f"{name} uses an expression or a percentile: review whether it can fire", alarm.name)
@@ -100,9 +103,11 @@ def _of_alarm(alarm: MetricAlarm, metric: _Metric, cluster: Cluster) -> Observat
 
 def fires(alarm: MetricAlarm, values: Sequence[float]) -> bool:
     """Whether these values of one period breach the alarm's threshold."""
-    total, count = sum(values), len(values)
+    total = sum(values)
+    count = len(values)
     known = {"Maximum": max(values), "Minimum": min(values), "Sum": total, "Average": total / count}
-    value, compare = {**known, "SampleCount": count}.get(alarm.statistic), _COMPARISONS.get(alarm.operator)
+    value = {**known, "SampleCount": count}.get(alarm.statistic)
+    compare = _COMPARISONS.get(alarm.operator)
     return value is not None and compare is not None and compare(value, alarm.threshold)
 
 
@@ -131,7 +136,8 @@ def _new_alarm(metric: _Metric, alarms: Sequence[MetricAlarm], facts: ClusterFac
     """The commands for an alarm that notifies the topic of another alarm, or a new one."""
     cluster = facts.cluster
     working = (to.arn for each in alarms for to in each.recipients if to == Recipient(arn=to.arn) and ":sns:" in to.arn)
-    topic, first = next(working, ""), list[str]()
+    topic = next(working, "")
+    first = list[str]()
     if not topic:
         topic, first = _new_topic("cloudhsm-alarms", cluster.region, facts.account)
     statistic, side = ("Maximum", "Greater") if metric.bad > metric.good else ("Minimum", "Less")
@@ -181,7 +187,9 @@ def _of_watch(watch: EventWatch, trails: Sequence[Trail], facts: AccountFacts) -
         return told
     if unread := next((each for each in trails if each.unread), None):
         says = f"{name} needs trail {unread.name} of account {unread.owner}, whose status could not be read"
-        return unknown(says) if unread.owner == facts.account else not_applicable(says)
+        if unread.owner == facts.account:
+            return unknown(says)
+        return not_applicable(says)
     return broken(f"{name} gets no events: no trail records {facts.region}", fix="hsmctl posture check --rule LG-01")
 
 

@@ -14,7 +14,12 @@ def aws(region: str, *commands: str) -> str:
 
 def arn(service: str, region: str, account: str, resource: str) -> str:
     """The ARN of a resource; that of a bucket names neither region nor account."""
-    partition = "aws-cn" if region.startswith("cn-") else "aws-us-gov" if region.startswith("us-gov-") else "aws"
+    if region.startswith("cn-"):
+        partition = "aws-cn"
+    elif region.startswith("us-gov-"):
+        partition = "aws-us-gov"
+    else:
+        partition = "aws"
     return f"arn:{partition}:{service}:{':' if service == 's3' else f'{region}:{account}'}:{resource}"
 
 

@@ -53,10 +53,13 @@ def copies(found: BackupCopies, facts: ClusterFacts) -> Iterator[Observation]:
 def _copy_command(found: BackupCopies, last: Backup | None, facts: ClusterFacts) -> str:
     """Copy the newest backup to the region of the last copy, or to one in the same part of the world."""
     known = facts.backups.value if isinstance(facts.backups, Ok) else ()
-    ready, here = newest_first(known, facts.cluster, BackupState.READY), facts.cluster.region
+    ready = newest_first(known, facts.cluster, BackupState.READY)
+    here = facts.cluster.region
     near = (each for each in sorted(found.regions) if each.split("-")[0] == here.split("-")[0])
     region = max(near, key=lambda each: each[:-1] == here[:-1], default="REGION")
-    return f"hsmctl backup copy {ready[0].backup_id} --to {(last and _region(last)) or region}" if ready else ""
+    if ready:
+        return f"hsmctl backup copy {ready[0].backup_id} --to {(last and _region(last)) or region}"
+    return ""
 
 
 def sharing(found: BackupSharing, facts: ClusterFacts) -> Iterator[Observation]:

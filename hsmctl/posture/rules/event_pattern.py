@@ -54,7 +54,9 @@ def _matches(pattern: Mapping[str, Any] | Sequence[Any], value: object, field: s
 def _is(wanted: object, value: object, field: str) -> bool:
     match wanted:
         case {"exists": exists}:
-            return field in _ERRORS and not exists if value is None else bool(exists)
+            if value is None:
+                return field in _ERRORS and not exists
+            return bool(exists)
         case {"anything-but": other}:
             return value is not None and not _matches(other if isinstance(other, list) else [other], value)
         case {"equals-ignore-case": str(text)}:
@@ -75,7 +77,8 @@ def _matches_json(pattern: str, record: Mapping[str, Any]) -> bool:
             return str(int(bool(absent) and field in _ERRORS))
         return str(int(fnmatchcase(str(record[field]), quoted or bare or "") == (sign == "=")))
 
-    text, before = "".join(_COMPARISON.sub(compared, pattern[1:-1]).split()), ""
+    text = "".join(_COMPARISON.sub(compared, pattern[1:-1]).split())
+    before = ""
     while text != before:
         before = text
         for old, new in _REDUCTIONS:
@@ -89,4 +92,6 @@ def _matches_terms(pattern: str, record: Mapping[str, Any]) -> bool:
     text = json.dumps(record)
     terms = [(sign, term.strip('"') in text) for sign, term in re.findall(r'([?-]?)("[^"]*"|\S+)', pattern)]
     needed = [found == (sign != "-") for sign, found in terms if sign != "?"]
-    return all(needed) if needed else any(found for _, found in terms)
+    if needed:
+        return all(needed)
+    return any(found for _, found in terms)

@@ -50,7 +50,8 @@ class Verdict(NamedTuple):
         return self.answer is not Answer.NO
 
 
-NO, YES = Verdict(Answer.NO), Verdict(Answer.YES)
+NO = Verdict(Answer.NO)
+YES = Verdict(Answer.YES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +73,8 @@ class Evaluator:
 
     def __init__(self, facts: AccountFacts) -> None:
         """Take the account, region and time from the facts."""
-        self.account, self._region = facts.account, facts.region
+        self.account = facts.account
+        self._region = facts.region
         self.context: Context = {
             **_EVERY_REQUEST,
             "aws:principalaccount": facts.account,
@@ -173,7 +175,9 @@ def _allowed(policy: Sequence[PolicyStatement], resource: str, context: Context)
     if not granted:
         return NO
     denied = max((_applies(each, resource, context) for each in policy if not each.allows), default=NO)
-    return NO if denied == YES else min(granted, denied or YES)
+    if denied == YES:
+        return NO
+    return min(granted, denied or YES)
 
 
 def _applies(statement: PolicyStatement, resource: str, context: Context) -> Verdict:
@@ -191,7 +195,9 @@ def _applies(statement: PolicyStatement, resource: str, context: Context) -> Ver
             doubt = f"the condition {condition.operator} on {condition.key}{where} cannot be evaluated"
         elif not found:
             return NO
-    return Verdict(Answer.UNKNOWN, doubt) if doubt else YES
+    if doubt:
+        return Verdict(Answer.UNKNOWN, doubt)
+    return YES
 
 
 def _example(pattern: str) -> str:

@@ -50,7 +50,12 @@ def role_fix(role: Principal, way: Way, reach: Reach) -> str:
     other = reach.user_of(role)
     users = [*trusted(role, "Service"), *trusted(role, "Federated"), *sorted(reach.trust.others(role))]
     if users or other or not role.trust:
-        who = users[0] if users else other.name if other else "its caller"
+        if users:
+            who = users[0]
+        elif other:
+            who = other.name
+        else:
+            who = "its caller"
         return f"{narrowing(role, way)}; requiring MFA could lock out {who}"
     statements = [
         {**each, "Condition": _with_mfa(each.get("Condition", {}))} if each.get("Effect") == "Allow" else each

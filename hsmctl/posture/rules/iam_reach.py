@@ -18,7 +18,9 @@ from hsmctl.posture.rules.identity import PolicyStatement, Principal
 Resources = Callable[[Evaluator, Principal, str], Iterable[Resource]]
 """The resources that matter for an action."""
 
-_PASS, _RETRUST, _JOIN = "iam:PassRole", "iam:UpdateAssumeRolePolicy", "iam:AddUserToGroup"
+_HAND_OVER_ROLE = "iam:PassRole"
+_RETRUST = "iam:UpdateAssumeRolePolicy"
+_JOIN = "iam:AddUserToGroup"
 _CREDENTIALS = ("iam:CreateAccessKey", "iam:CreateLoginProfile", "iam:UpdateLoginProfile")
 _NEW_VERSION = ("iam:CreatePolicyVersion",)
 _RUNS_CODE = {
@@ -127,11 +129,15 @@ class Reach:
     def _by_changes(self, actor: Principal, own: Callable[[Principal], Way], actions: tuple[str, ...]) -> Iterator[Way]:
         """The ways in which the actor writes or removes a policy."""
         for least in (YES, NO):
-            changed, verdict, means = actor, YES, ""
+            changed = actor
+            verdict = YES
+            means = ""
             for change in (self._with_grant, self._without_boundary, self._without_denials, self._with_grant):
                 after, (allowed, action) = change(changed, least)
                 if allowed and allowed >= least:
-                    changed, verdict, means = after, min(verdict, allowed), means or action
+                    changed = after
+                    verdict = min(verdict, allowed)
+                    means = means or action
             if means and (way := own(changed)).verdict:
                 yield replace(way, verdict=min(verdict, way.verdict), means=means)
         for kind in ("User", "Role"):
@@ -179,7 +185,8 @@ class Reach:
 
     def _empowers(self, actor: Principal, kind: str, action: str) -> Verdict:
         """Whether the actor can give a policy to a new or another user or role, and then act as it."""
-        may, found = self.evaluator.may, NO
+        may = self.evaluator.may
+        found = NO
         for new in self.evaluator.some(actor, action, f"{kind.lower()}/"):
             enters = self._may(actor, _CREDENTIALS, new.arn)[0] if kind == "User" else YES
             found = max(found, min(may(actor, action, [new]), may(actor, f"iam:Create{kind}", [new]), enters))
@@ -205,7 +212,7 @@ class Reach:
         users = _Targets(each for each in principals if each.kind == "user")
         return {
             ASSUME: (_Targets(filter(self.trust.admits_account, roles)), self.trust.assumes),
-            _PASS: (_Targets(each for each in roles if trusted(each, "Service")), self._passes),
+            _HAND_OVER_ROLE: (_Targets(each for each in roles if trusted(each, "Service")), self._passes),
             _RETRUST: (_Targets(roles), partial(self._may_on, _RETRUST)),
             _JOIN: (_Targets(each for each in principals if each.kind == "group"), partial(self._may_on, _JOIN)),
             **{action: (users, partial(self._may_on, action)) for action in _CREDENTIALS},
@@ -221,7 +228,7 @@ class Reach:
             if any(grants(actor, each) for each in _RUNS_CODE.get(service.partition(".")[0], ())):
                 runs = max(self._anywhere(actor, each) for each in _RUNS_CODE[service.partition(".")[0]])
                 passed = Resource(role.arn, {**as_resource(role).keys, "iam:passedtoservice": service})
-                found = max(found, min(runs, self.evaluator.may(actor, _PASS, [passed])))
+                found = max(found, min(runs, self.evaluator.may(actor, _HAND_OVER_ROLE, [passed])))
         return found
 
     def _anywhere(self, actor: Principal, action: str) -> Verdict:
@@ -237,7 +244,9 @@ class Reach:
 
     def _usable(self, actor: Principal, means: str) -> bool:
         """Whether a grant for all resources can be of use; this saves trying each of thousands of roles."""
-        if means == _PASS and not any(grants(actor, each) for actions in _RUNS_CODE.values() for each in actions):
+        if means == _HAND_OVER_ROLE and not any(
+            grants(actor, each) for actions in _RUNS_CODE.values() for each in actions
+        ):
             return False
         named = (each.arn.split(":", 5)[-1] for each in self.evaluator.some(actor, means, ""))
         names = (f"{kind}/{name}" if "/" not in name else name for name in named for kind in ("user", "group", "role"))

@@ -141,7 +141,8 @@ def roles_instead_of_keys(users: Sequence[IamUser], facts: AccountFacts) -> Iter
     if isinstance(facts.principals, Failed):
         return iter((unknown(str(facts.principals.error), fix=facts.principals.error.hint),))
     holders = {f"user/{user.name}" for user in users if user.keys_since}
-    evaluator, found = Evaluator(facts), list(_unreported(users, facts))
+    evaluator = Evaluator(facts)
+    found = list(_unreported(users, facts))
     for user in (each for each in facts.principals.value if each.name in holders):
         verdict = max(evaluator.may(user, each, _resources(facts, evaluator, user, each)) for each in _USING)
         if verdict == YES:
@@ -216,7 +217,8 @@ class _Rights:
         also = self.reach.ways(besides, resources) if besides and ways else ways
         users = self.facts.users.value if isinstance(self.facts.users, Ok) else ()
         programs = {f"user/{user.name}" for user in users if user.is_program}
-        found, foreign = [], []
+        found = []
+        foreign = []
         for each in self.reach.principals:
             if each.name not in ways or each.name not in also:
                 continue
@@ -254,4 +256,6 @@ def _how(way: Way) -> str:
     actions = ", ".join(way.actions)
     if way.through:
         return f"{way.means} gives it the permissions of {way.through.name}"
-    return f"{way.means} lets it grant itself {actions}" if way.means else actions
+    if way.means:
+        return f"{way.means} lets it grant itself {actions}"
+    return actions

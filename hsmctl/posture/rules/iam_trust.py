@@ -40,7 +40,9 @@ def trusted(role: Principal, kind: str) -> list[str]:
 def account_of(name: str) -> str:
     """The account of an ARN or account id; empty for `*`, and for the id that IAM shows of a deleted principal."""
     found = re.match(r"(?:arn:[^:]*:[^:]*::)?(\d{12})(?::|$)", name)
-    return found[1] if found else ""
+    if found:
+        return found[1]
+    return ""
 
 
 def as_resource(principal: Principal) -> Resource:
@@ -73,7 +75,9 @@ class Trust:
 
     def exposed(self, principal: Principal) -> Verdict:
         """Whether stolen credentials are enough to act as the principal, also through a chain of roles."""
-        found, seen, chains = NO, {(principal.name, Answer.YES)}, [(principal, YES)]
+        found = NO
+        seen = {(principal.name, Answer.YES)}
+        chains = [(principal, YES)]
         while chains and found != YES:
             last, chain = chains.pop()
             found = max(found, min(chain, self._from_outside(last)))
@@ -153,7 +157,9 @@ class Trust:
         context = {**self._evaluator.context, **_SESSION, f"{name.lower()}:": Chosen.FREELY}
         found = decide([covering(about, action) or covering(about, ASSUME)], role.arn, context)
         doubt = f"only the identity provider {name} knows whether MFA is required"
-        return min(found, Verdict(Answer.UNKNOWN, doubt)) if is_saml else found
+        if is_saml:
+            return min(found, Verdict(Answer.UNKNOWN, doubt))
+        return found
 
     def _known(self, name: str) -> Principal | None:
         """The user or role of this account with this ARN, or with a session of this ARN."""
@@ -167,7 +173,8 @@ class Trust:
 
     def _includes(self, statement: PolicyStatement, arn: str) -> bool:
         """Whether the statement is about the caller: by name, by its account, or as one of all."""
-        account, caller = account_of(arn), self._known(arn)
+        account = account_of(arn)
+        caller = self._known(arn)
         return any(
             name in ("*", arn, account)
             or (name.endswith(":root") and account_of(name) == account)

@@ -152,7 +152,9 @@ def statements_of(document: Mapping[str, Any], policy: str = "", source: str = "
 
 def listed(value: Any) -> Sequence[Any]:  # noqa: ANN401 - JSON
     """The values where IAM takes one or a list."""
-    return value if isinstance(value, list | tuple) else [value]
+    if isinstance(value, list | tuple):
+        return value
+    return [value]
 
 
 def _texts(value: object) -> tuple[str, ...]:

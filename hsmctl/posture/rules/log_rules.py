@@ -66,4 +66,6 @@ def _suspicious(entries: Sequence[AuditEntry], now: datetime) -> Iterator[str]:
 
 def how_long(days: int | None) -> str:
     """A retention in words."""
-    return "forever" if days is None else f"for {days} days"
+    if days is None:
+        return "forever"
+    return f"for {days} days"

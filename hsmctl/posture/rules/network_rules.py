@@ -17,7 +17,8 @@ from hsmctl.posture.rules.observation import Observation, broken, kept, not_appl
 
 _HSM_PORTS = _FIRST_PORT, _LAST_PORT = min(PORTS), max(PORTS)
 _LEAST_FREE = 2
-_AUTHORIZE, _REVOKE = "authorize-security-group-ingress", "revoke-security-group-ingress"
+_AUTHORIZE = "authorize-security-group-ingress"
+_REVOKE = "revoke-security-group-ingress"
 
 
 def exposure(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
@@ -106,7 +107,8 @@ def _closing(opened: AccessFound, found: NetworkAccess, region: str) -> str:
     """
     if opened.source.kind is not AccessSourceKind.RANGE:
         return ""
-    admitted, commands = Cidr.parse(opened.source.name), list[str]()
+    admitted = Cidr.parse(opened.source.name)
+    commands = list[str]()
     for group in filter(None, map(found.snapshot.groups.get, opened.group_ids)):
         rules = [rule for rule in group.ingress if rule.ports[0] <= _LAST_PORT and rule.ports[1] >= _FIRST_PORT]
         named = {name for rule in rules for name, _ in rule.sources}
@@ -139,12 +141,16 @@ def _of_own_subnet(seen: Observation, facts: ClusterFacts) -> Observation:
     """In a shared VPC only its owner changes subnets and routes, and sees its flow logs and endpoints."""
     known = facts.subnets.value if isinstance(facts.subnets, Ok) else {}
     owners = {known[name].owner for name in facts.cluster.subnets.values() if name in known} - {"", facts.account}
-    return not_applicable(f"{facts.cluster.vpc_id} belongs to account {min(owners)}: {seen.says}") if owners else seen
+    if owners:
+        return not_applicable(f"{facts.cluster.vpc_id} belongs to account {min(owners)}: {seen.says}")
+    return seen
 
 
 def flow_logs(logged: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
     """NW-05."""
-    vpc, region, hsms = facts.cluster.vpc_id, facts.cluster.region, facts.cluster.hsms
+    vpc = facts.cluster.vpc_id
+    region = facts.cluster.region
+    hsms = facts.cluster.hsms
     without = [hsm for hsm in hsms if logged.isdisjoint((vpc, hsm.subnet_id, hsm.eni_id))]
     if without:
         bucket = f"flow-logs-{facts.account}-{vpc}"
@@ -162,7 +168,8 @@ def flow_logs(logged: frozenset[str], facts: ClusterFacts) -> Iterator[Observati
 
 def api_endpoint(vpcs: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
     """NW-06. The endpoint needs a group that admits HTTPS, or its private DNS would cut clients off from the API."""
-    vpc, region = facts.cluster.vpc_id, facts.cluster.region
+    vpc = facts.cluster.vpc_id
+    region = facts.cluster.region
     if vpc in vpcs:
         yield kept(f"{vpc} has an endpoint for cloudhsmv2")
         return

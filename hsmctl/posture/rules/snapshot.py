@@ -238,4 +238,6 @@ FACTS = frozenset(source.fact for source in (*_OF_ACCOUNT, *_OF_CLUSTERS))
 def _text(value: object) -> str:
     if isinstance(value, bool):
         return "yes" if value else "no"
-    return "" if value is None else str(value)
+    if value is None:
+        return ""
+    return str(value)

@@ -52,7 +52,8 @@ _SEVERITIES: Mapping[str, Mapping[ChangeWord, Severity]] = {
 
 def differences(old: PostureSnapshot, new: PostureSnapshot) -> tuple[SnapshotChange, ...]:
     """The changes, worst first. What one of the snapshots could not read has not changed for all that is known."""
-    order, kinds = list(Severity), list(ObjectKind)
+    order = list(Severity)
+    kinds = list(ObjectKind)
     found = sorted(
         _differences(old, new),
         key=lambda each: (order.index(each.severity), kinds.index(ObjectKind(each.kind)), each.name),
@@ -72,9 +73,11 @@ def with_authors(changes: tuple[SnapshotChange, ...], who: Mapping[str, str]) ->
 
 def _differences(old: PostureSnapshot, new: PostureSnapshot) -> Iterator[SnapshotChange]:
     unread = {(each.kind, each.scope) for each in (*old.unread, *new.unread)}
-    before, after = _by_name(old), _by_name(new)
+    before = _by_name(old)
+    after = _by_name(new)
     for key in dict.fromkeys((*before, *after)):
-        was, now = before.get(key), after.get(key)
+        was = before.get(key)
+        now = after.get(key)
         one = now or was
         if one is None or (one.kind, one.scope) in unread:
             continue

@@ -35,10 +35,13 @@ def recording(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observat
 
 def _delivery(trail: Trail, facts: AccountFacts) -> Observation:
     foreign = trail.owner != facts.account
-    name, word = f"trail {trail.name}{f' of account {trail.owner}' if foreign else ''}", shell_word(trail.name)
+    name = f"trail {trail.name}{f' of account {trail.owner}' if foreign else ''}"
+    word = shell_word(trail.name)
 
     def fix(command: str) -> str:
-        return f"ask the owner of the trail, account {trail.owner}" if foreign else aws(trail.home_region, command)
+        if foreign:
+            return f"ask the owner of the trail, account {trail.owner}"
+        return aws(trail.home_region, command)
 
     if trail.unread and foreign:
         return not_applicable(f"{name} covers {facts.region}; its status cannot be read from this account")
@@ -94,7 +97,8 @@ def _with_management(trail: Trail) -> str:
 
 def _new_trail(facts: AccountFacts) -> str:
     name = f"cloudtrail-{facts.account}-{facts.region}"
-    bucket, trail = arn("s3", facts.region, "", name), arn("cloudtrail", facts.region, facts.account, f"trail/{name}")
+    bucket = arn("s3", facts.region, "", name)
+    trail = arn("cloudtrail", facts.region, facts.account, f"trail/{name}")
     own = {"Principal": _SERVICE, "Condition": {"StringEquals": {"aws:SourceArn": trail}}}
     policy = policy_word(
         {**own, "Action": "s3:GetBucketAcl", "Resource": bucket},

@@ -10,4 +10,6 @@ from hsmctl.status.rules.drill_leftovers import TAG
 def lasting_cluster(connection: Connection, cluster_id: str | None) -> Cluster:
     """The cluster with this id, or the only one that is not the temporary cluster of a drill."""
     lasting = [] if cluster_id else [each for each in connection.account.clusters() if TAG not in each.tags]
-    return lasting[0] if len(lasting) == 1 else connection.account.only(cluster_id)
+    if len(lasting) == 1:
+        return lasting[0]
+    return connection.account.only(cluster_id)

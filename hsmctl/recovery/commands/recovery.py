@@ -69,7 +69,8 @@ def report(session: Session, cluster: str | None, target: str | None, max_age: f
     from hsmctl.recovery.report import RecoveryReports
 
     session.check_account()
-    connection, most = session.connection, timedelta(seconds=max_age)
+    connection = session.connection
+    most = timedelta(seconds=max_age)
     chosen = lasting_cluster(connection, cluster)
     found = connection.use(RecoveryReports).report(chosen, seconds=deadline - session.age(), region=target, most=most)
     return session.show(REPORT, found, region=chosen.region, code=found.level.exit_code)
@@ -143,7 +144,8 @@ noun = Noun("recovery", "Check disaster recovery: restore tests and failover.", 
 
 
 def _report_lines(shown: RecoveryReport, page: Page) -> Iterator[str]:
-    home, standby = worst(shown.home), worst(shown.standby)
+    home = worst(shown.home)
+    standby = worst(shown.standby)
     yield f"{home.mark.glyph} {shown.cluster_id}: {_HOME[home]}"
     yield from finding_lines(shown.home, page)
     yield f"{standby.mark.glyph} {shown.standby_region or 'a second region'} {_STANDBY[standby]}"

@@ -94,7 +94,8 @@ def _without(
 def _without_region(session: Session, cluster: Cluster, seconds: float) -> tuple[LossOutcome, ...]:
     from hsmctl.recovery.report import RecoveryReports
 
-    connection, what_ifs = session.connection, session.connection.use(WhatIfs)
+    connection = session.connection
+    what_ifs = session.connection.use(WhatIfs)
     facts = what_ifs.facts(cluster, what_ifs.key_reader(None), seconds / 2)
     standby = connection.use(RecoveryReports).report(cluster, seconds=seconds / 2).standby
     return (after(facts, Loss("region", cluster.region), standby),)

@@ -17,7 +17,9 @@ from hsmctl.status.rules.fact_findings import FULL, NEARLY
 
 LEAST_DAYS = 7
 """Days with a value that a forecast needs."""
-_URGENT_DAYS, _SOON_DAYS, _FAR_DAYS = 30, 90, 730
+_URGENT_DAYS = 30
+_SOON_DAYS = 90
+_FAR_DAYS = 730
 
 Days = Mapping[int, float]
 """The highest value of each day, by the day's number."""
@@ -78,7 +80,9 @@ def measured(base: LimitUse, used: int, days: Days | None = None) -> LimitUse:
     left = int(max(0, base.limit - used) / per_day) if per_day and per_day > 0 else None
     level = _level(percent, _FAR_DAYS if left is None else left)
     use = replace(base, used=used, percent=percent, level=level, fix="" if level is OK else base.fix)
-    return use if days is None else replace(use, history_days=len(days), per_day=per_day, days_left=left)
+    if days is None:
+        return use
+    return replace(use, history_days=len(days), per_day=per_day, days_left=left)
 
 
 def _growth(days: Days) -> float | None:

@@ -101,4 +101,6 @@ def _gap(topic: str, client: ClientFacts) -> RecoveryFinding | None:
         return unread(topic, client.state)
     for component in (each for each in client.state.value.components if each.problem):
         return RecoveryFinding(topic, UNKNOWN, f"{component.path}: {component.problem}", "hsmctl client check")
-    return unread(topic, client.place) if isinstance(client.place, Failed) else None
+    if isinstance(client.place, Failed):
+        return unread(topic, client.place)
+    return None

@@ -92,7 +92,8 @@ def judged(base: DrillResult, manifest: Manifest, restored: RestoredContents) ->
         return replace(
             base, says=f"the users were restored, but the keys could not be read: {restored.unread}", fix=fix
         )
-    keys, users = counted(len(manifest.keys), "key"), counted(len(manifest.users), "user")
+    keys = counted(len(manifest.keys), "key")
+    users = counted(len(manifest.users), "user")
     says = f"restored {keys} (checked as user {manifest.as_user}) and {users}"
     return replace(base, verdict=DrillVerdict.PASSED, says=says, fix="", notes=notes)
 

@@ -110,7 +110,9 @@ def _public_digest(key: ReportedKey) -> str:
     point = _hex(key.attributes.get("ec-point"))
     point = next((point[-2 * size :] for size in _POINT_BYTES if len(point) >= 2 * size), point)
     public = _hex(key.attributes.get("modulus")).lstrip("0") or point
-    return sha256(public.encode()).hexdigest() if public else ""
+    if public:
+        return sha256(public.encode()).hexdigest()
+    return ""
 
 
 _SAME: tuple[Callable[[ManifestEntry], Hashable], ...] = (
@@ -141,7 +143,8 @@ def _paired(
     free: dict[Hashable, list[ManifestEntry]] = {}
     for entry in restored:
         free.setdefault(same(entry), []).append(entry)
-    pairs, left = [], []
+    pairs = []
+    left = []
     for entry in wanted:
         if (name := same(entry)) and free.get(name):
             pairs.append((entry, free[name].pop()))
@@ -157,7 +160,9 @@ def _compared(wanted: ManifestEntry, restored: ManifestEntry) -> BackupDifferenc
     then, now = ({"label": each.name, **each.attributes} for each in (wanted, restored))
     changed = [name for name in then if now.get(name, then[name]) != then[name]]
     says = "; ".join(f"{name} is {now[name] or 'none'} in the backup, not {then[name] or 'none'}" for name in changed)
-    return _difference(wanted, Mismatch.ATTRIBUTES, says) if changed else None
+    if changed:
+        return _difference(wanted, Mismatch.ATTRIBUTES, says)
+    return None
 
 
 def _difference(entry: ManifestEntry, mismatch: Mismatch, says: str) -> BackupDifference:

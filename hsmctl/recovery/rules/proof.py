@@ -61,7 +61,8 @@ def of_customer_ca(located: Outcome[str]) -> RecoveryFinding:
 
 def of_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> RecoveryFinding:
     """The age of the newest of these backups, judged as `backup check` does."""
-    found, fix = checked(cluster, backups, now, MOST_FRESH), f"hsmctl backup list {cluster.cluster_id}"
+    found = checked(cluster, backups, now, MOST_FRESH)
+    fix = f"hsmctl backup list {cluster.cluster_id}"
     if found.newest is None:
         return RecoveryFinding("backup", BAD, "no READY backup (backups that failed a drill are not counted)", fix)
     says = f"{found.newest.backup_id} is {age(now, found.newest.created)} old"

@@ -64,7 +64,8 @@ def of_no_region(regions: Mapping[str, Outcome[StandbyRegion]], backup: str) -> 
 
 def of_copy(region: StandbyRegion, backup: str, drills: Sequence[PastDrill], now: datetime) -> RecoveryFinding:
     """The newest copy; `backup` is the newest one at home that has not failed a drill."""
-    copy, fix = region.copy, f"hsmctl backup copy {backup} --to {region.name}"
+    copy = region.copy
+    fix = f"hsmctl backup copy {backup} --to {region.name}"
     if copy is None:
         return RecoveryFinding(_COPY, WARN if region.clone else BAD, f"none in {region.name}", fix)
     says = f"{copy.backup_id} in {region.name} contains the keys as of {age(now, copy.created)} ago"
@@ -83,14 +84,20 @@ def of_quotas(region: StandbyRegion, hsms: int, quotas: Outcome[RegionQuotas]) -
     needed = {"cluster": len(others) + 1, "HSM": sum(len(existing_hsms(each)) for each in others) + hsms}
     for (name, count), quota in zip(needed.items(), quotas.value, strict=True):
         whose = "by default; could not read the account's quota" if quota.documented else f"in {region.name}"
-        level = OK if count <= quota.value else UNKNOWN if quota.documented else BAD
+        if count <= quota.value:
+            level = OK
+        elif quota.documented:
+            level = UNKNOWN
+        else:
+            level = BAD
         says = f"{count} needed, {quota.value} allowed {whose}"
         yield RecoveryFinding(f"{name} quota", level, says, "" if level is OK else MORE_QUOTA)
 
 
 def of_clone(region: StandbyRegion, hsms: int, drills: Sequence[PastDrill], now: datetime) -> RecoveryFinding:
     """The clone, and whether it has this number of HSMs."""
-    clone, there = region.clone, f"hsmctl --region {region.name}"
+    clone = region.clone
+    there = f"hsmctl --region {region.name}"
     if clone is None:
         copy = region.copy.backup_id if region.copy and not failure_of(region.copy, drills) else "COPY"
         fix = f"{there} cluster create --from-backup {copy} --subnet SUBNET --subnet SUBNET"
@@ -103,8 +110,10 @@ def of_clone(region: StandbyRegion, hsms: int, drills: Sequence[PastDrill], now:
 
 def of_clients(region: StandbyRegion, ready: Mapping[str, Outcome[bool]]) -> RecoveryFinding:
     """The client hosts that are configured for the clone's HSMs or, if it has none, are in the region."""
-    clone, topic = region.clone, "client hosts"
-    what, fix = f"in {region.name}", toml_hint(f"add a client in {region.name}", "name", "source", table="clients")
+    clone = region.clone
+    topic = "client hosts"
+    what = f"in {region.name}"
+    fix = toml_hint(f"add a client in {region.name}", "name", "source", table="clients")
     if clone and clone.active_hsms:
         what = f"configured for {clone.cluster_id}"
         fix = f"hsmctl --region {region.name} client configure HOST --cluster {clone.cluster_id}"

@@ -74,7 +74,8 @@ def after(facts: LossFacts, loss: Loss, standby: Sequence[RecoveryFinding] = ())
     """The cluster after a loss; `standby` says whether another region could take over."""
     sick = facts.unhealthy.value if isinstance(facts.unhealthy, Ok) else frozenset()
     working = [hsm for hsm in facts.cluster.active_hsms if hsm.hsm_id not in sick]
-    lost, left = [hsm for hsm in working if loss.takes(hsm)], [hsm for hsm in working if not loss.takes(hsm)]
+    lost = [hsm for hsm in working if loss.takes(hsm)]
+    left = [hsm for hsm in working if not loss.takes(hsm)]
     effects = _reduced(facts, loss, lost, left) if left else _outage(facts, loss)
     findings = (*effects, *_key_stores(facts, left), *standby)
     return LossOutcome(
@@ -100,7 +101,8 @@ def _add(cluster: Cluster, loss: Loss) -> str:
 
 
 def _reduced(facts: LossFacts, loss: Loss, lost: Sequence[Hsm], left: Sequence[Hsm]) -> Iterator[RecoveryFinding]:
-    before, add = len(lost) + len(left), _add(facts.cluster, loss)
+    before = len(lost) + len(left)
+    add = _add(facts.cluster, loss)
     says = f"{len(left)} of {before} remain, in {counted(len({hsm.zone for hsm in left}), 'AZ')}"
     yield RecoveryFinding("HSMs", OK, says) if left[1:] else RecoveryFinding("HSMs", WARN, says, add)
     if isinstance(facts.unhealthy, Failed):
@@ -125,7 +127,8 @@ def _keys(keys: Outcome[KeyFacts], lost: set[str], left: set[str]) -> Iterator[R
 
 
 def _outage(facts: LossFacts, loss: Loss) -> Iterator[RecoveryFinding]:
-    whole, names = loss.kind == "region", tuple(client.name for client in facts.clients)
+    whole = loss.kind == "region"
+    names = tuple(client.name for client in facts.clients)
     yield RecoveryFinding("HSMs", BAD, "none left", "" if whole else _add(facts.cluster, loss))
     yield RecoveryFinding(
         "clients", BAD, "no client can use the cluster" + (f": {some(names)}" if names else ""), "", names

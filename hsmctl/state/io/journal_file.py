@@ -71,7 +71,9 @@ class FileJournal:
     def size(self) -> int:
         """The bytes written so far."""
         with explained(self.path, "read"):
-            return self.path.stat().st_size if self.path.exists() else 0
+            if self.path.exists():
+                return self.path.stat().st_size
+            return 0
 
     def accept(self, lines: Collection[int]) -> None:
         """Record that these damaged or changed lines are known, so that they are not reported any more."""
@@ -87,7 +89,8 @@ class FileJournal:
         An incomplete last line counts until the next record, because the file may have been cut off there. Accepted
         lines do not count. An empty file has lost its first.
         """
-        wrong, number = list[int](), 0
+        wrong = list[int]()
+        number = 0
         for number, line in enumerate(self._lines(), 1):
             record = _parsed(line, self.path)
             if record is None:
@@ -96,11 +99,14 @@ class FileJournal:
                 wrong.pop()
             else:
                 wrong = _not_accepted(wrong, record)
-        return tuple(wrong) if number or not self.path.exists() else (1,)
+        if number or not self.path.exists():
+            return tuple(wrong)
+        return (1,)
 
     def broken(self) -> tuple[int, ...]:
         """The numbers, from 1, of lines whose stored hash does not match the line before them."""
-        previous, wrong = b"", list[int]()
+        previous = b""
+        wrong = list[int]()
         for number, line in enumerate(self._lines(), 1):
             record = _parsed(line, self.path)
             if record is not None and record.get("previous") != _digest(previous):
@@ -164,7 +170,9 @@ def operator_name() -> str:
 def _not_accepted(wrong: list[int], record: Mapping[str, object]) -> list[int]:
     """The lines without those that this record accepts."""
     known = record.get("lines") if record["kind"] == DAMAGE_ACCEPTED else None
-    return [each for each in wrong if each not in known] if isinstance(known, list) else wrong
+    if isinstance(known, list):
+        return [each for each in wrong if each not in known]
+    return wrong
 
 
 def _who() -> dict[str, object]:
@@ -219,7 +227,8 @@ def plain(value: object) -> object:
 
 def _last_line(descriptor: int) -> _Line:
     """The file's last line with its newline; an incomplete line has none."""
-    end, size = os.fstat(descriptor).st_size, 65_536
+    end = os.fstat(descriptor).st_size
+    size = 65_536
     while b"\n" not in (tail := os.pread(descriptor, size, max(0, end - size)))[:-1] and size < end:
         size *= 2
     return tail[tail.rfind(b"\n", 0, -1) + 1 :]
@@ -245,4 +254,6 @@ def _parsed(line: _Line, path: Path) -> dict[str, object] | None:
 
 def _digest(line: _Line) -> str | None:
     """The SHA-256 of a line with its newline; None for the empty line before the first."""
-    return sha256(line).hexdigest() if line else None
+    if line:
+        return sha256(line).hexdigest()
+    return None

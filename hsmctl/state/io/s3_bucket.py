@@ -84,7 +84,8 @@ class S3Bucket:
 
     def versions(self, folder: str, after: str = "") -> Mapping[str, str]:
         """The ETag of each object in a folder whose key sorts after `after`."""
-        prefix, found = self._url.prefix, dict[str, str]()
+        prefix = self._url.prefix
+        found = dict[str, str]()
         start = {"StartAfter": prefix + after} if after else {}
         while True:
             with translated("s3:ListBucket"):

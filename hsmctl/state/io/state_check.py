@@ -76,7 +76,8 @@ def _disk(folder: Path) -> Iterator[StateProblem]:
 
 def _access(path: Path, mode: int) -> Iterator[StateProblem]:
     """Whether a file belongs to this user alone."""
-    status, name = path.stat(), quote(str(path))
+    status = path.stat()
+    name = quote(str(path))
     if status.st_uid != os.geteuid():
         yield StateProblem(
             says=f"{path} belongs to user id {status.st_uid}", next_step=f"chown -R {os.geteuid()} {name}"
@@ -93,7 +94,8 @@ def _access(path: Path, mode: int) -> Iterator[StateProblem]:
 
 def _journal(journal: FileJournal, path: Path) -> Iterator[StateProblem]:
     try:
-        damaged, changed = journal.unreadable(), journal.broken()
+        damaged = journal.unreadable()
+        changed = journal.broken()
     except HsmctlError as error:
         yield StateProblem(says=str(error), next_step=error.hint)
         return

@@ -25,7 +25,9 @@ class ContextNames:
 
     def has_operation(self, operation: Operation) -> bool:
         """Whether an operation was planned for this account, or without an account for one of the tokens."""
-        return operation.plan.account == self.account if operation.plan.account else operation.target in self.names
+        if operation.plan.account:
+            return operation.plan.account == self.account
+        return operation.target in self.names
 
     def has_scope(self, scope: str) -> bool:
         """Whether a sync check compared only clusters and tokens of the context."""

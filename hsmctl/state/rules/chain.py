@@ -48,7 +48,9 @@ def entry_key(number: int) -> str:
 def entry_number(key: str) -> int:
     """The number in a key; 0 if it is not the key of an entry."""
     found = re.fullmatch(rf"{ENTRIES}([0-9]{{10}})\.json", key)
-    return int(found[1]) if found else 0
+    if found:
+        return int(found[1])
+    return 0
 
 
 def parse_entry(body: bytes) -> SharedEntry | None:
@@ -119,7 +121,8 @@ class Chain:
         for number, body in sorted(bodies.items()):
             entry = parse_entry(body)
             self.problems = dict(self._damage(number, entry)) | self.problems
-            self.last, self.digests[number] = number, sha256(body).hexdigest()
+            self.last = number
+            self.digests[number] = sha256(body).hexdigest()
             if entry:
                 self._add(entry)
 
@@ -149,7 +152,8 @@ class Chain:
         self.documents |= entry.documents
         own = replace(self._of(entry.machine), sha256=self.digests[self.last])
         for record in entry.records:
-            at, user = datetime.fromisoformat(record["at"]), str(record.get("sudo_user") or record.get("os_user", ""))
+            at = datetime.fromisoformat(record["at"])
+            user = str(record.get("sudo_user") or record.get("os_user", ""))
             own = replace(own, records=own.records + 1, last_at=at, last_user=user)
             if record["kind"] == ACCEPTED:
                 self.problems = {}
@@ -165,4 +169,6 @@ def stamped(entry: SharedEntry) -> list[Mapping[str, Any]]:
 
 
 def _missing(first: int, last: int) -> str:
-    return f"entry {first} is missing" if first == last else f"entries {first} to {last} are missing"
+    if first == last:
+        return f"entry {first} is missing"
+    return f"entries {first} to {last} are missing"

@@ -89,7 +89,9 @@ def _contexts(authority: Path, _written: int) -> tuple[ssl.SSLContext, ssl.SSLCo
 def _lab_source_address(host: str) -> str:
     """The lab's own source address, which is still allowed where faults cut clients off; empty outside the lab."""
     first, second, *_ = f"{host}..".split(".")
-    return f"127.{second}.0.1" if first == "127" and second else ""
+    if first == "127" and second:
+        return f"127.{second}.0.1"
+    return ""
 
 
 AGENT = (sys.executable, "-P", "-m", "hsmctl.agent")
@@ -164,7 +166,8 @@ class _Child:
 
     def error_output(self) -> str:
         """The end of what the process wrote to standard error since the last call."""
-        before, self._reported = self._reported, os.fstat(self._complaints.fileno()).st_size
+        before = self._reported
+        self._reported = os.fstat(self._complaints.fileno()).st_size
         return self._written_since(before)
 
     def close(self) -> None:
@@ -207,7 +210,8 @@ class _Child:
         return self._written_since(0).rpartition("\n")[2]
 
     def _written_since(self, offset: int) -> str:
-        file, most = self._complaints.fileno(), 64 * 1024
+        file = self._complaints.fileno()
+        most = 64 * 1024
         return (
             os.pread(file, most, max(offset, os.fstat(file).st_size - most)).decode(errors="backslashreplace").strip()
         )

@@ -114,13 +114,15 @@ class TokenUses:
 
     def unwrap(self, by: Key, data: bytes, mechanism: Mechanism, template: Template) -> Key:
         """Create a token key from wrapped data; the template needs class and key_type."""
-        wanted, named = dict(template), {"by": key_reference(by), "mechanism": _mechanism(mechanism)}
+        wanted = dict(template)
+        named = {"by": key_reference(by), "mechanism": _mechanism(mechanism)}
         kind = {"class": wanted.pop("class"), "key_type": wanted.pop("key_type")}
         return self._keys(self._ask("unwrap", {**named, **kind, "data": data.hex(), "template": to_json(wanted)}))[0]
 
     def derive(self, by: Key, mechanism: Mechanism, template: Template) -> Key:
         """Derive a secret token key; the template needs key_type and bits."""
-        wanted, named = dict(template), {"by": key_reference(by), "mechanism": _mechanism(mechanism)}
+        wanted = dict(template)
+        named = {"by": key_reference(by), "mechanism": _mechanism(mechanism)}
         kind = {"key_type": wanted.pop("key_type"), "bits": wanted.pop("bits")}
         return self._keys(self._ask("derive", {**named, **kind, "template": to_json(wanted)}))[0]
 
@@ -269,7 +271,9 @@ _PROOF_KINDS = {str(kind): kind for kind in ProofKind}
 @lru_cache(maxsize=256)
 def _key_type(number: int | None) -> str:
     """The name of a CKK_* key type."""
-    return "" if number is None else KEY_TYPES.get(number, f"0x{number:x}")
+    if number is None:
+        return ""
+    return KEY_TYPES.get(number, f"0x{number:x}")
 
 
 @lru_cache(maxsize=4096)

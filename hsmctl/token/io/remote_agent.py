@@ -94,7 +94,8 @@ class RemoteChannel:
 
     def error_output(self) -> str:
         """The last line on standard error, if it is new."""
-        before, self._reported = self._reported, self._process.complaint()
+        before = self._reported
+        self._reported = self._process.complaint()
         return self._reported if self._reported != before else ""
 
     def write(self, data: bytes) -> None:

@@ -126,7 +126,9 @@ def _written_digest(data: bytes) -> bytes:
     """The digest in a line of sha256sum or `openssl dgst`, or in hex alone; other data unchanged."""
     text = decoded(data, "the digest", strict=False).strip()
     found = re.fullmatch(r"(?:.*= )?((?:[0-9a-fA-F]{2}){20,})(?: [ *].+)?", text)
-    return bytes.fromhex(found[1]) if found else data
+    if found:
+        return bytes.fromhex(found[1])
+    return data
 
 
 def _hmac_name(key: Key, digest: str) -> str:
@@ -180,7 +182,9 @@ def ctr_crypted(parts: Iterable[bytes], counter: bytes, once: Piece) -> Iterator
 
 def new_iv(algorithm: str) -> bytes:
     """A new random IV. For CTR, the second half counts from zero, so that no two messages use the same block."""
-    return secrets.token_bytes(8) + bytes(8) if algorithm == "aes-ctr" else secrets.token_bytes(BLOCK)
+    if algorithm == "aes-ctr":
+        return secrets.token_bytes(8) + bytes(8)
+    return secrets.token_bytes(BLOCK)
 
 
 def _unpadded(data: bytes) -> bytes:

@@ -17,8 +17,10 @@ from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
 
 _OTHER_TOKEN = "use another token: --on NAME"  # noqa: S105 - advice
-_LONGEST_GENERIC, _SHORTEST_FIPS_GENERIC = 6_400, 112
-_LONGEST_ID, _LONGEST_CERTIFICATE = 128, 32 * 1024
+_LONGEST_GENERIC = 6_400
+_SHORTEST_FIPS_GENERIC = 112
+_LONGEST_ID = 128
+_LONGEST_CERTIFICATE = 32 * 1024
 _FIRST_TYPE = "hsm1.medium"
 
 

@@ -89,7 +89,9 @@ class Identity(NamedTuple):
 
     def __str__(self) -> str:
         """The label; the id if there is no label."""
-        return text(self.label) or f"id:{self.key_id.hex()}" if self.label or self.key_id else "(no label)"
+        if self.label or self.key_id:
+            return text(self.label) or f"id:{self.key_id.hex()}"
+        return "(no label)"
 
 
 class MaterialKind(StrEnum):
@@ -178,7 +180,9 @@ class Key:
         """The type with its size or curve: AES-256, RSA-2048, EC P-256."""
         if self.curve:
             return f"{self.key_type} {self.curve}"
-        return f"{self.key_type}-{self.bits}" if self.bits and self.key_type else self.key_type
+        if self.bits and self.key_type:
+            return f"{self.key_type}-{self.bits}"
+        return self.key_type
 
 
 class KeyKind(StrEnum):

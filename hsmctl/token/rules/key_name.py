@@ -53,7 +53,9 @@ class KeyName:
     def reference(self) -> str:
         """The key-reference that the text may be, as cloudhsm-cli prints it; else empty."""
         found = re.fullmatch(r"(?:key-reference[=:])?0x([0-9a-f]{1,16})", self.text.lower())
-        return f"0x{found[1]:0>16}" if found else ""
+        if found:
+            return f"0x{found[1]:0>16}"
+        return ""
 
     @property
     def names_one_half(self) -> bool:
@@ -125,7 +127,8 @@ def needs_other_half(name: KeyName, fitting: Sequence[Key], classes: Sequence[Ob
     """Whether a name matches only one half of a pair, and only the other is usable."""
     if len(fitting) != 1 or name.names_one_half:
         return False
-    halves, has = {ObjectClass.PRIVATE, ObjectClass.PUBLIC}, fitting[0].identity.object_class
+    halves = {ObjectClass.PRIVATE, ObjectClass.PUBLIC}
+    has = fitting[0].identity.object_class
     return has in halves and halves.intersection(classes) == halves - {has}
 
 

@@ -70,7 +70,8 @@ def other_halves(chosen: Iterable[Key], keys: Iterable[Key]) -> list[Key]:
 
 def with_unknown_half(chosen: Iterable[Key], keys: Iterable[Key]) -> Iterator[Key]:
     """The chosen objects whose other half may be on the token, but cannot be told from the listing."""
-    named, groups = set(chosen), group_pairs(keys)
+    named = set(chosen)
+    groups = group_pairs(keys)
     yield from (key for each in groups if len(each.public) > 1 for key in (each.key, *each.public) if key in named)
     private, public = (
         [each.key for each in groups if not each.public and each.key.identity.object_class is half]

@@ -31,7 +31,8 @@ _PATH = (
 )
 """The path attributes (section 2.3)."""
 _QUERY = ("module-name", "module-path", "x-fingerprint")
-_SHARED, _NONE = "shared-", "none"
+_SHARED = "shared-"
+_NONE = "none"
 """Parts of `x-fingerprint`: several objects have it; the object has no fingerprint."""
 _SAFE = ":[]@!$'()*+,=&"
 """Characters that need no encoding in a value, beside letters, digits and `_.-~` (section 2.3: pk11-path-chars)."""
@@ -138,7 +139,9 @@ def uri_of(identity: Identity, token: str = "", fingerprint: str = "") -> str:
     object_class, key_id, label = identity
     before, after = _around(token, object_class)
     uri = f"{before}id={_encoded(key_id, all_of_it=True)};object={_encoded(label)}{after}"
-    return f"{uri}?x-fingerprint={fingerprint}" if fingerprint else uri
+    if fingerprint:
+        return f"{uri}?x-fingerprint={fingerprint}"
+    return uri
 
 
 @lru_cache(maxsize=64)
@@ -201,5 +204,9 @@ def _attributes(part: str, separator: str, known: Sequence[str], text: str) -> d
 def _encoded(value: bytes, *, all_of_it: bool = False) -> str:
     """Percent-encode a value; for ids every byte is encoded, as is usual."""
     if all_of_it:
-        return "%" + value.hex("%").upper() if value else ""
-    return value.decode() if _PLAIN.fullmatch(value) else quote_from_bytes(value, safe=_SAFE)
+        if value:
+            return "%" + value.hex("%").upper()
+        return ""
+    if _PLAIN.fullmatch(value):
+        return value.decode()
+    return quote_from_bytes(value, safe=_SAFE)

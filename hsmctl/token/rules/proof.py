@@ -205,7 +205,8 @@ def _point(key: Key, certify: Certify) -> bytes | None:
 
 def _match_keys(identity: Identity) -> list[tuple[bytes | None, bytes | None]]:
     """The keys for matching the halves of a pair, the most specific first; an empty id or label matches nothing."""
-    key_id, label = identity.key_id or None, identity.label or None
+    key_id = identity.key_id or None
+    label = identity.label or None
     return [name for name in dict.fromkeys([(key_id, label), (key_id, None), (None, label)]) if any(name)]
 
 

@@ -46,7 +46,9 @@ def explain(name_or_number: str | int) -> Ckr | None:
         return _BY_NUMBER.get(int(word, 0))
     name = word.upper().removeprefix("CKR_")
     if name.startswith("0X"):
-        return _BY_NUMBER.get(int(name, 16)) if re.fullmatch(r"0X[0-9A-F]+", name) else None
+        if re.fullmatch(r"0X[0-9A-F]+", name):
+            return _BY_NUMBER.get(int(name, 16))
+        return None
     return CATALOGUE.get(f"CKR_{name}")
 
 

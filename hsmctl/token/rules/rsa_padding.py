@@ -38,7 +38,8 @@ def longest_salt(bits: int, hash_name: str) -> int:
 
 def signature_forms(modulus: int, exponent: int, signature: bytes) -> list[SignatureForm]:
     """The forms that a signature can have, the most likely first. This never proves that it is valid."""
-    number, bits = pow(int.from_bytes(signature), exponent, modulus), modulus.bit_length()
+    number = pow(int.from_bytes(signature), exponent, modulus)
+    bits = modulus.bit_length()
     block = number.to_bytes((bits + 7) // 8)
     if block.startswith(b"\0\1\xff\xff"):
         info = block[2:].lstrip(b"\xff")[1:]
@@ -52,12 +53,15 @@ def signature_forms(modulus: int, exponent: int, signature: bytes) -> list[Signa
 
 def oaep_message(block: bytes, how: Mechanism) -> bytes | None:
     """The message in a decrypted block; None if its padding is invalid. The time taken depends on the block."""
-    size, mgf = hash_size(how.hash), how.mgf or how.hash
+    size = hash_size(how.hash)
+    mgf = how.mgf or how.hash
     seed = _unmasked(block[1 : size + 1], block[size + 1 :], mgf)
     content = _unmasked(block[size + 1 :], seed, mgf)
     rest = content[size:].lstrip(b"\0")
     is_valid = hmac.compare_digest(block[:1] + content[:size] + rest[:1], b"\0" + _digest(how.hash, how.label) + b"\1")
-    return rest[1:] if is_valid else None
+    if is_valid:
+        return rest[1:]
+    return None
 
 
 def _pss_form(block: bytes, bits: int, hash_name: str, mgf: str) -> SignatureForm | None:
@@ -67,7 +71,9 @@ def _pss_form(block: bytes, bits: int, hash_name: str, mgf: str) -> SignatureFor
     content = _unmasked(block[:end], block[end:-1], mgf)
     first = content[0] & 0xFF >> (8 * len(block) - bits + 1)
     rest = (bytes([first]) + content[1:]).lstrip(b"\0")
-    return SignatureForm("rsa-pss", hash_name, mgf, len(rest) - 1) if rest[:1] == b"\1" else None
+    if rest[:1] == b"\1":
+        return SignatureForm("rsa-pss", hash_name, mgf, len(rest) - 1)
+    return None
 
 
 def _unmasked(data: bytes, seed: bytes, mgf: str) -> bytes:

@@ -42,7 +42,8 @@ _ELSEWHERE = {
 _ABOUT_CLOUDHSM = re.compile(r"cloudhsm|\bHSM|AWS|user guide|read/write|hsmctl (hsm|net|cluster|quorum|user|sync)")
 _HEX_DUMP = re.compile(r"(?:[0-9A-Fa-f]{2}[ :]?){9,}|(?:[^ ] ){8,}")
 """Bytes in hex, or as single characters with spaces between them."""
-_LINES, _LONGEST_LINE = 3, 200
+_LINES = 3
+_LONGEST_LINE = 200
 """How much of a library's error output an error shows."""
 _DIAGNOSIS = {
     Library.SOFTHSM: "check SOFTHSM2_CONF and its folder: softhsm2-util --show-slots; the reason is in syslog",
@@ -82,7 +83,8 @@ def token_error(replica: Replica, user: str, ckr: str, what: str, said: Sequence
 
 
 def _login_error(replica: Replica, user: str, ckr: str) -> Denied:
-    what, library = f"{replica.name} refused the login of {user or 'the user'}", library_of(replica)
+    what = f"{replica.name} refused the login of {user or 'the user'}"
+    library = library_of(replica)
     if ckr in _NOT_COMPARED or not ckr.startswith("CKR_PIN_"):
         # The PIN was not compared, so it may be right and is not stored as refused.
         hint = _NOT_COMPARED.get(ckr, _NEW_PIN) if library is Library.CLOUDHSM else _NEW_PIN
