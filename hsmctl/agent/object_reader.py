@@ -125,15 +125,15 @@ class ObjectReader:
 
     def each(self, handles: list[int]) -> Iterator[dict[str, Any] | None]:
         """Read all objects first, then convert each: two short loops use the processor's caches better than one."""
-        found = [(handle, self._patiently(self._fetch, handle)) for handle in handles]
+        found = [(handle, self._with_retries(self._fetch, handle)) for handle in handles]
         return (fetched and self._listed(handle, *fetched) for handle, fetched in found)
 
     def attributes(self, handle: int, codes: list[int]) -> list[bytes | None]:
         """Attributes of any length, in one call if the object has all; None for those that it does not reveal."""
-        together = self._patiently(self._read_together, handle, codes)
-        return together or [self._patiently(self._read_single, handle, code) for code in codes]
+        together = self._with_retries(self._read_together, handle, codes)
+        return together or [self._with_retries(self._read_single, handle, code) for code in codes]
 
-    def _patiently(self, read: Callable[..., _Result], *arguments: object) -> _Result:
+    def _with_retries(self, read: Callable[..., _Result], *arguments: object) -> _Result:
         for pause in _PAUSES:
             try:
                 return read(*arguments)

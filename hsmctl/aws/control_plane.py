@@ -32,16 +32,16 @@ class ControlPlane:
     def __init__(
         self,
         region: Callable[[], str],
-        patient: Callable[[], CloudHSMV2Client],
+        retrying: Callable[[], CloudHSMV2Client],
         once: Callable[[], CloudHSMV2Client],
         in_time: Callable[[Callable[[], Any]], Any] = lambda read: read(),
     ) -> None:
-        """`patient` makes the client for reading, which retries; `once` the client for changes, which does not.
+        """`retrying` makes the client for reading, which retries; `once` the client for changes, which does not.
 
         `in_time` runs a read within the time limit of the command.
         """
         self._name_region = region
-        self._new_patient_client = patient
+        self._new_client_for_reading = retrying
         self._new_client_for_changes = once
         self._in_time = in_time
 
@@ -126,7 +126,7 @@ class ControlPlane:
 
     @cached_property
     def _questions(self) -> CloudHSMV2Client:
-        return self._new_patient_client()
+        return self._new_client_for_reading()
 
     @cached_property
     def _changes(self) -> CloudHSMV2Client:

@@ -73,7 +73,7 @@ class ImportInputs(KmsKeyInputs):
     """ISO 8601; empty for never."""
     on: str
     realm: str
-    """The id of the token's cluster; empty if it has none."""
+    """The id of the token's cluster; empty if it has none. Journals store it under this name."""
 
 
 @dataclass(frozen=True, kw_only=True)

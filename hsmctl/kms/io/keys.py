@@ -160,6 +160,7 @@ def _key(raw: Mapping[str, Any]) -> KmsKey:
 
 
 def _time(raw: Mapping[str, Any], member: str) -> datetime | None:
-    if member in raw:
-        return raw[member].astimezone(UTC)
-    return None
+    if member not in raw:
+        return None
+    moment: datetime = raw[member]
+    return moment.astimezone(UTC)

@@ -83,13 +83,14 @@ class KeyFaults:
         key = str(fault.key)
         if not self._found(hsm, key)[0]:
             raise Conflict(f"no key {key} on {hsm}", "no object has this label", "hsmctl --lab key list")
-        bent = self.siblings(hsm) if fault.name == "key-sole" else [hsm]
-        found = {each: edits(fault.name, *self._found(each, key)) for each in bent if self._found(each, key)[0]}
-        if not found:
+        targets = self.siblings(hsm) if fault.name == "key-sole" else [hsm]
+        holders = [target for target in targets if self._found(target, key)[0]]
+        edits_by_hsm = {holder: edits(fault.name, *self._found(holder, key)) for holder in holders}
+        if not edits_by_hsm:
             raise Conflict(
                 f"{hsm} already has the only copy", "no other HSM has one", "hsmctl --lab sync check --via lab-node"
             )
-        return replace(fault, detail={"edits": {each: _to_json(edit) for each, edit in found.items()}})
+        return replace(fault, detail={"edits": {holder: _to_json(edit) for holder, edit in edits_by_hsm.items()}})
 
     def apply(self, fault: Fault) -> None:
         """Apply the active faults to the folders that this fault affects.
