@@ -11,15 +11,20 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Ok
 from hsmctl.change.rules.plan import Plan
 from hsmctl.connection import Service, is_stored
-from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS, KnownProblem
+from hsmctl.host.rules.probe import probe_targets
+from hsmctl.net.probe import NetProbes
+from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.past_probe import past_probes
+from hsmctl.state.known_problems import recall
+from hsmctl.state.rules.past_check import ADDRESSES, KEYS, POLICIES, PROBE, USERS, KnownProblem, addresses_of
 from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.known_problems import recall, remember
+from hsmctl.sync.known_problems import remember
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.known_problems import CLIENT, LOGIN, RECENT, is_itemized, of_client, seen_in, stored_finding
 
-EVERYTHING = (CLIENT, USERS, POLICIES, KEYS, LOGIN)
+EVERYTHING = (CLIENT, ADDRESSES, PROBE, USERS, POLICIES, KEYS, LOGIN)
 _REPAIRS = {
-    "client": (CLIENT, LOGIN),
+    "client": (CLIENT, ADDRESSES, LOGIN),
     "key": (KEYS,),
     "mtls": (POLICIES, KEYS, LOGIN),
     "quorum": (USERS, POLICIES),
@@ -28,6 +33,7 @@ _REPAIRS = {
 }
 """The subjects that the plans of a noun can repair. LOGIN includes whatever kept the last check from finishing."""
 _SECONDS = 60.0
+_PROBE_SECONDS = 10.0
 
 _logger = logging.getLogger(__name__)
 
@@ -61,14 +67,15 @@ class Rechecks(Service):
             if not wanted and not again:
                 return
             cluster, checks = self.connection.account.cluster(cluster_id), self.use(ClusterChecks)
-            if CLIENT in wanted:
-                self._clients(
-                    cluster, [name for name in self.connection.clients.names() if f"{CLIENT} {name}" in wrong]
-                )
+            if wanted & {CLIENT, ADDRESSES}:
+                names = self.connection.clients.names()
+                self._clients(cluster, [name for name in names if wrong & {f"{CLIENT} {name}", addresses_of(name)}])
+            if PROBE in wanted:
+                self._probe(cluster, known)
             levels, deadline = frozenset(EvidenceLevel), self.clock.monotonic() + _SECONDS
             if again:
                 checks.check_and_record(cluster, levels, deadline=deadline)
-            elif wanted - {CLIENT}:
+            elif wanted - {CLIENT, ADDRESSES, PROBE}:
                 levels -= set() if may_log_in and wanted & {KEYS, LOGIN} else {EvidenceLevel.LOGIN}
                 seen = seen_in(checks.check(cluster, levels, deadline=deadline, every_user=True))
                 remember(self.connection.history, cluster_id, seen, self.clock.now())
@@ -84,6 +91,14 @@ class Rechecks(Service):
     def _last_check_was_incomplete(self, cluster_id: str, known: Sequence[KnownProblem]) -> bool:
         checks = self.connection.history.checks(cluster_id, self.clock.now() - RECENT)
         return bool(checks) and not (checks[-1].replicas or checks[-1].well or is_itemized(checks[-1].at, known))
+
+    def _probe(self, cluster: Cluster, known: Sequence[KnownProblem]) -> None:
+        """Test again from the clients whose last test failed; the probe stores its results."""
+        clients = sorted({probe.client for probe in past_probes(known) if probe.verdict is not NetVerdict.REACHABLE})
+        deadline = self.clock.monotonic() + _PROBE_SECONDS
+        list(
+            self.use(NetProbes).probe(clients, probe_targets(cluster), deadline=deadline, cluster_id=cluster.cluster_id)
+        )
 
     def _clients(self, cluster: Cluster, hosts: Sequence[str]) -> None:
         for host, outcome in (

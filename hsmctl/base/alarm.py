@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from hsmctl.base.errors import Unreachable
+from hsmctl.base.errors import TimedOut, Unreachable
 
 _AGAIN_SECONDS = 3.0
 """If the work still runs so long after its time limit, for example to close a connection, it is interrupted again."""
@@ -21,7 +21,7 @@ class _TimeIsUp(KeyboardInterrupt):
 
 def time_limit_error() -> Unreachable:
     """The error of a command that reached its time limit."""
-    return Unreachable("no response", "timed out", "increase --timeout")
+    return TimedOut("no response", "timed out", "increase --timeout")
 
 
 @contextmanager

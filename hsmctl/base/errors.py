@@ -4,9 +4,12 @@
     ├── UsageError     2   invalid option, configuration or context
     │   └── Interrupted 130    Ctrl-C at a prompt
     ├── Unreachable    3   no answer: network, timeout, throttling; trying again may help
+    │   └── TimedOut       hsmctl's own time limit ended the wait
     ├── Denied         4   credentials, IAM, PIN, quorum, host key, wrong account
-    │   └── PinRefused     the HSM refused a PIN: it is not tried again
+    │   ├── PinRefused     the HSM refused a PIN: it is not tried again
+    │   └── LoginBlocked   hsmctl did not try a PIN that was refused before
     ├── Conflict       5   not found, exists already, wrong state
+    │   └── OtherCa        not the CA of the cluster
     ├── Partial        6   some targets succeeded and some failed
     └── DeviceError    7   the HSM or its PKCS#11 library returned an error; keeps the CKR name
 
@@ -71,6 +74,10 @@ class Unreachable(HsmctlError):
     exit_code = ExitCode.UNKNOWN
 
 
+class TimedOut(Unreachable):
+    """hsmctl's own time limit ended the wait for an answer."""
+
+
 class Denied(HsmctlError):
     """Access was denied because of credentials, IAM, a PIN, a quorum or a host key."""
 
@@ -81,10 +88,18 @@ class PinRefused(Denied):
     """The HSM or token refused a PIN (CKR_PIN_*); a user has only a few attempts."""
 
 
+class LoginBlocked(Denied):
+    """hsmctl did not try a PIN, because it was refused before."""
+
+
 class Conflict(HsmctlError):
     """The object was not found, exists already, or is in the wrong state."""
 
     exit_code = ExitCode.CONFLICT
+
+
+class OtherCa(Conflict):
+    """A CA did not issue the certificate of the cluster."""
 
 
 class Partial(HsmctlError):

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Generic, TypeVar
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.errors import HsmctlError, Unreachable
+from hsmctl.base.errors import HsmctlError, TimedOut
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.progress import PROGRESS
 
@@ -93,7 +93,7 @@ def within(work: Callable[[], Value], what: str, *, clock: Clock, deadline: floa
 
 def late(target: object) -> Failed:
     """The outcome of a target that did not answer in time."""
-    return Failed(Unreachable(str(target), "timed out", "increase --timeout"))
+    return Failed(TimedOut(str(target), "timed out", "increase --timeout"))
 
 
 def _outcome(work: Callable[[Target], Value], target: Target) -> Outcome[Value] | BaseException:

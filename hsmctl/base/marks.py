@@ -60,16 +60,6 @@ CELLS: Mapping[str, Mark] = {
 GRADES: Mapping[str, Mark] = {"proved": Mark.PROVED, "reported": Mark.REPORTED, "inferred": Mark.INFERRED}
 """The mark of a good result, by the values of `base.evidence.Grade`."""
 
-VERDICTS: Mapping[str, Mark] = {
-    "not in sync": Mark.BAD,
-    "attributes differ": Mark.ATTRIBUTES,
-    "incomplete": Mark.UNREADABLE,
-    "unknown": Mark.UNREADABLE,
-    "no difference seen": Mark.REPORTED,
-    "in sync": Mark.PROVED,
-}
-"""The mark of a verdict, by the values of `sync.rules.comparison.Verdict`."""
-
 OPERATIONS: Mapping[str, Mark] = {
     "open": Mark.ATTENTION,
     "finished": Mark.REPORTED,

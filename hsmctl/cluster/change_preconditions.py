@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING
 
-from hsmctl.aws.cluster import Cluster, HsmState
+from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.change.operations import Reader
@@ -21,11 +21,14 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.io.key_stores import AwsKeyStores
+from hsmctl.cluster.rules.client_addresses import address_mismatch, address_problems
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.key_place import key_uses
 from hsmctl.host.rules.quorum import check_enough_left, largest
 from hsmctl.host.rules.user import KMS_USER, check_may_touch
+from hsmctl.state.known_problems import keep
+from hsmctl.state.rules.past_check import KnownProblem, addresses_of
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
@@ -36,7 +39,6 @@ NONE_MOVING = "nobody-moves"
 CHANGEABLE = "user-touchable"
 APPROVERS = "approvers-left"
 APPROVED = "approvals-asked"
-_MOVING = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -146,7 +148,17 @@ class ChangePreconditions(Service):
         if precondition.key == CHANGEABLE:
             return self._changeable(precondition)
         cluster = self.account.cluster(_Checked.of(precondition.inputs).cluster_id)
+        if precondition.key == CONFIGURED:
+            self._keep_addresses(cluster, console)
         return _READERS[precondition.key](precondition, cluster, console)
+
+    def _keep_addresses(self, cluster: Cluster, console: CliConsole) -> None:
+        """Let `status` know whether the host's configuration keeps changes from being made."""
+        entry = console.configuration().of(cluster.cluster_id)
+        subject = addresses_of(console.host)
+        sentences = address_problems(console.host, cluster.hsms, entry.addresses if entry else ())
+        problems = [KnownProblem(subject, self.clock.now(), says) for says in sentences]
+        keep(self.connection.history, cluster.cluster_id, (subject,), problems)
 
     def _changeable(self, precondition: Precondition) -> Precondition:
         """Check that the user does not belong to AWS."""
@@ -222,27 +234,21 @@ def _connected(precondition: Precondition, cluster: Cluster, console: CliConsole
 def _configured(precondition: Precondition, cluster: Cluster, console: CliConsole) -> Precondition:
     """Check that the host's configuration names exactly the HSMs of the cluster."""
     entry = console.configuration().of(cluster.cluster_id)
-    have = set(entry.addresses) if entry else set()
-    want = {address for hsm in cluster.hsms for address in (hsm.address, hsm.address6) if address}
-    named = {hsm.hsm_id for hsm in cluster.hsms if {hsm.address, hsm.address6} & have}
-    stale, lacking = sorted(have - want), [hsm.hsm_id for hsm in cluster.hsms if hsm.hsm_id not in named]
-    said = [
-        f"not in the cluster: {', '.join(stale)}" if stale else "",
-        f"missing: {', '.join(lacking)}" if lacking else "",
-    ]
+    configured = set(entry.addresses) if entry else set()
+    mismatch = address_mismatch(cluster.hsms, configured)
     return replace(
         precondition,
         what=f"the configuration on {console.host} matches the cluster's HSMs",
         problem=f"the configuration on {console.host} does not match the cluster's HSMs",
-        holds=not stale and not lacking,
-        why="; ".join(filter(None, said)) or f"{len(have)} addresses",
+        holds=not mismatch,
+        why=mismatch or f"{len(configured)} addresses",
         fix=f"hsmctl client configure {shell_word(console.host)}",
     )
 
 
 def _settled(precondition: Precondition, cluster: Cluster, _: CliConsole) -> Precondition:
     """Check that no HSM is being added or removed."""
-    moving = [f"{hsm.hsm_id} is {hsm.state}" for hsm in cluster.hsms if hsm.state in _MOVING]
+    moving = [f"{hsm.hsm_id} is {hsm.state}" for hsm in cluster.hsms if not hsm.state.settled]
     return replace(
         precondition,
         what="no HSM is being added or removed",

@@ -18,6 +18,8 @@ from hsmctl.base.settings_clusters import differs_by_cluster
 from hsmctl.connection import Connection, Service
 from hsmctl.host.client_host import ClientHost
 from hsmctl.host.rules.probe import ProbeMethod, ProbePair, ProbeResult, ProbeTarget
+from hsmctl.net.rules.past_probe import probes_to_store
+from hsmctl.state.known_problems import keep, recall
 
 if TYPE_CHECKING:
     from hsmctl.net.io.probe import TlsProber
@@ -40,7 +42,7 @@ class NetProbes(Service):
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
         """Probe every target from every client, and yield results as they arrive; `deadline` is a monotonic time.
 
-        The HSMs' certificates are checked against the CA of the cluster.
+        The HSMs' certificates are checked against the CA of the cluster, and the results are stored for its status.
         """
         if not targets:
             return
@@ -50,7 +52,19 @@ class NetProbes(Service):
                 for client in clients
             }
             ask = self._probe_by_channel if method is ProbeMethod.CHANNEL else self._probe_by_command
-            yield from ask(hosts, targets, cluster_id, deadline)
+            results: list[tuple[ProbePair, Outcome[ProbeResult]]] = []
+            try:
+                for result in ask(hosts, targets, cluster_id, deadline):
+                    results.append(result)
+                    yield result
+            finally:  # also what arrived before an interruption
+                if cluster_id:
+                    self._store(cluster_id, results)
+
+    def _store(self, cluster_id: str, results: Sequence[tuple[ProbePair, Outcome[ProbeResult]]]) -> None:
+        history = self.connection.history
+        probes = probes_to_store(results, recall(history, cluster_id), self.clock.now())
+        keep(history, cluster_id, (), list(probes))
 
     def _prober(self, cluster_id: str) -> TlsProber:
         from hsmctl.net.io.probe import TlsProber  # cryptography takes long to load

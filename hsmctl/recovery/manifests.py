@@ -16,7 +16,8 @@ from hsmctl.recovery.io.manifest_files import SignedManifest, read_manifest
 from hsmctl.recovery.rules.manifest import Manifest, key_entries, user_entries
 from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import CoverageReport, CoverageVerdict
+from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.comparison import SyncVerdict
 from hsmctl.token.login import Login
 
 _RECORD = "manifest-signed"
@@ -114,7 +115,7 @@ def _manifest(report: CoverageReport, now: datetime) -> Manifest:
 def _unhealthy(report: CoverageReport) -> str:
     """Why the report is no basis for a manifest; empty if it is one."""
     seen = report.evidence
-    if report.verdict is not CoverageVerdict.NO_DIFFERENCE_SEEN:
+    if report.verdict is not SyncVerdict.NO_DIFFERENCE_SEEN:
         return next((finding.sentence for finding in report.findings), report.verdict)
     if odd := (*seen.degraded, *seen.moving):
         return f"not ACTIVE: {', '.join(odd)}"

@@ -6,10 +6,10 @@ It changes nothing, uses no key, does not log in and does not connect to an HSM.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, called, is_id
 from hsmctl.base.clock import Clock
@@ -24,11 +24,11 @@ from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
+from hsmctl.state.rules.past_check import KnownProblem
 from hsmctl.status.client_reach import reach
-from hsmctl.status.rules.cluster_findings import RUNNING_STATES
 from hsmctl.status.rules.facts import CertificateExpiry, Facts, LastCheck
-from hsmctl.status.rules.status import ClusterStatus, cluster_status, worst_first
-from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState, beside, named_by, of_error, once_each
+from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus, cluster_status, worst_first
+from hsmctl.status.rules.unfinished import UnfinishedWork, beside, named_by, of_unread_work, once_each
 from hsmctl.status.unfinished import UnfinishedWorkFinder
 from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.known_problems import remember
@@ -37,8 +37,7 @@ from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.known_problems import RECENT, seen_in
 
-OLDEST_BACKUP = timedelta(hours=26)
-"""Maximum age of the newest backup: CloudHSM makes one at least every 24 hours (user guide, backups)."""
+T = TypeVar("T")
 
 _SESSIONS = "HsmSessionCount"
 _JUDGING_SECONDS = 0.5
@@ -85,6 +84,14 @@ class _FactQuery:
         return _SOURCES.get(self.field) or (f"{self.field} of {self.cluster_id}" if self.cluster_id else self.field)
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoredFacts:
+    """The facts that change whenever a check or a probe ends."""
+
+    known_problems: Outcome[Sequence[KnownProblem]]
+    last_check: Outcome[LastCheck | None]
+
+
 class StatusChecks(Service):
     """The clusters of one region of a context."""
 
@@ -126,8 +133,19 @@ class StatusChecks(Service):
         for name, facts in told.items():
             facts["open_operations"] = _operations_of(name, interrupted)
             facts["drills"] = _drills_of(name, drills)
-        known = (Facts(cluster=one, at=now, **everywhere, **told[one.cluster_id]) for one in clusters)
-        return worst_first([cluster_status(facts, options.oldest_backup) for facts in known])
+        statuses: list[ClusterStatus] = []
+        for cluster in clusters:
+            clients = frozenset(entry.name for entry in self.connection.context_of(cluster).clients)
+            judged = Facts(cluster=cluster, at=now, clients=clients, **everywhere, **told[cluster.cluster_id])
+            statuses.append(cluster_status(judged, options.oldest_backup))
+        return worst_first(statuses)
+
+    def stored(self, cluster_id: str) -> StoredFacts:
+        """What earlier commands stored about a cluster; AWS's other services are not asked."""
+        return StoredFacts(
+            known_problems=_outcome(partial(self.connection.history.problems, cluster_id)),
+            last_check=_outcome(partial(self._last_check, cluster_id)),
+        )
 
     def _clusters(self, ids: Sequence[str]) -> list[Cluster]:
         account, by_name = self.account, not all(map(is_id, ids))
@@ -158,7 +176,7 @@ class StatusChecks(Service):
             yield _FactQuery(name, "operations", self.connection.operations.all)
         if active:
             yield _FactQuery(name, "unhealthy", lambda: metrics.samples(UNHEALTHY, active))
-        if active and cluster.state in RUNNING_STATES:
+        if active and cluster.state.in_service:
             levels = frozenset({EvidenceLevel.CONTROL, *([EvidenceLevel.HOST] if options.host else [])})
             yield _FactQuery(name, "coverage", lambda: self._coverage(cluster, levels, metrics, until))
             yield _FactQuery(name, "sessions", lambda: metrics.samples(_SESSIONS, active))
@@ -189,7 +207,13 @@ class StatusChecks(Service):
         if not checks:
             return None
         last = checks[-1]
-        return LastCheck(at=last.at, verdict=last.verdict, says=last.says, well=last.well)
+        return LastCheck(
+            at=last.at,
+            verdict=last.verdict,
+            says=last.says,
+            well=last.well,
+            listed_keys=bool(last.keys or last.replicas),
+        )
 
     def _customer_ca(self, cluster: Cluster) -> str | None:
         """The customer CA's certificate; None where the context names none.
@@ -204,6 +228,13 @@ class StatusChecks(Service):
             return read_certificates(path)
         except OSError as error:
             raise Unreachable(str(path), error.strerror or str(error), "hsmctl config check") from error
+
+
+def _outcome(read: Callable[[], T]) -> Outcome[T]:
+    try:
+        return Ok(read())
+    except HsmctlError as error:
+        return Failed(error)
 
 
 def _operations_of(cluster_id: str, read: Outcome[Sequence[Operation]]) -> Outcome[Sequence[str]]:
@@ -264,10 +295,8 @@ def read_regions(regions: Sequence[RegionReader], clock: Clock, seconds: float) 
 
 
 def _work(read: Outcome[tuple[UnfinishedWork, ...]]) -> tuple[UnfinishedWork, ...]:
-    return read.value if isinstance(read, Ok) else (of_error("operations", read.error),)
+    return read.value if isinstance(read, Ok) else (of_unread_work("operations", read.error),)
 
 
 def _to_run_in(region: RegionReader, work: Sequence[UnfinishedWork]) -> tuple[UnfinishedWork, ...]:
-    return tuple(
-        one if one.state is WorkState.UNKNOWN else replace(one, fix=f"{one.fix} {region.flags}".strip()) for one in work
-    )
+    return tuple(item.in_context(region.flags) for item in work)

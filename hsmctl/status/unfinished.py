@@ -12,7 +12,7 @@ from hsmctl.base.fanout import within
 from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.connection import Service
 from hsmctl.status.rules.drill_leftovers import drill_of, leftovers
-from hsmctl.status.rules.unfinished import UnfinishedWork, of_error, of_interrupted, of_remains
+from hsmctl.status.rules.unfinished import UnfinishedWork, of_interrupted, of_remains, of_unread_work
 
 T = TypeVar("T")
 
@@ -38,14 +38,14 @@ class UnfinishedWorkFinder(Service):
             every = self._in_time(self.connection.operations.all, "the journal", deadline)
             idle = self._in_time(lambda: self.interrupted(every), "the journal", deadline)
         except HsmctlError as error:
-            return (of_error("operations", error),)
+            return (of_unread_work("operations", error),)
         found = tuple(map(of_interrupted, self._ours(idle, deadline)))
         if not self._ours([each for each in every if _is_abandoned_drill(each)], deadline):
             return found
         try:
             return *found, *self._in_time(lambda: self._remains(every), "CloudHSM", deadline)
         except HsmctlError as error:
-            return *found, of_error("leftovers of drills", error)
+            return *found, of_unread_work("leftovers of drills", error)
 
     def beside_probes(self, seconds: float) -> tuple[UnfinishedWork, ...]:
         """The unfinished work that the probe of no cluster shows."""

@@ -22,8 +22,9 @@ from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
+from hsmctl.state.known_problems import recall
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.known_problems import recall, remember
+from hsmctl.sync.known_problems import remember
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.cluster_evidence import (
     KEY_METRIC,
@@ -113,6 +114,7 @@ class ClusterChecks(Service):
             active=tuple(hsm.hsm_id for hsm in cluster.active_hsms),
             zones={hsm.hsm_id: hsm.zone for hsm in cluster.hsms},
             hsm_type=cluster.hsm_type,
+            hsms=cluster.hsms,
             moving=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state in _MOVING),
             degraded=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED),
         )
@@ -197,7 +199,7 @@ class ClusterChecks(Service):
         or without `may_prompt` if its password would have to be typed.
         """
         evidence = ClusterEvidence(
-            cluster_id=cluster.cluster_id, active=tuple(hsm.hsm_id for hsm in cluster.active_hsms)
+            cluster_id=cluster.cluster_id, active=tuple(hsm.hsm_id for hsm in cluster.active_hsms), hsms=cluster.hsms
         )
         has_anchors = cluster.hsm_type != _FIRST_TYPE
         try:
@@ -341,6 +343,8 @@ def _traceable(finding: CoverageFinding) -> bool:
 def _reported(evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
     """Add connections, users, quorum values and trust anchors; hsm1.medium has no trust anchors."""
     evidence = replace(evidence, host=console.host, connected=len(console.hsms()), users=console.users())
+    if entry := console.configuration().of(evidence.cluster_id):
+        evidence = replace(evidence, configured=entry.addresses)
     try:
         values, tokens = console.quorum()
         return replace(evidence, values=values, tokens=tokens or (), anchors=console.anchors() if anchors else ())

@@ -6,21 +6,22 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from hsmctl.screens.state.cluster_problems import check_mark, cluster_mark, finding_mark, hsm_marks, problems_of
+from hsmctl.screens.state.cluster_problems import check_mark, cluster_mark, hsm_marks, problems_of, waiting_mark
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import KnownCluster, LastKnown
-from hsmctl.screens.state.problem import Problem
+from hsmctl.screens.state.problem_screens import screen_of
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.glyph import rank
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted
-from hsmctl.status.rules.cluster_findings import NOT_ACTIVATED_STATES, RUNNING_STATES
-from hsmctl.status.rules.finding import StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 
 _FAILURES = {"sync": "not in sync", "net": "blocked"}
 _SUBJECTS = {"sync": "keys", "user": "users", "net": "network", "hsm": "HSM", "backups": "backups", "kms": "KMS"}
+_WORDS = {StatusSeverity.UNKNOWN: "unknown", StatusSeverity.PENDING: "changing"}
+_NAMES = {Cause.PROBE_FAILED: "connection test failed", Cause.CLIENT_SETUP: "client configuration"}
 _AREAS = (
     ("Users", "user", StatusTopic.USERS),
     ("Network", "net", StatusTopic.REACH),
@@ -39,13 +40,14 @@ class Verdict(NamedTuple):
 
 def cluster_verdict(cluster: Cluster, fleet: FleetState) -> Verdict:
     """Return the verdict; it is healthy only when every source has answered and the keys were checked."""
-    found, mark = problems_of(cluster, fleet), cluster_mark(cluster, fleet)
-    if cluster.state in NOT_ACTIVATED_STATES:
+    problems = problems_of(cluster, fleet)
+    mark = cluster_mark(cluster, fleet)
+    if cluster.state.awaits_activation:
         return Verdict(mark, "not ready", "The cluster cannot hold keys yet. Press I to finish setting it up.")
     if fleet.error:
         return Verdict(Mark.UNREADABLE, "unknown", f"AWS could not be read, so this may be outdated: {fleet.error}")
-    if found:
-        return Verdict(mark, problem_word(found[0]), _summary(cluster, found))
+    if problems:
+        return Verdict(mark, problem_word(problems[0]), _summary(cluster, problems))
     if not cluster.hsms:
         return Verdict(Mark.UNPROVEN, "parked", "The cluster has no HSM, on purpose. Its keys are in its backups.")
     hsms = f"{counted(len(cluster.hsms), 'HSM')} in {counted(len({hsm.zone for hsm in cluster.hsms}), 'AZ')}"
@@ -58,68 +60,84 @@ def cluster_verdict(cluster: Cluster, fleet: FleetState) -> Verdict:
 
 def problem_word(worst: Problem) -> str:
     """Return the verdict that a problem causes."""
-    if worst.mark.tone is Tone.BAD:
-        return _FAILURES.get(worst.noun, "critical")
-    return {Mark.UNREADABLE: "unknown", Mark.PENDING: "changing"}.get(worst.mark, "warning")
+    if worst.severity is StatusSeverity.CRITICAL:
+        return _FAILURES.get(screen_of(worst), "critical")
+    return _WORDS.get(worst.severity, "warning")
 
 
-def _summary(cluster: Cluster, found: Sequence[Problem]) -> str:
+def _summary(cluster: Cluster, problems: Sequence[Problem]) -> str:
     """Count what is wrong; the list below the banner names it."""
-    hsms = {name for each in found for name in each.hsms}
-    where = f" on {len(hsms)} of {counted(len(cluster.hsms), 'HSM')}" if hsms else ""
-    if all(each.details and each.details.cause in ("missing", "lost") for each in found):
-        return f"{counted(len(found), 'key')} {'is' if len(found) == 1 else 'are'} missing{where or ' on some HSMs'}"
-    briefs = ", ".join(list(dict.fromkeys(_named(each) for each in found if each.brief))[:4])
-    return f"{counted(len(found), 'problem')}: {briefs}"
+    if all(problem.details and problem.cause is Cause.MISSING for problem in problems):
+        hsms = {name for problem in problems for name in problem.hsms}
+        where = f"{len(hsms)} of {counted(len(cluster.hsms), 'HSM')}" if hsms else "some HSMs"
+        verb = "is" if len(problems) == 1 else "are"
+        return f"{counted(len(problems), 'key')} {verb} missing on {where}"
+    names = list(dict.fromkeys(map(_named, problems)))
+    return f"{counted(len(problems), 'problem')}: {', '.join(names[:4])}"
 
 
 def _named(problem: Problem) -> str:
     """Say in a few words what is wrong; `brief` alone is written for a column that names the subject."""
-    subject = _SUBJECTS.get(problem.noun, "")
-    if problem.mark is Mark.UNREADABLE:
+    if problem.cause in _NAMES:
+        return _NAMES[problem.cause]
+    screen = screen_of(problem)
+    subject = _SUBJECTS.get(screen, "")
+    is_critical = problem.severity is StatusSeverity.CRITICAL
+    if problem.severity is StatusSeverity.UNKNOWN:
         return f"{subject or 'cluster'} not fully checked"
-    if problem.noun == "backups" or (problem.details and not problem.brief.endswith(" differ")):
+    if screen == "backups" or (problem.details and not is_critical):
         return subject
-    return problem.brief if problem.noun in ("sync", "user") else f"{subject} {problem.brief}".strip()
+    is_degraded_hsm = screen == "hsm" and problem.cause is Cause.STATE and is_critical
+    if screen in ("sync", "user") or is_degraded_hsm:
+        return problem.brief  # it names its subject
+    return f"{subject} {problem.brief}".strip()
 
 
 def area_marks(cluster: Cluster, fleet: FleetState) -> Iterator[tuple[Mark | None, str]]:
     """Yield the sign and the name of each area; None for an area that there is nothing to say about."""
-    found, status = problems_of(cluster, fleet), fleet.statuses.get(cluster.cluster_id)
-    waiting = Mark.UNPROVEN if fleet.status_error else Mark.PENDING
+    active = len(cluster.active_hsms)
+    total = len(cluster.hsms)
+    hsms = counted(total, "HSM") if active == total else f"{active} of {total} HSMs"
+    yield _area_mark(cluster, fleet, "hsm", StatusTopic.HSM), f"{hsms} active"
+    yield _keys_mark(cluster, fleet), "Key sync"
+    for name, screen, topic in _AREAS:
+        yield _area_mark(cluster, fleet, screen, topic), name
 
-    def worst(noun: str, topic: StatusTopic) -> Mark | None:
-        marks = [each.mark for each in found if each.noun == noun]
-        finding = status.on(topic) if status else None
-        if finding and (not noun or finding_mark(finding).tone is Tone.GOOD or topic is StatusTopic.HSM):
-            marks.append(finding_mark(finding))
-        return min(marks, key=rank, default=None if status else waiting)
 
-    active, total = len(cluster.active_hsms), len(cluster.hsms)
-    yield (
-        worst("hsm", StatusTopic.HSM),
-        f"{counted(total, 'HSM') if active == total else f'{active} of {total} HSMs'} active",
-    )
+def _area_mark(cluster: Cluster, fleet: FleetState, screen: str, topic: StatusTopic) -> Mark | None:
+    marks = [problem.mark for problem in problems_of(cluster, fleet) if screen_of(problem) == screen]
+    status = fleet.statuses.get(cluster.cluster_id)
+    if status is None:
+        return min(marks, key=rank, default=waiting_mark(fleet))
+    if finding := status.on(topic):
+        marks.append(finding.mark)
+    return min(marks, key=rank, default=None)
+
+
+def _keys_mark(cluster: Cluster, fleet: FleetState) -> Mark | None:
+    for problem in problems_of(cluster, fleet):
+        if screen_of(problem) == "sync":
+            return problem.mark
     check = fleet.check(cluster)
-    keys = next((each.mark for each in found if each.noun == "sync"), None)
-    unchecked = Mark.PENDING if check.running else Mark.UNPROVEN if cluster.state in RUNNING_STATES and active else None
-    checked = Mark.UNREADABLE if check_mark(check) is Mark.UNREADABLE else Mark.REPORTED
-    yield keys or (checked if check.complete else unchecked), "Key sync"
-    yield from ((worst(noun, topic), name) for name, noun, topic in _AREAS)
+    if check.complete:
+        return Mark.UNREADABLE if check_mark(check) is Mark.UNREADABLE else Mark.REPORTED
+    if check.running:
+        return Mark.PENDING
+    return Mark.UNPROVEN if cluster.state.in_service and cluster.active_hsms else None
 
 
 def last_known(fleet: FleetState) -> LastKnown:
     """Return what the next start shows until AWS answers."""
+    clusters = [_known_cluster(cluster, fleet) for cluster in fleet.clusters or ()]
+    return LastKnown(fleet.status_read_at or datetime.now(UTC), clusters)
 
-    def known(cluster: Cluster) -> KnownCluster:
-        _, word, says = cluster_verdict(cluster, fleet)
-        problems = [(each.mark, each.text) for each in problems_of(cluster, fleet)[:5]]
-        marks = hsm_marks(cluster, fleet)
-        zones = [
-            (min((marks[hsm.hsm_id] for hsm in hsms), key=rank), f"{zone}  {counted(len(hsms), 'HSM')}")
-            for zone in sorted({hsm.zone for hsm in cluster.hsms})
-            for hsms in ([hsm for hsm in cluster.hsms if hsm.zone == zone],)
-        ]
-        return KnownCluster(cluster_name(cluster), f"{word.upper()}  {says}", [*problems, *zones])
 
-    return LastKnown(fleet.status_read_at or datetime.now(UTC), [known(each) for each in fleet.clusters or ()])
+def _known_cluster(cluster: Cluster, fleet: FleetState) -> KnownCluster:
+    verdict = cluster_verdict(cluster, fleet)
+    lines = [(problem.mark, problem.says) for problem in problems_of(cluster, fleet)[:5]]
+    marks = hsm_marks(cluster, fleet)
+    for zone, hsms in cluster.hsms_by_zone().items():
+        if hsms:
+            worst = min((marks[hsm.hsm_id] for hsm in hsms), key=rank)
+            lines.append((worst, f"{zone}  {counted(len(hsms), 'HSM')}"))
+    return KnownCluster(cluster_name(cluster), f"{verdict.word.upper()}  {verdict.sentence}", lines)

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
 from hsmctl.screens.state.arming import Arming
@@ -25,6 +25,7 @@ from hsmctl.base.settings import ContextKind
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
+    from hsmctl.screens.state.known_facts import KnownFacts
     from hsmctl.screens.state.outside_changes import Circumstances
     from hsmctl.screens.state.running_change import RunningChange
     from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
     from hsmctl.change.rules.plan import Plan
     from hsmctl.status.rules.status import ClusterStatus
     from hsmctl.status.rules.unfinished import UnfinishedWork
+    from hsmctl.status.status import StoredFacts
     from hsmctl.token.rules.replica import Replica
 
 STATUS_SECONDS = 20.0
@@ -66,6 +68,12 @@ class ContextSession:
         """Seconds of the last answer of AWS."""
         self._circumstances: Circumstances | None = None
         self._reading_status = self._reading_unfinished = False
+
+    @cached_property
+    def _facts(self) -> KnownFacts:
+        from hsmctl.screens.state.known_facts import KnownFacts  # the first frame imports no rules
+
+        return KnownFacts()
 
     @property
     def lab(self) -> bool:
@@ -112,9 +120,10 @@ class ContextSession:
             return
         self._reading_status, self._read_in["status"] = True, self.epoch
         try:
-            found = await call(partial(_read_status, self.connection, lab=self.lab), seconds=STATUS_SECONDS + 10.0)
-            statuses = {each.cluster.cluster_id: each for each in found}
-            self._know(self.fleet._replace(statuses=statuses, status_error=None))
+            stored_before = dict(self._facts.stored)
+            statuses = await call(partial(_read_status, self.connection, lab=self.lab), seconds=STATUS_SECONDS + 10.0)
+            self._facts.take(statuses, stored_before)
+            self._know(self.fleet._replace(status_error=None))
         except HsmctlError as error:
             self._know(self.fleet._replace(status_error=error))
         finally:
@@ -123,9 +132,20 @@ class ContextSession:
         if self._outdated("status"):
             await self.refresh_status()
 
+    async def read_stored(self, cluster: Cluster) -> None:
+        """Read what a check or a probe has just stored about the cluster."""
+        await self._take_stored(cluster)
+        self._know(self.fleet)
+
+    async def _take_stored(self, cluster: Cluster) -> None:
+        try:
+            self._facts.stored[cluster.cluster_id] = await call(partial(_read_stored, self.connection, cluster))
+        except HsmctlError as error:
+            self.fleet = self.fleet._replace(status_error=error)
+
     async def read_unfinished(self) -> None:
         """Read the interrupted operations and what drills left."""
-        from hsmctl.screens.state.cluster_problems import of_unfinished
+        from hsmctl.status.rules.unfinished import work_problems
 
         if self._reading_unfinished:
             return
@@ -134,7 +154,7 @@ class ContextSession:
             while epoch != self.epoch:
                 epoch, statuses = self.epoch, tuple(self.fleet.statuses.values())
                 work = await call(lambda: _unfinished(self.connection), seconds=STATUS_SECONDS + 10.0)
-                if (found := of_unfinished(statuses, work)) != self.fleet.unfinished:
+                if (found := work_problems(statuses, work)) != self.fleet.unfinished:
                     self._know(self.fleet._replace(unfinished=found))
         except HsmctlError as error:
             self._know(self.fleet._replace(status_error=error))
@@ -197,8 +217,12 @@ class ContextSession:
         self._keep(cluster, check)
         try:
             async for grown in self._checked(cluster, check, options or check.options):
+                if grown.coverage or grown.through_host:
+                    await self._take_stored(cluster)
                 check = grown
                 self._keep(cluster, check)
+            if check.judgement and not check.through_host:
+                await self._take_stored(cluster)  # a check of the evidence may have followed the comparison
             check = replace(check, error=None)
         except HsmctlError as error:
             check = replace(check, error=error)
@@ -306,10 +330,8 @@ class ContextSession:
         return replicas
 
     def _is_due(self, cluster: Cluster) -> bool:
-        from hsmctl.status.rules.cluster_findings import RUNNING_STATES
-
         check = self.fleet.check(cluster)
-        if cluster.state not in RUNNING_STATES or check.running:
+        if not cluster.state.in_service or check.running:
             return False
         if any(run.running and run.plan.noun == "cluster up" for run in self.fleet.runs):
             return False  # the crypto user may not exist yet
@@ -318,6 +340,8 @@ class ContextSession:
         return check.ended is None or self.connection.clock.now() - check.ended >= CHECK_EVERY
 
     def _know(self, fleet: FleetState) -> None:
+        if fleet.clusters is not None:
+            fleet = self._facts.judge(fleet, self.connection.clock.now())
         self.fleet = fleet
         self._publish(fleet)
 
@@ -332,6 +356,12 @@ def _read_status(connection: Connection, *, lab: bool) -> tuple[ClusterStatus, .
     return connection.use(StatusChecks).look(
         StatusOptions(seconds=STATUS_SECONDS, host=lab and bool(connection.context.clients))
     )
+
+
+def _read_stored(connection: Connection, cluster: Cluster) -> StoredFacts:
+    from hsmctl.status.status import StatusChecks
+
+    return connection.use(StatusChecks).stored(cluster.cluster_id)
 
 
 def _put(runs: tuple[RunningChange, ...], index: int, run: RunningChange) -> tuple[RunningChange, ...]:

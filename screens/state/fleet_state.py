@@ -8,13 +8,13 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
-    from hsmctl.screens.state.problem import Problem
     from hsmctl.screens.state.running_change import RunningChange
     from hsmctl.screens.state.sync_check import SyncCheck
 
     from hsmctl.aws.cluster import Cluster
     from hsmctl.base.errors import HsmctlError
     from hsmctl.change.storage import Hold
+    from hsmctl.status.rules.problem import Problem
     from hsmctl.status.rules.status import ClusterStatus
 
 _NONE: Mapping[str, Any] = MappingProxyType({})
@@ -39,9 +39,10 @@ class FleetState(NamedTuple):
     """By cluster id: clusters from which nothing may be deleted."""
     holds_error: HsmctlError | None = None
     """Why holds could not be read. Until they are, deleting is not considered safe."""
+    problems: Mapping[str, tuple[Problem, ...]] = _NONE
+    """By cluster id: what the rules of `hsmctl status` find in all that is known so far, worst first."""
     statuses: Mapping[str, ClusterStatus] = _NONE
-    """By cluster id: findings of `hsmctl status` on backups, key stores, users, reachability, certificates and limits.
-    """
+    """By cluster id: the whole status, once its sources have answered."""
     status_read_at: datetime | None = None
     """When these findings were read."""
     status_error: HsmctlError | None = None
@@ -59,6 +60,13 @@ class FleetState(NamedTuple):
     def answered(self) -> bool:
         """Whether anything is known, even if only an error."""
         return self.clusters is not None or bool(self.error or self.holds_error or self.status_error or self.unread)
+
+    @property
+    def unread_because(self) -> HsmctlError | None:
+        """Why the region or its status could not be read. Unread holds are a problem of each cluster that is known."""
+        if error := self.error or self.status_error:
+            return error
+        return None if self.clusters else self.holds_error
 
     @property
     def complete(self) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.fix import Fix
 
 UI_NAMES = {
     "backup list": "backups",
@@ -46,6 +47,8 @@ UI_NAMES = {
     "user unlock": "unlock",
 }
 """Commands of the UI by the shell command that does the same."""
+_ABOUT_AN_HSM = ("hsm remove", "hsm replace")
+_SUGGESTED = (*_ABOUT_AN_HSM, "cluster init", "hsm add", "hsm list", "timeline")
 
 
 def ui_hint(hint: str) -> str:
@@ -53,6 +56,23 @@ def ui_hint(hint: str) -> str:
     named = re.findall(rf"hsmctl (?:--lab )?({'|'.join(UI_NAMES)})\b", hint)
     here = ", ".join(dict.fromkeys(f":{UI_NAMES[name]}" for name in named))
     return f"{hint} (here {here})" if here else hint
+
+
+def ui_line(fix: Fix) -> str:
+    """Return what to type after `:` for a suggestion that a command of the UI carries out; else nothing."""
+    words = fix.command.split()[1:]
+    for path in _SUGGESTED:
+        if words[: len(path.split())] == path.split():
+            hsm = words[2] if path in _ABOUT_AN_HSM else ""
+            return f"{UI_NAMES[path]} {hsm}".strip()
+    return ""
+
+
+def next_step_text(fix: Fix) -> str:
+    """Return what to do about a problem."""
+    if fix.says and (line := ui_line(fix)):
+        return f"{fix.says} (:{line})"
+    return ui_hint(str(fix)) or "press r to read it again"
 
 
 def error_text(error: HsmctlError) -> str:

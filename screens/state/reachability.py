@@ -16,11 +16,10 @@ from hsmctl.net.rules.probe_verdict import Agreement, Combined, combine
 
 Answer = ProbeResult | HsmctlError
 """The probe's result for an HSM, or why a client host could not try."""
-_WORDS = {Mark.BAD: "blocked", Mark.UNREADABLE: "unknown", Mark.ATTENTION: "disputed", Mark.PARTIAL: "degraded"}
+_WORDS = {Mark.BAD: "blocked", Mark.UNREADABLE: "unknown", Mark.PARTIAL: "degraded"}
 _SENTENCES = {
     Mark.BAD: "{} cannot reach {}",
     Mark.UNREADABLE: "Could not tell whether {} reaches {}",
-    Mark.ATTENTION: "The test from {} to {} contradicts the configuration",
     Mark.PARTIAL: "The connection from {} to {} is not reliable",
 }
 
@@ -97,13 +96,14 @@ class Reachability:
         both = self.together(pair)
         if both is None:
             return pair.verdict.mark
-        if both.agreement is Agreement.CONTRADICTS:
-            return Mark.ATTENTION
+        if both.agreement is Agreement.STATIC_DECIDES:
+            return pair.verdict.mark  # the probe did not get as far as the HSM
         return Mark.PROVED if both.verdict is NetVerdict.REACHABLE else both.verdict.mark
 
     def word(self, pair: PairResult) -> str:
         """Return the result of a path in a word."""
-        return _WORDS.get(self.mark(pair), "open")
+        mark = self.mark(pair)
+        return _WORDS.get(mark) or ("reached" if mark is Mark.PROVED else "allowed")
 
     def verdict(self, zones: Mapping[str, str]) -> tuple[Mark, str, str]:
         """Return the sign, the word and the sentence for the worst client. `zones` has the zone of each HSM."""
@@ -111,8 +111,11 @@ class Reachability:
         worst = self.worst(ways[0])
         mark, clients = self.mark(worst), {each.name for each in ways}
         if mark not in _WORDS:
-            who = f"{ways[0].name} can" if len(clients) == 1 else f"All {len(clients)} clients can"
-            return mark, "open", f"{who} reach {f'all {len(hsms)} HSMs' if hsms[1:] else hsms[0]}"
+            who = ways[0].name if len(clients) == 1 else f"all {len(clients)} clients"
+            which = f"all {len(hsms)} HSMs" if hsms[1:] else hsms[0]
+            if mark is Mark.PROVED:
+                return mark, "reached", f"The test from {who} reached {which}"
+            return mark, "allowed", f"The AWS configuration lets {who} reach {which}"
         hit = {hsm for hsm, pair in ways[0].pairs.items() if self.mark(pair) is mark}
         zone = zones.get(worst.hsm)
         if len(hit) == 1:
@@ -132,11 +135,11 @@ class Reachability:
         opened = sum(self.mark(pair) not in _WORDS for pair in self.pairs)
         both = [found for pair in self.pairs if (found := self.together(pair))]
         agreeing = sum(each.agreement is Agreement.AGREES for each in both)
-        told = f"{opened} of {counted(len(self.pairs), 'path')} open"
+        told = f"{opened} of {counted(len(self.pairs), 'path')}"
         if both:
-            told += f". A test {tested} ago agrees with the configuration on {agreeing} of {len(both)}."
+            told += f" open. A test {tested} ago agrees with the configuration on {agreeing} of {len(both)}."
         else:
-            told += " in the AWS configuration; not tested."
+            told += " allowed by the AWS configuration; not tested."
         return told + (f" {counted(self.failed_requests, 'request')} to AWS failed." if self.failed_requests else "")
 
     def with_answer(self, client: str, hsm: str, answer: Answer) -> Reachability:

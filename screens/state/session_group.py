@@ -5,7 +5,7 @@ Their data is combined. A context that cannot be read is shown as a problem and 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
@@ -15,13 +15,11 @@ from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.other_contexts import OtherContexts
 
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.marks import Mark
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
-    from hsmctl.screens.state.problem import Problem
-
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.status.rules.problem import Problem
 
 T = TypeVar("T")
 ALL = "all"
@@ -138,31 +136,31 @@ class SessionGroup:
             holds_error=None,
             checks=_first(fleet.checks for fleet in known),
             holds=_first(fleet.holds for fleet in known),
+            problems=_first(fleet.problems for fleet in known),
             statuses=_first(fleet.statuses for fleet in known),
             runs=tuple(sorted(chain.from_iterable(fleet.runs for fleet in known), key=lambda run: run.began)),
             awaited=sum(not fleet.answered for fleet in known),
             unread=tuple(self._unread()),
-            unfinished=tuple(self._unfinished().values()),
+            unfinished=tuple(self._unfinished()),
         )
 
-    def _unfinished(self) -> Mapping[str, Problem]:
-        """Each once, with its context and region. The screen of operations is that of the first context."""
-        return _first(
-            {
-                each.text: each
-                if session is self.members[0]
-                else replace(each, where=context_name(session), noun="cluster")
-                for each in session.fleet.unfinished
-            }
-            for session in self.members
-        )
+    def _unfinished(self) -> Iterable[Problem]:
+        """Each once, with its context and region unless that is the first."""
+        listed: set[Hashable] = set()
+        for session in self.members:
+            where = "" if session is self.members[0] else context_name(session)
+            for problem in session.fleet.unfinished:
+                if problem.error or problem.identity not in listed:
+                    listed.add(problem.identity)
+                    yield replace(problem, where=where)
 
     def _unread(self) -> Iterable[Problem]:
-        for session in self.members:
-            fleet = session.fleet
-            for error in filter(None, (fleet.error or fleet.status_error, fleet.holds_error)):
-                yield _problem(context_name(session), error)
-        yield from (_problem(each.name, each.error) for each in self.closed)
+        errors = [(context_name(session), session.fleet.unread_because) for session in self.members]
+        for where, error in (*errors, *self.closed):
+            if error:
+                from hsmctl.status.rules.region_problems import of_unread_region  # the first frame imports no rules
+
+                yield of_unread_region(error, where)
 
 
 def context_name(session: ContextSession) -> str:
@@ -174,12 +172,6 @@ def context_name(session: ContextSession) -> str:
 def open_sessions(opened: OpenedContexts, publish: Callable[[FleetState], None]) -> SessionGroup:
     """Create a session for each context and region."""
     return SessionGroup([ContextSession(connection, publish) for connection in opened.connections], opened.closed)
-
-
-def _problem(where: str, error: HsmctlError) -> Problem:
-    from hsmctl.screens.state.problem import Problem
-
-    return Problem(mark=Mark.UNREADABLE, brief="not read", text=f"could not be read: {error}", error=error, where=where)
 
 
 def _first(parts: Iterable[Mapping[str, T]]) -> Mapping[str, T]:

@@ -7,7 +7,6 @@ from typing import ClassVar
 
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import CHECK, FILTER, FIX, OPEN
-from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.check_verdict import hsm_tiles
@@ -21,6 +20,7 @@ from hsmctl.screens.widgets.tiles import tile_lines
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.status.rules.problem import Problem
 
 
 class AttentionScreen(OverallScreen):

@@ -9,7 +9,6 @@ from itertools import groupby
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.cluster_problems import finding_mark
 from hsmctl.screens.state.cluster_verdict import problem_word
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
 from hsmctl.screens.state.command_list import FILTER
@@ -39,7 +38,7 @@ from hsmctl.connection import Connection
 from hsmctl.posture.rules.backup_rules import OLDEST_COPY
 from hsmctl.posture.rules.facts import BackupCopies
 from hsmctl.recovery.rules.proof import PROOF_AGE
-from hsmctl.status.rules.finding import StatusTopic
+from hsmctl.status.rules.problem import StatusTopic
 
 COPY = form_command("copy_backup", "copy a backup to another region", "backup", "copy")._replace(
     key="plus", label="copy to region"
@@ -160,9 +159,9 @@ class BackupsScreen(ClusterBaseScreen):
         finding = status.on(StatusTopic.BACKUP) if status else None
         kept = f"Kept for {self.cluster.backup_retention_days} days" if self.cluster.backup_retention_days else ""
         if problem := self.problem:
-            return verdict_lines(problem.mark, problem_word(problem), sentence(problem.text), width, kept)
+            return verdict_lines(problem.mark, problem_word(problem), sentence(problem.says), width, kept)
         if finding:
-            return verdict_lines(finding_mark(finding), "current", sentence(finding.says), width, kept)
+            return verdict_lines(finding.mark, "current", sentence(finding.says), width, kept)
         if status:
             return verdict_lines(Mark.UNPROVEN, "not due", "CloudHSM makes no backups in this state", width, kept)
         return verdict_lines(Mark.PENDING, "checking", "Reading the backups", width)

@@ -67,10 +67,10 @@ from textual.message import Message
 from textual.screen import Screen
 
 from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.fix import NO_FIX, Fix
 
 if TYPE_CHECKING:
     from hsmctl.screens.app import HsmctlApp
-    from hsmctl.screens.state.problem import Problem
     from hsmctl.screens.views.own_data import OwnData
     from hsmctl.screens.widgets.tabs import ViewTabs
     from hsmctl.screens.widgets.wait_window import WaitWindow
@@ -78,6 +78,7 @@ if TYPE_CHECKING:
 
     from hsmctl.app.form_fields import FieldValues, Form
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.status.rules.problem import Problem
 
 
 Description = tuple[str, Sequence[Spans]]
@@ -94,6 +95,12 @@ def _fitting(size: Size) -> Iterator[str]:
     """Yield the CSS classes for this size. Textual sets them too, but only after the first drawing."""
     for length, steps in ((size.width, _WIDTHS), (size.height, _HEIGHTS)):
         yield max((least, name) for least, name in steps if length >= least)[1]
+
+
+def _screen_of(problem: Problem) -> str:
+    from hsmctl.screens.state.problem_screens import screen_of  # the first frame imports no rules
+
+    return screen_of(problem)
 
 
 def _tab_of(noun: str) -> str:
@@ -195,8 +202,12 @@ class BaseScreen(Screen[None]):
     @property
     def problem(self) -> Problem | None:
         """The problem that `f` fixes: the selected one, or the worst that this screen is about."""
-        found = (each for each in self._problems() if each.noun == self.noun)
-        return next(found, None)
+        return next((problem for problem in self._problems() if _screen_of(problem) == self.noun), None)
+
+    @property
+    def selected_fix(self) -> Fix:
+        """What `f` opens."""
+        return self.problem.next_step if self.problem else NO_FIX
 
     @property
     def selected_id(self) -> str | None:
@@ -286,12 +297,13 @@ class BaseScreen(Screen[None]):
 
     def open_problem(self, problem: Problem) -> None:
         """Open the screen that shows a problem best, at its row."""
-        if problem.cluster is None and problem.noun == OPERATION.name:
-            self.hsmctl_app.go(problem.noun, None, problem.about)
-        elif problem.cluster is None or problem.noun == self.noun:
+        screen = _screen_of(problem)
+        if problem.cluster is None and screen == OPERATION.name:
+            self.hsmctl_app.go(screen, None, problem.about)
+        elif problem.cluster is None or screen == self.noun:
             self.action_describe()
         else:
-            self.hsmctl_app.go(problem.noun, problem.cluster, problem.hsms[0] if problem.noun == HSM.name else "")
+            self.hsmctl_app.go(screen, problem.cluster, problem.hsms[0] if screen == HSM.name else "")
 
     def when_allowed(self, change: Callable[[], Awaitable[object]]) -> None:
         """Ask whether changes are allowed from now on; if so, go on."""
@@ -362,7 +374,7 @@ class BaseScreen(Screen[None]):
         if self.on_top:
             self._header.show(self)
             if self._tabs:
-                self._tabs.mark({_tab_of(each.noun): each.mark for each in reversed(self._problems())})
+                self._tabs.mark({_tab_of(_screen_of(problem)): problem.mark for problem in reversed(self._problems())})
             last = (ACTIONS, LINE, HELP)
             first = [command for command in self.current_commands if command.runs(self) and command not in last]
             self._key_line.show([(self._way(command), command) for command in (*first, *last)])
@@ -522,10 +534,14 @@ class BaseScreen(Screen[None]):
 
     async def action_fix(self) -> None:
         """Open the fix of the selected problem."""
-        from hsmctl.screens.views.fix import open_fix
+        from hsmctl.screens.views.fix import fix_action, open_fix
 
-        if self.problem:
-            await open_fix(self, self.problem)
+        if action := fix_action(self.selected_fix):
+            await open_fix(self, action)
+        elif self.problem:
+            self.open_problem(self.problem)
+        elif self.selected_fix:
+            self.action_describe()
         else:
             self.notify("Nothing to fix here; ! lists all problems")
 

@@ -46,7 +46,7 @@ def check_verdict(check: SyncCheck) -> tuple[Mark, str, str]:
     word = "checking" if mark is Mark.PENDING else _WORDS.get(report.verdict, report.verdict)
     if judged.problems:
         more = f" (and {counted(len(judged.problems) - 1, 'more problem')})" if judged.problems[1:] else ""
-        return mark, word, judged.problems[0].text + more
+        return mark, word, judged.problems[0].says + more
     read = counted(len(report.readings) - len(report.unreadable), check.noun)
     if report.scope.uneven:
         return mark, word, f"The visible keys agree on {read}, but the numbers of other objects differ"

@@ -22,7 +22,7 @@ from hsmctl.screens.state.command_list import (
     REPLACE,
 )
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.problem import Problem
+from hsmctl.screens.state.problem_screens import screen_of
 from hsmctl.screens.state.short_names import state_word, zone_names
 from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_details import certificate_lines, change_lines
@@ -49,6 +49,7 @@ from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
+from hsmctl.status.rules.problem import Problem
 from hsmctl.token.rules.hsm_limits import SESSIONS
 
 _NO_HSM = (
@@ -147,10 +148,11 @@ class ClusterScreen(ClusterBaseScreen):
         """How many HSMs work, or the worst problem of one."""
         cluster = self.cluster
         mark, count = next(area_marks(cluster, self.fleet))
-        worst = next((each for each in problems_of(cluster, self.fleet) if each.noun in ("hsm", "cluster")), None)
+        problems = problems_of(cluster, self.fleet)
+        worst = next((problem for problem in problems if screen_of(problem) in ("hsm", "cluster")), None)
         troubled = [each.mark for each in self._figures.values() if rank(each.mark) < rank(Mark.PENDING)]
         if worst:
-            return verdict_lines(worst.mark, problem_word(worst), sentence(worst.text), room.width)
+            return verdict_lines(worst.mark, problem_word(worst), sentence(worst.says), room.width)
         if troubled:
             says = f"{count}, {len(troubled)} with problems"
             return verdict_lines(min(troubled, key=rank), "problems", says, room.width)

@@ -3,33 +3,27 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
 
-from hsmctl.screens.state.problem import Problem
-from hsmctl.screens.views.fix import fix_of
+from hsmctl.screens.views.fix import fix_action
 
-from hsmctl.base.marks import Mark
-
-if TYPE_CHECKING:
-    from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.base.fix import Fix
 
 _BLANK = re.compile(r"( --[a-z-]+)? [A-Z][A-Z_]{2,}(?= |$)")
 """A word that the user is to replace, such as REGION, with its option."""
 
 
-def finding_problem(screen: BaseScreen, mark: Mark, fix: str) -> Problem | None:
-    """Return a finding as a problem; None without a fix. What a command leaves blank is left for its form to ask."""
-    if not fix:
-        return None
-    if _BLANK.search(fix) and fix.startswith("hsmctl "):
+def finding_fix(hint: str) -> Fix:
+    """Return the fix of a finding. What a command leaves blank is left for its form to ask."""
+    if _BLANK.search(hint) and hint.startswith("hsmctl "):
         from hsmctl.screens.views.registry import commands_by_screen
 
         forms = (f"hsmctl {' '.join(command.form)} " for _, command in commands_by_screen() if command.form)
-        fix = _BLANK.sub("", fix) if fix.startswith(tuple(forms)) else fix
-    return Problem(mark=mark, brief="", text=fix, noun=screen.noun, fix=fix, cluster=screen.cluster)
+        if hint.startswith(tuple(forms)):
+            hint = _BLANK.sub("", hint)
+    return Fix.of_hint(hint)
 
 
-def fix_title(problem: Problem | None) -> str:
-    """Return what `f` does about a problem; empty if it has no command."""
-    fix = fix_of(problem) if problem else None
-    return fix.title if fix else ""
+def fix_title(fix: Fix) -> str:
+    """Return what `f` does with a fix; empty if it has no command."""
+    action = fix_action(fix)
+    return action.title if action else ""

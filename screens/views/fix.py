@@ -9,8 +9,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.screens.state import command_list as commands
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.problem import Problem
+from hsmctl.screens.state.hints import ui_line
 from hsmctl.screens.views.unavailable_command import OWN_WAYS, read_line, why_refused
+from hsmctl.screens.widgets.capitals import capital
+
+from hsmctl.base.fix import Fix, leading_command
 
 if TYPE_CHECKING:
     from hsmctl.screens.views.base_screen import BaseScreen
@@ -30,7 +33,7 @@ _DEEPER = ("cluster init", "kms key", "kms store", "user mfa")
 """Commands with a third word. The tree of commands would know, but drawing a problem must not import it."""
 
 
-class Fix(NamedTuple):
+class FixAction(NamedTuple):
     """What `f` does about a problem."""
 
     title: str
@@ -40,23 +43,28 @@ class Fix(NamedTuple):
     """The command for a shell, where the UI cannot run it."""
 
 
-def fix_of(problem: Problem) -> Fix | None:
-    """Return the first command that a problem's next step names; None if it names none."""
-    text = problem.fix or (problem.error.hint if problem.error else "")
-    if own := re.search(r"(?<!\S):([a-z_]+)( hsm-\w+)?", text):
-        return Fix(own[1].replace("_", " ").capitalize() + (own[2] or ""), own[0][1:])
-    if text.startswith("aws "):
-        return Fix("Copy the command", copied=text)
-    if not text.startswith("hsmctl "):
-        return None
-    line = text.removeprefix("hsmctl ").removeprefix("--lab ").partition(" or hsmctl ")[0].partition("; ")[0]
-    steps = problem.details.steps if problem.details else ()
-    title = next((each.title for each in steps if each.command == text), "")
+def fix_action(fix: Fix) -> FixAction | None:
+    """Return what `f` does with a fix; None if it has no command."""
+    if line := ui_line(fix):
+        return FixAction(capital(line), line)
+    shell_line = fix.command or leading_command(fix.says)
+    if not shell_line:
+        return _of_hint(fix.says)
+    line = shell_line.removeprefix("hsmctl ").removeprefix("--lab ")
     for path, command in OWN_WAYS.items():
         if f"{line} ".startswith(f"{path} "):
-            own_line = f"{command.name} {_argument(command, line.removeprefix(path))}".strip()
-            return Fix(title if title and command is commands.CHECK else _TITLES[path], own_line)
-    return Fix(title or _title(line), line, text)
+            title = fix.title if fix.title and command is commands.CHECK else _TITLES[path]
+            return FixAction(title, f"{command.name} {_argument(command, line.removeprefix(path))}".strip())
+    return FixAction(fix.title or _title(line), line, fix.command or fix.says)
+
+
+def _of_hint(hint: str) -> FixAction | None:
+    """Return the action for a hint that names a command of the UI, or is a command of the AWS CLI."""
+    if own := re.search(r"(?<!\S):([a-z_]+)", hint):
+        return FixAction(capital(own[1].replace("_", " ")), own[1])
+    if hint.startswith("aws "):
+        return FixAction("Copy the command", copied=hint)
+    return None
 
 
 def _title(line: str) -> str:
@@ -76,17 +84,16 @@ def _argument(command: UiCommand, rest: str) -> str:
     return "" if reason == "REASON" else reason
 
 
-async def open_fix(screen: BaseScreen, problem: Problem) -> None:
-    """Run the fix; copy it if only a shell can; without one, show where the problem is."""
-    fix = fix_of(problem)
-    command, arguments = read_line(fix.line, screen.commands, screen) if fix and fix.line else (None, "")
-    why = why_refused(command, screen) if command else ""
-    if command and not why:
+async def open_fix(screen: BaseScreen, action: FixAction) -> None:
+    """Run the fix, or copy it if only a shell can run it."""
+    command, arguments = read_line(action.line, screen.commands, screen) if action.line else (None, "")
+    refusal = why_refused(command, screen) if command else ""
+    if command and not refusal:
         await screen.perform(command, arguments)
-    elif fix and fix.copied:
-        screen.app.copy_to_clipboard(fix.copied)
-        screen.notify(f"Copied: {fix.copied}", title=why, markup=False)
-    elif why:
-        screen.warn(why)
+    elif action.copied:
+        screen.app.copy_to_clipboard(action.copied)
+        screen.notify(f"Copied: {action.copied}", title=refusal, markup=False)
+    elif refusal:
+        screen.warn(refusal)
     else:
-        screen.open_problem(problem)
+        screen.action_describe()

@@ -24,9 +24,8 @@ from textual.events import DescendantFocus, ScreenResume
 from textual.geometry import Size
 
 if TYPE_CHECKING:
-    from hsmctl.screens.state.problem import Problem
-
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.status.rules.problem import Problem
 
 
 class FleetScreen(OverallScreen):

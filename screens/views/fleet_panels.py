@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from hsmctl.screens.state.cluster_problems import finding_mark, hsm_marks
+from hsmctl.screens.state.cluster_problems import hsm_marks
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.column import merge_spans, share_room
@@ -22,9 +22,8 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted, shortened
 from hsmctl.status.rules.fact_findings import NEARLY
 from hsmctl.status.rules.facts import Facts
-from hsmctl.status.rules.finding import StatusTopic
-from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.status.status import OLDEST_BACKUP
+from hsmctl.status.rules.problem import StatusTopic
+from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC
 from hsmctl.token.rules.hsm_limits import SESSIONS, limits
 
@@ -137,20 +136,20 @@ class FleetPanels:
         for each in status.findings:
             if each.topic is StatusTopic.CAPACITY:
                 says = each.says if each.figure is None else "".join(each.says.partition(each.about)[:2])
-                yield PanelRow(finding_mark(each), status.cluster, says, each.figure, each.figure or 0)
+                yield PanelRow(each.mark, status.cluster, says, each.figure, each.figure or 0)
 
     def _backups(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
         if found := status.on(StatusTopic.BACKUP):
             part = (self.now - found.time) / OLDEST_BACKUP if found.time else None
             says = f"newest {age(self.now, found.time):>6} old" if found.time else found.says
-            yield PanelRow(finding_mark(found), status.cluster, says, part, part or 0)
+            yield PanelRow(found.mark, status.cluster, says, part, part or 0)
         for each in facts.backups.value if isinstance(facts.backups, Ok) and len(self.clusters) == 1 else ():
             if each.state is BackupState.READY:
                 yield PanelRow(Mark.REPORTED, status.cluster, f"{each.backup_id} {age(self.now, each.created):>6} old")
 
     def _certificates(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
         yield from _unknown(status, facts.expiries)
-        marks = {each.about: finding_mark(each) for each in status.problems if each.topic is StatusTopic.CERTIFICATE}
+        marks = {each.about: each.mark for each in status.problems if each.topic is StatusTopic.CERTIFICATE}
         for each in facts.expiries.value if isinstance(facts.expiries, Ok) else ():
             days = (each.expires - self.now).days
             says = f"{each.expires:%Y-%m-%d} {'expired' if days < 0 else f'in {days:,} d':>11}  {each.what}"
@@ -162,7 +161,7 @@ class FleetPanels:
                 yield PanelRow(Mark.PENDING, status.cluster, f"{run.done}/{len(run.plan.steps)} {run.plan.title}")
         for each in status.problems:
             if each.topic is StatusTopic.OPERATION:
-                yield PanelRow(finding_mark(each), status.cluster, each.says)
+                yield PanelRow(each.mark, status.cluster, each.says)
 
 
 def _order(row: PanelRow) -> tuple[int, float]:

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
-from hsmctl.screens.state.cluster_problems import cluster_mark, finding_mark, problems_of
+from hsmctl.screens.state.cluster_problems import cluster_mark, problems_of
 from hsmctl.screens.state.cluster_verdict import Verdict, problem_word
 from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.state.short_names import cluster_name, region_word, state_word
 from hsmctl.screens.state.sync_check import SyncCheck
@@ -21,8 +20,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.state.rules.past_check import USERS
-from hsmctl.status.rules.cluster_findings import RUNNING_STATES
-from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 
 
 def worst_first(clusters: Iterable[Cluster], fleet: FleetState) -> list[Cluster]:
@@ -53,7 +51,7 @@ def cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]:
         return next((problem.brief for problem in problems_of(cluster, sessions.fleet)), "")
 
     def sync(cluster: Cluster) -> Spans:
-        return result_cell(check(cluster), now()) if cluster.state in RUNNING_STATES else (("–", TextRole.MUTED),)
+        return result_cell(check(cluster), now()) if cluster.state.in_service else (("–", TextRole.MUTED),)
 
     return (
         TableColumn(heading=("CLUSTER",), text=cluster_name, draw=mark, width=10, grows=True),
@@ -133,20 +131,20 @@ def _origin_columns(sessions: SessionGroup) -> Sequence[TableColumn[Cluster]]:
 def topic_column(sessions: SessionGroup, head: str, topic: StatusTopic, width: int) -> TableColumn[Cluster]:
     """Return a column for one topic of `hsmctl status`, with its worst finding."""
 
-    def found(cluster: Cluster) -> StatusFinding | None:
+    def found(cluster: Cluster) -> Problem | None:
         told = sessions.fleet.statuses.get(cluster.cluster_id)
         return told.on(topic) if told else None
 
     def text(cluster: Cluster) -> str:
         finding = found(cluster)
-        return finding.brief if finding and finding.brief != "none" else "–"
+        return finding.brief if finding and finding.cause is not Cause.NOT_USED else "–"
 
     def draw(cluster: Cluster) -> Spans:
         finding = found(cluster)
-        if finding is None or finding.brief == "none":
+        if finding is None or finding.cause is Cause.NOT_USED:
             return (("–", TextRole.MUTED),)
         bad = finding.severity is not StatusSeverity.OK
-        mark = finding_mark(finding)
+        mark = finding.mark
         brief = finding.brief if len(finding.brief) <= width - 2 else ""
         return sign(mark), (f" {brief}", role(mark) if bad and mark is not Mark.UNREADABLE else TextRole.PLAIN)
 

@@ -23,7 +23,6 @@ from hsmctl.screens.state.command_list import (
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.hsm_series import USUAL_SPAN, HsmHistory, read_history
-from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.reachability import Reachability
 from hsmctl.screens.state.read_network import read_paths
 from hsmctl.screens.state.short_names import state_word
@@ -54,6 +53,7 @@ from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.connection import Connection
 from hsmctl.status.rules.event_groups import EventGroup
+from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.timeline import Importance, TimelineEvent, of_stream
 
 _LATE = timedelta(minutes=15)

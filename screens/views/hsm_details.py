@@ -6,9 +6,10 @@ from collections.abc import Iterator, Sequence
 
 from hsmctl.screens.state.cluster_problems import problems_of_hsm
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.hints import next_step_text
 from hsmctl.screens.state.hsm_series import HsmHistory, HsmSeries
 from hsmctl.screens.state.reachability import Reachability
-from hsmctl.screens.views.fix import fix_of
+from hsmctl.screens.views.fix import fix_action
 from hsmctl.screens.views.zone_cards import HsmFigures
 from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import apart
@@ -30,10 +31,10 @@ _NAME, _VALUE = 15, 7
 def hsm_findings(cluster: Cluster, hsm_id: str, fleet: FleetState, width: int) -> Iterator[Spans]:
     """Show what is wrong with an HSM; `f` fixes the first problem."""
     for index, problem in enumerate(problems_of_hsm(cluster, hsm_id, fleet)):
-        fix = None if index else fix_of(problem)
+        fix = None if index else fix_action(problem.next_step)
         effect = problem.details.effect if problem.details else ""
-        says = effect or f"Next: {problem.next_step}"
-        yield from finding_lines(problem.mark, capital(problem.text), says, width, fix=fix.title if fix else "")
+        says = effect or f"Next: {next_step_text(problem.next_step)}"
+        yield from finding_lines(problem.mark, capital(problem.says), says, width, fix=fix.title if fix else "")
 
 
 def hsm_description(cluster: Cluster, hsm: Hsm, fleet: FleetState, width: int) -> list[Spans]:

@@ -9,9 +9,8 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import COPY, FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.views.base_screen import BaseScreen
-from hsmctl.screens.views.finding_fix import finding_problem, fix_title
+from hsmctl.screens.views.finding_fix import finding_fix, fix_title
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.capitals import capital
@@ -24,6 +23,7 @@ from textual.geometry import Size
 
 from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.base.findings import FindingLevel
+from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.integration.checks import IntegrationChecks
@@ -109,11 +109,11 @@ class IntegrationScreen(BaseScreen):
         return found.name or found.host if found else "Details"
 
     @property
-    def problem(self) -> Problem | None:
-        """The worst finding of the selected integration that has a fix."""
+    def selected_fix(self) -> Fix:
+        """The fix of the worst finding of the selected integration that has one."""
         found = self.integrations.current
         first = next((each for each in found.worst_first if each.fix), None) if found else None
-        return finding_problem(self, first.level.mark, first.fix) if first else None
+        return finding_fix(first.fix) if first else NO_FIX
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the selected integration. Its cluster is left out, because the record has it."""
@@ -126,7 +126,7 @@ class IntegrationScreen(BaseScreen):
         return sorted(checked, key=_rank)
 
     def _detail(self, room: Size) -> list[Spans]:
-        found, width, fix = self.integrations.current, room.width, fix_title(self.problem)
+        found, width, fix = self.integrations.current, room.width, fix_title(self.selected_fix)
         if found is None:
             return []
         lines: list[Spans] = []

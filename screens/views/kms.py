@@ -10,9 +10,8 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import UiCommand, form_command
 from hsmctl.screens.state.command_list import COPY, FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.views.base_screen import BaseScreen
-from hsmctl.screens.views.finding_fix import finding_problem, fix_title
+from hsmctl.screens.views.finding_fix import finding_fix, fix_title
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.capitals import capital
@@ -30,6 +29,7 @@ from textual.geometry import Size
 
 from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
+from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant
 from hsmctl.cluster.io.key_stores import AwsKeyStores
@@ -189,10 +189,10 @@ class KmsScreen(BaseScreen):
         return self.lines.current.name if self.lines.current else "Details"
 
     @property
-    def problem(self) -> Problem | None:
-        """The selected key store or key, if it has a fix."""
+    def selected_fix(self) -> Fix:
+        """The fix of the selected key store or key."""
         line = self.lines.current
-        return finding_problem(self, line.mark, line.fix) if line else None
+        return finding_fix(line.fix) if line else NO_FIX
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the selected key store and key."""
@@ -233,7 +233,7 @@ class KmsScreen(BaseScreen):
         line, width = self.lines.current, room.width
         if line is None:
             return []
-        fix = fix_title(self.problem)
+        fix = fix_title(self.selected_fix)
         found = (
             finding_lines(line.mark, capital(line.problem), capital(line.advice), width, fix=fix)
             if line.problem

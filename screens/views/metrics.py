@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import ClassVar
 
+from hsmctl.screens.state.cluster_problems import unfinished_beside_clusters
 from hsmctl.screens.state.command import UiCommand, form_command
 from hsmctl.screens.state.command_list import DESCRIBE
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.widgets.banner import verdict_lines
@@ -25,8 +25,7 @@ from textual.geometry import Size
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.status.rules.alerts import FINDING_ALERTS, FindingAlert
-from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
-from hsmctl.status.rules.unfinished import named_by
+from hsmctl.status.rules.problem import Problem, StatusSeverity
 
 FILES = tuple(
     form_command(name, f"show or save {what}", "metrics", name, changes=False)
@@ -45,7 +44,7 @@ class AlertCondition:
     """An alert and the findings that meet its condition, each with the name of its cluster."""
 
     alert: FindingAlert
-    met: tuple[tuple[str, StatusFinding], ...]
+    met: tuple[tuple[str, Problem], ...]
     unknown: bool
     """Whether something that the alert is about was not read."""
 
@@ -126,15 +125,9 @@ class MetricsScreen(BaseScreen):
         return [*(line for block in now for line in block), *section("Alert", _facts(found.alert), width)]
 
 
-def _finding(work: Problem) -> StatusFinding:
-    severity = StatusSeverity.WARNING if work.mark is Mark.ATTENTION else StatusSeverity.UNKNOWN
-    return StatusFinding(topic=StatusTopic.OPERATION, severity=severity, brief=work.brief, says=work.text, fix=work.fix)
-
-
 def _condition(alert: FindingAlert, fleet: FleetState) -> AlertCondition:
     found = [(cluster_name(each.cluster), finding) for each in fleet.statuses.values() for finding in each.findings]
-    named = named_by(fleet.statuses.values())
-    found += [(each.where, _finding(each)) for each in fleet.unfinished if each.about not in named]
+    found += [(problem.where or "operation", problem) for problem in unfinished_beside_clusters(fleet)]
     unread = fleet.clusters is None or any(each.cluster_id not in fleet.statuses for each in fleet.clusters)
     unknown = any(each.topic in alert.topics and each.severity is StatusSeverity.UNKNOWN for _, each in found)
     met = tuple((name, finding) for name, finding in found if alert.matches(finding))

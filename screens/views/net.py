@@ -295,6 +295,7 @@ class NetScreen(ClusterBaseScreen):
         finally:
             self._tell("")
             self._fill()
+        await self.session.read_stored(cluster)
 
     def on_resize(self) -> None:
         """Make the columns for the new width."""

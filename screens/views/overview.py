@@ -26,7 +26,6 @@ from hsmctl.screens.state.command_list import (
     REPLACE,
 )
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.views import recent_events
 from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
@@ -48,6 +47,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import age
+from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.rules.timeline import Timeline
 
@@ -104,7 +104,7 @@ class OverviewScreen(ClusterBaseScreen):
         """Verdict, zones, problems, summaries, events and sessions."""
         yield from (self.verdict, self._zones, self._problems_panel)
         with Area(id="summary", classes="row"):
-            yield Panel("Clients", self._clients, note="HSMs reached")
+            yield Panel("Clients", self._clients, note="HSMs")
             yield Panel("Backups", self._backups)
             yield self._capacity
         with Area(classes="row rest"):

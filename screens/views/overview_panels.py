@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
-from hsmctl.screens.state.cluster_problems import finding_mark
 from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import apart, fit_spans, wrap_spans
 from hsmctl.screens.widgets.detail import Detail
-from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, rank, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
 from textual.geometry import Size
 from textual.widgets import ProgressBar
@@ -19,8 +18,8 @@ from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import age, counted
 from hsmctl.cluster.rules.past_drills import PastDrill
-from hsmctl.net.rules.finding import NetVerdict
-from hsmctl.status.rules.finding import StatusTopic
+from hsmctl.status.rules.client_findings import has_reached_all
+from hsmctl.status.rules.problem import StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
@@ -41,7 +40,7 @@ def _words(mark: Mark | None, text: str, width: int) -> list[Spans]:
 
 
 def client_lines(status: ClusterStatus | None, room: Size) -> list[Spans]:
-    """Show how each client is connected and how many HSMs it reaches, worst first."""
+    """Show how each client is connected and to how many HSMs its path is allowed or was tested, worst first."""
     if status is None or status.facts is None:
         return READING
     outcome = status.facts.reach
@@ -49,17 +48,24 @@ def client_lines(status: ClusterStatus | None, room: Size) -> list[Spans]:
         return _words(Mark.UNREADABLE, str(outcome.error), room.width)
     if outcome is None or not outcome.value.verdicts:
         return _words(None, "No client to check. Press 5 to add one." if status.cluster.hsms else "No HSM", room.width)
-    reach, order = outcome.value, list(Mark)
-    names = sorted(reach.verdicts, key=lambda name: order.index(NetVerdict(reach.verdicts[name]).mark))
-    margin, lines = max(map(len, names)), []
+    reach = outcome.value
+    marks = {name: _client_mark(status, name) for name in reach.verdicts}
+    names = sorted(marks, key=lambda name: rank(marks[name]))
+    margin = max(map(len, names))
+    lines: list[Spans] = []
     for name in names if len(names) <= room.height else names[: room.height - 1]:
-        mark = NetVerdict(reach.verdicts[name]).mark
+        mark = marks[name]
         through = reach.links.get(name, "") if room.width >= _ROOMY else ""
         left = SPACE, sign(mark), (f" {name:<{margin}}  ", TextRole.PLAIN), (through, TextRole.MUTED)
-        count = f"{reach.reached.get(name, 0)}/{reach.hsms}", TextRole.PLAIN if mark is Mark.REPORTED else role(mark)
-        lines.append(apart(left, (count,), room.width))
+        word = "reached" if has_reached_all(status.facts, name) else "allowed"
+        count = f"{reach.reached.get(name, 0)}/{reach.hsms} {word}"
+        lines.append(apart(left, ((count, TextRole.PLAIN if mark.tone is Tone.GOOD else role(mark)),), room.width))
     more = len(names) - len(lines)
     return [*lines, *([((f"   and {more} more", TextRole.MUTED),)] if more else [])]
+
+
+def _client_mark(status: ClusterStatus, client: str) -> Mark:
+    return next((finding.mark for finding in status.findings if finding.client == client), Mark.REPORTED)
 
 
 def backup_lines(status: ClusterStatus | None, now: datetime, room: Size) -> list[Spans]:
@@ -79,7 +85,7 @@ def backup_lines(status: ClusterStatus | None, now: datetime, room: Size) -> lis
         (f"{gap}■", TextRole.GOOD) if day in days else (f"{gap}·", TextRole.MUTED) for day in last_days
     ]
     rows: list[tuple[Mark | None, str, str | Spans]] = [
-        (finding_mark(finding) if finding else None, "Latest", f"{age(now, newest)} ago" if newest else "none"),
+        (finding.mark if finding else None, "Latest", f"{age(now, newest)} ago" if newest else "none"),
         _restore_test(status.facts.last_drill, now),
         (None, "Retention", counted(cluster.backup_retention_days, "day") if cluster.backup_retention_days else "?"),
         (None, f"Last {_DAYS} days" if gap else f"{_DAYS} days", tuple(marks)),
@@ -134,7 +140,7 @@ class CapacityPanel(Panel):
         for meter, limit in zip(self._meters, (most.keys, SESSIONS, HSMS, most.users), strict=True):
             finding = found.get(meter.what)
             part = len(cluster.hsms) / HSMS if meter.what == "HSMs" else finding.figure if finding else None
-            meter.show(part, limit, finding_mark(finding) if finding else Mark.REPORTED)
+            meter.show(part, limit, finding.mark if finding else Mark.REPORTED)
         self._zones.draw(lambda room: [tuple(fit_spans(line, room.width)) for line in _zone_loss(cluster)])
 
 

@@ -10,9 +10,8 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import COPY, FILTER, FIX, OPEN, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.finding_fix import finding_problem, fix_title
+from hsmctl.screens.views.finding_fix import finding_fix, fix_title
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.capitals import capital
@@ -29,6 +28,7 @@ from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.findings import Severity
+from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant
 from hsmctl.posture.posture import PostureChecks, PostureOptions, PostureReport
@@ -108,10 +108,10 @@ class PostureScreen(ClusterBaseScreen):
         return self.rules.current.rule.rule_id if self.rules.current else "Details"
 
     @property
-    def problem(self) -> Problem | None:
-        """The selected rule, if it has a fix."""
+    def selected_fix(self) -> Fix:
+        """The fix of the selected rule."""
         found = self.rules.current
-        return finding_problem(self, mark_of(found), next(_fixes(found), "")) if found else None
+        return finding_fix(next(_fixes(found), "")) if found else NO_FIX
 
     async def _ask(self) -> PostureReport:
         options = PostureOptions(ids=(self._cluster.cluster_id,), seconds=SECONDS)
@@ -125,7 +125,7 @@ class PostureScreen(ClusterBaseScreen):
         open_ = found.outcome in (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)
         title = f"Required: {found.rule.says}" if open_ else capital(found.rule.says)
         why = f"{capital(found.rule.why)}." if open_ else ""
-        lines = [*finding_lines(mark_of(found), title, why, width, fix=fix_title(self.problem)), heading("Seen")]
+        lines = [*finding_lines(mark_of(found), title, why, width, fix=fix_title(self.selected_fix)), heading("Seen")]
         for each in found.observations:
             known = f" ({each.grade}, {instant(each.at)})" if each.at else f" ({each.grade})" if each.grade else ""
             waived = f": accepted, {each.waiver}" if each.waiver else ""

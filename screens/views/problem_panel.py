@@ -7,6 +7,7 @@ from datetime import datetime
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
+from hsmctl.screens.state.hints import next_step_text
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans
 from hsmctl.screens.widgets.detail import Detail
@@ -19,7 +20,7 @@ from textual.geometry import Size
 from hsmctl.base.text_format import age
 
 if TYPE_CHECKING:
-    from hsmctl.screens.state.problem import Problem
+    from hsmctl.status.rules.problem import Problem
 
 _ROOMY = 96
 """Width from which times and keys are shown in full."""
@@ -53,18 +54,18 @@ class ProblemPanel(Panel):
             return []
         details, most = problem.details, 3 if self.screen.has_class("-tall") else 1
         told = f"{details.effect} {details.caution}".strip() if details else ""
-        if not told and len(problem.text) > room.width - (40 if self._of_several else 24):  # its row is cut
-            told = sentence(problem.text.partition(": ")[2] or problem.text)
-        told = told or f"Next: {problem.next_step}"
+        if not told and len(problem.says) > room.width - (40 if self._of_several else 24):  # its row is cut
+            told = sentence(problem.says.partition(": ")[2] or problem.says)
+        told = told or f"Next: {next_step_text(problem.next_step)}"
         lines = wrap_spans((("   ", TextRole.PLAIN), (told, TextRole.MUTED)), room.width, most)
         return [*lines, problem_keys(problem, room.width)]
 
 
 def problem_keys(problem: Problem, width: int) -> Spans:
     """Show the keys that deal with a problem."""
-    from hsmctl.screens.views.fix import fix_of
+    from hsmctl.screens.views.fix import fix_action
 
-    fix, details = fix_of(problem), problem.details
+    fix, details = fix_action(problem.next_step), problem.details
     keys = {"f": fix.title} if fix else {}
     if details and (not fix or fix.line != "check"):
         keys["c"] = "Check again"
@@ -85,7 +86,7 @@ def problem_columns(
         return sign(problem.mark), (f" {_whose(problem)}", said)
 
     def what(problem: Problem) -> Spans:
-        words = sentence(problem.text)
+        words = sentence(problem.says)
         return ((words, TextRole.PLAIN),) if of_several else (sign(problem.mark), (f" {words}", TextRole.STRONG))
 
     def since(problem: Problem) -> datetime | None:
@@ -102,7 +103,7 @@ def problem_columns(
         TableColumn(heading=(), text=began, role=TextRole.MUTED, width=15, from_width=_ROOMY + 20),
         TableColumn(heading=(), text=lasts, role=TextRole.MUTED, width=6, align_right=True),
     )
-    text = TableColumn(heading=(), text=lambda problem: problem.text, draw=what, width=20, fills=True)
+    text = TableColumn(heading=(), text=lambda problem: problem.says, draw=what, width=20, fills=True)
     return (*((whose,) if of_several else ()), text, *(times if any(map(since, found)) else ()))
 
 
@@ -117,4 +118,6 @@ _OPENERS |= {"rule", "the", "there", "user"}
 
 
 def _whose(problem: Problem) -> str:
-    return cluster_name(problem.cluster) if problem.cluster else problem.where or "AWS"
+    if problem.cluster:
+        return cluster_name(problem.cluster)
+    return problem.where or ("operation" if problem.about else "AWS")

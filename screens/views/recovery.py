@@ -11,10 +11,9 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import UiCommand, form_command
 from hsmctl.screens.state.command_list import FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.views.backups import DRILL
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.finding_fix import finding_problem, fix_title
+from hsmctl.screens.views.finding_fix import finding_fix, fix_title
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn
@@ -29,6 +28,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import FindingLevel
+from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, printable
 from hsmctl.connection import Connection
@@ -130,10 +130,10 @@ class RecoveryScreen(ClusterBaseScreen):
         return self.rows.current.about or "Details" if self.rows.current else "Details"
 
     @property
-    def problem(self) -> Problem | None:
-        """The selected statement, if it has a fix."""
+    def selected_fix(self) -> Fix:
+        """The fix of the selected statement."""
         row = self.rows.current
-        return finding_problem(self, row.finding.level.mark, row.finding.fix) if row else None
+        return finding_fix(row.finding.fix) if row else NO_FIX
 
     def on_mount(self) -> None:
         """Read all parts."""
@@ -186,7 +186,9 @@ class RecoveryScreen(ClusterBaseScreen):
             return []
         found, width = self.rows.current.finding, room.width
         return [
-            *finding_lines(found.level.mark, _topic(found), capital(found.says), width, fix=fix_title(self.problem)),
+            *finding_lines(
+                found.level.mark, _topic(found), capital(found.says), width, fix=fix_title(self.selected_fix)
+            ),
             *command_lines((found.fix,), width),
             *((heading("About"), *muted_lines(", ".join(found.names), width)) if found.names else ()),
         ]

@@ -18,14 +18,13 @@ from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, FIX, HOLD, RELEASE
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.views import sync_coverage, sync_evidence, sync_matrix
 from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.check_verdict import check_scope, check_verdict
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.fix import fix_of
-from hsmctl.screens.views.sync_coverage import FINDING_MARKS, Compared
+from hsmctl.screens.views.fix import fix_action
+from hsmctl.screens.views.sync_coverage import Compared
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail, note_lines
@@ -40,10 +39,11 @@ from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.fix import Fix
 from hsmctl.base.home_paths import at_home
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted
-from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceKind, NextStep, StepAction
+from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceKind, NextStep, StepAction, first_open_step
 from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.sync.rules.comparison_findings import comparison_findings
 from hsmctl.sync.rules.key_findings import release_step
@@ -101,18 +101,15 @@ class SyncScreen(ClusterBaseScreen):
         return str(row.identity) if isinstance(row, ComparedKey) else None
 
     @property
-    def problem(self) -> Problem | None:
-        """The selected finding or the worst one, with the first step that is not done."""
-        finding, steps = self._next_steps()
-        command = next((each.command for each in steps if each.command and not each.done), "")
-        if not command:
-            return None
-        return Problem(mark=Mark.ATTENTION, brief="", text="", noun=self.noun, fix=command, details=finding)
+    def selected_fix(self) -> Fix:
+        """The first step that is not done, of the selected finding or the worst one."""
+        _, steps = self._next_steps()
+        return first_open_step(steps)
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line; `f` is named after its step."""
-        fix = fix_of(problem) if (problem := self.problem) else None
+        fix = fix_action(self.selected_fix)
         first = (FIX._replace(label=fix.title),) if fix and fix.line != CHECK.name else ()
         fold = ALL_KEYS._replace(label="fold keys" if self._unfolded else "all keys")
         return (*first, CHECK, EVIDENCE, fold, FILTER)
@@ -253,7 +250,7 @@ class SyncScreen(ClusterBaseScreen):
         check, now = self.check, self.session.connection.clock.now()
         mark, word, sentence = check_verdict(check)
         if not (check.at or check.error) and (finding := self._finding(first=True)) and not check.replicas:
-            mark, word, sentence = FINDING_MARKS[finding.severity], "unresolved", finding.sentence
+            mark, word, sentence = finding.severity.mark, "unresolved", finding.sentence
         note = "checking…" if check.running else f"checked {age(now, check.at)} ago" if check.at else ""
         lines = verdict_lines(mark, word, sentence, room.width, note, most=2)
         if check.not_read:

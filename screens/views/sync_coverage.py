@@ -27,16 +27,9 @@ from hsmctl.sync.rules.cluster_evidence import (
     ClusterEvidence,
     CoverageFinding,
     EvidenceKind,
-    EvidenceSeverity,
 )
 from hsmctl.sync.rules.cluster_verdict import ComparedItem, CoverageReport, HsmCounts
 
-FINDING_MARKS = {
-    EvidenceSeverity.DRIFT: Mark.BAD,
-    EvidenceSeverity.ATTRIBUTES: Mark.ATTRIBUTES,
-    EvidenceSeverity.UNSEEN: Mark.UNREADABLE,
-    EvidenceSeverity.NOTE: Mark.ATTENTION,
-}
 _METRICS = {KEY_METRIC: "Key counts", USER_METRIC: "User counts"}
 _CAUSES = {
     "missing": "not on every HSM",
@@ -88,7 +81,7 @@ def finding_row(finding: CoverageFinding) -> Compared:
     name = f"User {name}" if finding.kind is EvidenceKind.USER else name
     name = f"Connection: {name}" if finding.kind is EvidenceKind.CONNECTION else name
     result = _CAUSES.get(finding.cause, finding.says)
-    return Compared(FINDING_MARKS[finding.severity], name, result, finding.kind, finding)
+    return Compared(finding.severity.mark, name, result, finding.kind, finding)
 
 
 def compared_rows(report: CoverageReport, *, unfolded: bool) -> Iterator[Compared]:

@@ -7,16 +7,16 @@ from itertools import groupby
 from textwrap import wrap
 
 from hsmctl.screens.state.hints import ui_hint
-from hsmctl.screens.views.sync_coverage import FINDING_MARKS
 from hsmctl.screens.widgets.column import apart, wrap_spans
 from hsmctl.screens.widgets.detail import fact_lines, heading, in_columns
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.tinted import tinted
 from textual.geometry import Size
 
-from hsmctl.base.marks import VERDICTS, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.rules.cluster_evidence import Clue, CoverageFinding, EvidenceLevel, NextStep, StepAction
+from hsmctl.sync.rules.comparison import SyncVerdict
 
 _INFERRED = "inferred"
 _SOURCES = {"": "", _INFERRED: _INFERRED, "audit log": "from the audit log"}
@@ -28,7 +28,7 @@ def finding_lines(finding: CoverageFinding, room: Size) -> list[Spans]:
     source = "CloudWatch" if finding.source is EvidenceLevel.CONTROL else "cloudhsm-cli"
     said = finding.says[:1].upper() + finding.says[1:]
     clues = finding.clues or (Clue(f"{finding.kind.capitalize()} {finding.name}", said, source),)
-    mark = FINDING_MARKS[finding.severity]
+    mark = finding.severity.mark
     since = f"{finding.since:%Y-%m-%d %H:%M} UTC" if finding.since else ""
     named = ((name.capitalize(), value) for name, value in finding.facts)
     facts = [
@@ -121,7 +121,7 @@ def past_lines(past: Sequence[PastCheck], room: Size) -> Iterator[Spans]:
         newest, *older = run
         since = f", {len(older) + 1:,} checks" if older else ""
         since += f" since {older[-1].at:%m-%d %H:%M}" if older and room.width > 60 else ""
-        mark = VERDICTS.get(newest.verdict, Mark.UNREADABLE)
+        mark = SyncVerdict(newest.verdict).mark
         word = "No differences" if newest.well else newest.verdict.capitalize()
         yield (
             SPACE,

@@ -14,7 +14,6 @@ from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
 from hsmctl.screens.state.command_list import DESCRIBE, FILTER, FIX
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.events import event_mark, event_title
-from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_details import change_lines
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
@@ -38,6 +37,7 @@ from hsmctl.access.user import UserAccounts, Users
 from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
+from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, largest
@@ -220,17 +220,17 @@ class UserScreen(ClusterBaseScreen):
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line."""
-        return *((FIX,) if self.problem else ()), CREATE, DELETE, DESCRIBE, FILTER
+        return *((FIX,) if self.selected_fix else ()), CREATE, DELETE, DESCRIBE, FILTER
 
     @property
-    def problem(self) -> Problem | None:
-        """The first problem of the selected user."""
+    def selected_fix(self) -> Fix:
+        """The repair of the first trouble of the selected user."""
         user = self.users.current
         if user is None or user.sound or user.troubles[0] is Trouble.UNKNOWN:
-            return super().problem
+            return super().selected_fix
         trouble = user.troubles[0]
-        fix = f"hsmctl {'user unlock' if trouble is Trouble.LOCKED else trouble.repair} {shell_word(user.name)}"
-        return Problem(mark=Mark.BAD, brief=trouble, text=trouble, noun=self.noun, fix=fix, cluster=self.cluster)
+        repair = "user unlock" if trouble is Trouble.LOCKED else trouble.repair
+        return Fix(command=f"hsmctl {repair} {shell_word(user.name)}")
 
     @property
     def selected_id(self) -> str | None:

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from textwrap import wrap
 
-from hsmctl.screens.state.hints import ui_hint
-from hsmctl.screens.state.problem import Problem
+from hsmctl.screens.state.hints import next_step_text, ui_hint
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import wrap_spans
@@ -18,6 +17,7 @@ from hsmctl.aws.cluster import Certificates, Cluster, Hsm
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import instant
+from hsmctl.status.rules.problem import Problem
 
 Fact = tuple[str, str]
 
@@ -111,10 +111,12 @@ def problem_lines(found: Iterable[Problem], width: int) -> list[Spans]:
     """Show each problem in full, with its next step."""
     lines: list[Spans] = []
     for problem in found:
-        lines += note_lines(sign(problem.mark), problem.text, width)
+        lines += note_lines(sign(problem.mark), problem.says, width)
         if problem.details and problem.details.effect:
             lines += wrap_spans((("   ", TextRole.PLAIN), (problem.details.effect, TextRole.MUTED)), width - 1)
-        lines += wrap_spans((("   next  ", TextRole.MUTED), (problem.next_step, TextRole.ACCENT)), width - 1)
+        lines += wrap_spans(
+            (("   next  ", TextRole.MUTED), (next_step_text(problem.next_step), TextRole.ACCENT)), width - 1
+        )
     return lines
 
 

@@ -12,8 +12,7 @@ from support.command_run import hsmctl
 from support.world import CLUSTER, NOW, REGION, World
 
 from hsmctl.cluster.rules.past_drills import RECORD
-from hsmctl.status.rules.finding import StatusSeverity
-from hsmctl.status.rules.metrics import LEVELS
+from hsmctl.status.rules.problem import StatusSeverity
 
 OLDER, OTHER_REGION = "backup-aaaaaaaaaaa", "eu-west-1"
 
@@ -49,7 +48,7 @@ def test_metrics_and_nagios_show_it(world: World, tmp_path: Path) -> None:
     lines = (tmp_path / "hsmctl.prom").read_text().splitlines()
     (finding,) = (line for line in lines if line.startswith("hsmctl_finding_level") and 'about="drill"' in line)
     (cluster,) = (line for line in lines if line.startswith("hsmctl_cluster_level"))
-    assert float(finding.split()[-1]) == float(cluster.split()[-1]) == LEVELS[StatusSeverity.CRITICAL]
+    assert float(finding.split()[-1]) == float(cluster.split()[-1]) == StatusSeverity.CRITICAL.level
     nagios = hsmctl(world, "status", "-o", "nagios")
     assert nagios.code == 2
     assert all(word in nagios.out.splitlines()[0] for word in ("CRITICAL", "drill"))

@@ -12,7 +12,7 @@ from support.posture.memory_account import PAGER, PROFILE, FakeAccount
 from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, seed_keys, three_hsms
 
 from hsmctl.aws.cluster import Backup, BackupState, Certificates, ClusterState
-from hsmctl.base.errors import Conflict, Denied
+from hsmctl.base.errors import Conflict, Denied, OtherCa
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import FindingLevel, Severity
 from hsmctl.base.waiver import Waiver
@@ -35,7 +35,7 @@ from hsmctl.posture.rules.observation import PostureOutcome
 from hsmctl.posture.rules.records import AuditLogGroup, EventWatch, Recipient, TrailBucket
 from hsmctl.posture.rules.snapshot import snapshot_of
 from hsmctl.posture.rules.snapshot_change import differences, not_compared
-from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.cluster_verdict import CoverageReport, judge
@@ -101,13 +101,13 @@ def report(**more: Any) -> CoverageReport:
     return judge(ClusterEvidence(cluster_id=CLUSTER, active=HSMS, host="app1", **{**known, **more}))
 
 
-def status(*findings: StatusFinding) -> Ok[ClusterStatus]:
+def status(*findings: Problem) -> Ok[ClusterStatus]:
     return Ok(ClusterStatus(cluster=three_hsms(), findings=findings))
 
 
 def sick(topic: StatusTopic, severity=StatusSeverity.CRITICAL) -> Mapping[str, object]:
     """The facts of a cluster whose status has a finding about a topic."""
-    return {"status": status(StatusFinding(topic=topic, severity=severity, brief="brief", says="says", about="HSMs"))}
+    return {"status": status(Problem(topic=topic, severity=severity, brief="brief", says="says", about="HSMs"))}
 
 
 def copied(days: int) -> Backup:
@@ -219,7 +219,7 @@ BAD: Mapping[str, Mapping[str, Any]] = {
     "CR-01": sick(StatusTopic.CERTIFICATE),
     "CR-02": sick(StatusTopic.TYPE),
     "CR-03": {"cluster": replace(TAGGED, mode="NON_FIPS")},
-    "CR-04": {"customer_ca": Failed(Conflict("not the cluster's CA", "", "set customer_ca"))},
+    "CR-04": {"customer_ca": Failed(OtherCa("not the cluster's CA", "", "set customer_ca"))},
     "CR-05": {"policies": Ok(report(enforcement="none"))},
     "US-01": {"policies": Ok(report(users=(admin("alice"),)))},
     "US-02": {"policies": Ok(report(values={"user": 0, "quorum": 2}))},
@@ -309,7 +309,7 @@ def unread(topic):
 
 
 MEASURED = (
-    StatusFinding(topic=StatusTopic.CAPACITY, severity=StatusSeverity.OK, brief="", says="10 %", about=name)
+    Problem(topic=StatusTopic.CAPACITY, severity=StatusSeverity.OK, brief="", says="10 %", about=name)
     for name in ("HSMs", "keys", "sessions", "users")
 )
 APPS = tuple(admin(name, role="crypto-user") for name in ("web", "batch"))
@@ -512,7 +512,7 @@ def test_a_waiver_counts_until_its_date_and_for_what_it_names(about: str, days: 
 
 def test_a_certificate_that_expires_soon_is_less_severe_than_an_expired_one() -> None:
     def severity(of: StatusSeverity) -> Severity:
-        each = StatusFinding(topic=StatusTopic.CERTIFICATE, severity=of, brief="x", says="x")
+        each = Problem(topic=StatusTopic.CERTIFICATE, severity=of, brief="x", says="x")
         return results({"status": status(each)})["CR-01"].severity
 
     assert severity(StatusSeverity.CRITICAL) is Severity.HIGH

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.views.command_form import typed_values
-from hsmctl.screens.views.fix import fix_of
+from hsmctl.screens.views.fix import fix_action
 from hsmctl.screens.views.unavailable_command import read_line, why_refused
 from support.screens.stage import opened
 from support.world import CLUSTER, HSMS
 
 from hsmctl.app import forms
-from hsmctl.base.marks import Mark
+from hsmctl.base.fix import Fix
 
 FORMS = {
     f"cluster activate {CLUSTER}": {"cluster": [CLUSTER]},
@@ -50,7 +49,7 @@ async def test_every_fix_is_understood() -> None:
         await stage.press("enter")
         screen = stage.app.current_screen
         for text in (*FORMS, *OWN):
-            fix = fix_of(Problem(mark=Mark.BAD, brief="", text="", fix=f"hsmctl {text}"))
+            fix = fix_action(Fix.of_hint(f"hsmctl {text}"))
             assert fix
             command, arguments = read_line(fix.line, screen.commands, screen)
             assert command, text

@@ -20,7 +20,8 @@ from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.rules.sharing import reports_of
 from hsmctl.sync.rules.cluster_evidence import ClusterEvidence
-from hsmctl.sync.rules.cluster_verdict import CoverageReport, CoverageVerdict
+from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.comparison import SyncVerdict
 from hsmctl.token.rules.key import KeyKind, KeySpec
 
 NASTY = "[/x] [red]no[/red]"
@@ -163,7 +164,7 @@ def test_a_real_cluster_has_a_key_everywhere_only_by_a_check_that_saw_every_hsm(
         shared={"pay": "full"},
     )
     evidence = ClusterEvidence(cluster_id=CLUSTER, active=tuple(HSMS), connected=connected, keys=(reported,))
-    report = CoverageReport(evidence=evidence, findings=(), verdict=CoverageVerdict.UNKNOWN, scope="", full_scope=False)
+    report = CoverageReport(evidence=evidence, findings=(), verdict=SyncVerdict.UNKNOWN, scope="", full_scope=False)
     check = SyncCheck(coverage=report if connected else None)
     listing = list_keys(connection, three_hsms(), check)
     (row,) = key_rows(connection, three_hsms(), listing, check, reports_of([reported])).rows

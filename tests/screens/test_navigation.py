@@ -12,6 +12,7 @@ from hsmctl.screens.client_shell import ssh_command
 from hsmctl.screens.state.background_threads import start, wait_for
 from hsmctl.screens.state.command_list import ADD
 from hsmctl.screens.state.hints import UI_NAMES, ui_hint
+from hsmctl.screens.state.problem_screens import screen_of
 from hsmctl.screens.views.command_form import typed_values
 from hsmctl.screens.views.registry import commands_by_screen
 from hsmctl.screens.widgets.detail import fact_lines
@@ -179,7 +180,7 @@ async def test_a_client_that_misses_hsms_leads_to_the_network():
     world = healthy()
     FAULTS["client-stale"](world)
     async with opened(world, replace(world.hsmctl().context, clients=world.context.clients)) as stage:
-        assert [each.noun for each in stage.app.sessions.problems] == ["net"]
+        assert [screen_of(each) for each in stage.app.sessions.problems] == ["net"]
 
 
 async def test_without_a_client_host_the_fleet_says_what_was_not_asked():

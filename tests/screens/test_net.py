@@ -33,9 +33,9 @@ async def test_a_way_that_is_open_is_drawn_hop_by_hop() -> None:
         await stage.press("n")
         await stage.settle()
         hsm = document["hsm"]["HsmId"]
-        await stage.sees(f"Path app1 → {hsm}", "3 of 3 paths open in the AWS configuration; not tested.")
-        await stage.sees_line("✓ OPEN", "app1 can reach all 3 HSMs", "TCP 2223")
-        await stage.sees_line("✓ app1", "same VPC", "✓ open")
+        await stage.sees(f"Path app1 → {hsm}", "3 of 3 paths allowed by the AWS configuration; not tested.")
+        await stage.sees_line("✓ ALLOWED", "lets app1 reach all 3 HSMs", "TCP 2223")
+        await stage.sees_line("✓ app1", "same VPC", "✓ allowed")
         await stage.sees_line("Security group", "✓ allows", "✓ stateful")
 
 
@@ -58,7 +58,7 @@ async def test_the_worst_way_is_drawn_first_and_the_others_follow() -> None:
         await stage.press("n")
         await stage.sees("app1 cannot reach 2 of 3 HSMs", "Path app1 → hsm-2", "NACL_FWD_EGRESS_DENY")
         await stage.press("h", "h")
-        await stage.sees("Path app1 → hsm-1", "›✓ open")
+        await stage.sees("Path app1 → hsm-1", "›✓ allowed")
 
 
 async def test_a_small_screen_keeps_the_failed_hop_and_the_fix() -> None:

@@ -6,19 +6,19 @@ what `status` found, and `sync watch` what `sync check` found.
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
 import pytest
-from hsmctl.screens.state.cluster_problems import problems_of
-from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.session_group import SessionGroup
 from support.command_run import Ran, hsmctl
-from support.world import CLUSTER
 from support.world_faults import FAULTS, FaultyWorld, healthy
 
 from hsmctl.base.marks import Mark
 from hsmctl.lab.faults.fault import KINDS
-from hsmctl.status.status import StatusChecks, StatusOptions
+from hsmctl.status.rules.problem import StatusTopic
 
 DOORS = (("status",), ("status", "--host"), ("sync", "check"), ("user", "list"), ("client", "check"))
 QUIET = ("ok", "pending", "note")
@@ -127,6 +127,37 @@ def test_every_door_tells_the_same_truth(fault: str, tmp_path: Path) -> None:
     assert ask(world, "sync", "watch", "--count", "1", "--timeout", "3m").code == codes[2]
 
 
+@pytest.mark.parametrize("fault", rows(TABLE))
+async def test_the_ui_has_the_problems_of_status_with_their_signs(fault: str) -> None:
+    """Before and after a sync check; in the second round the UI keeps the status that it read before."""
+    in_ui, in_shell = healthy(), healthy()
+    FAULTS.get(fault, id)(in_ui)
+    FAULTS.get(fault, id)(in_shell)
+    session = ContextSession(in_ui.hsmctl(in_ui.context), lambda _: None)
+    await session.look()
+    await session.refresh_status()
+    assert _in_ui(session) == _in_status(in_shell)
+    assert any(sign != Mark.PENDING.glyph for sign, *_ in _in_ui(session)) == (rows(TABLE)[fault][0][0] != 0)
+    for cluster in session.fleet.clusters or ():
+        await session.check(cluster)
+    ask(in_shell, "sync", "check")
+    assert _in_ui(session) == _in_status(in_shell)
+
+
+def _in_ui(session: ContextSession) -> list[tuple[str, ...]]:
+    problems = SessionGroup([session]).problems
+    return [(each.mark.glyph, each.topic, each.cause, each.about, each.says) for each in problems]
+
+
+def _in_status(world: FaultyWorld) -> list[tuple[str, ...]]:
+    """The problems in JSON, each with the sign that the table prints before its topic."""
+    data = ask(world, "status", "-o", "json").document["data"]
+    signs = iter(re.findall(rf"^(\S) +(?:{'|'.join(StatusTopic)}) ", ask(world, "status").out, re.MULTILINE))
+    findings = [each for row in data["clusters"] for each in row["findings"] if each["severity"] != "ok"]
+    listed = [(next(signs), each["topic"], each["cause"], each["about"] or "", each["says"]) for each in findings]
+    return listed + [("?", "state", "unread", "", region["why"]) for region in data["unread"]]
+
+
 @pytest.mark.parametrize(
     ("fault", "door", "name"),
     [
@@ -183,7 +214,7 @@ def test_status_does_not_pass_over_a_damaged_journal() -> None:
 
 
 def _shown_elsewhere(world: FaultyWorld, code: int, names: set[str], file: Path) -> None:
-    """Nagios, metrics and the terminal UI agree with the exit code of `status`, and name the same things."""
+    """Nagios and metrics agree with the exit code of `status`, and name the same things."""
     nagios = ask(world, "status", "-o", "nagios")
     assert (nagios.code == 0) == (code == 0)
     assert ask(world, "metrics", "write", str(file)).code == (3 if code == 3 else 0)
@@ -193,10 +224,5 @@ def _shown_elsewhere(world: FaultyWorld, code: int, names: set[str], file: Path)
     assert 'subject="users"' in file.read_text()
     levels = [line for line in file.read_text().splitlines() if line.startswith("hsmctl_cluster_level{")]
     assert [line.endswith(" 0.0") for line in levels] == [code == 0]
-    connection = world.hsmctl(world.context)
-    (found,) = connection.use(StatusChecks).look(StatusOptions())
-    estate = FleetState("", "", clusters=(found.cluster,), statuses={CLUSTER: found})
-    problems = [each for each in problems_of(found.cluster, estate) if each.mark is not Mark.PENDING]
-    assert bool(problems) == (code != 0)
     for name in names:
         assert f'about="{name}"' in file.read_text()

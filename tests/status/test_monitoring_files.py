@@ -13,7 +13,7 @@ from hsmctl import status
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.status.io.metrics_server import RUNBOOK
 from hsmctl.status.rules.alerts import FINDING_ALERTS
-from hsmctl.status.rules.finding import StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import StatusSeverity, StatusTopic
 
 
 def test_every_topic_has_an_alert_and_every_alert_a_runbook():

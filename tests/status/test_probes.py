@@ -47,6 +47,7 @@ def deny(ids=()):
 def test_a_batch_has_the_findings_of_status_for_fewer_requests():
     world = World(plane=FakePlane(three_hsms(), replace(three_hsms(), cluster_id=OTHER)))
     connection, metrics, backups = world.hsmctl(), [], []
+    connection.use(StatusChecks).look(StatusOptions())  # the fake's CSR changes after its first answer
     expected = {each.cluster.cluster_id: each.findings for each in connection.use(StatusChecks).look(StatusOptions())}
     source = connection.outside[AwsMetrics]
     source.samples_across = recorded(metrics, source.samples_across)

@@ -17,7 +17,7 @@ from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.change.storage import Hold
 from hsmctl.status.rules.facts import CertificateExpiry, ClientReach, Facts, LastCheck
-from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, cluster_status, exit_code, worst_first
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence
 from hsmctl.sync.rules.cluster_verdict import judge
@@ -61,7 +61,7 @@ def judged(facts: Facts) -> ClusterStatus:
     return cluster_status(facts, DAY)
 
 
-def only(facts: Facts) -> StatusFinding:
+def only(facts: Facts) -> Problem:
     """The one problem."""
     (problem,) = judged(facts).problems
     return problem
@@ -75,12 +75,14 @@ def test_a_healthy_cluster_has_an_ok_finding_for_every_topic() -> None:
     assert exit_code([found], []) is ExitCode.OK
 
 
-@pytest.mark.parametrize("name", [each.name for each in fields(Facts) if each.name not in ("cluster", "at")])
+@pytest.mark.parametrize(
+    "name", [each.name for each in fields(Facts) if each.name not in ("cluster", "at", "clients", "comparison")]
+)
 def test_a_fact_that_could_not_be_read_is_unknown_never_ok(name: str) -> None:
     denied: dict[str, Any] = {name: Failed(Denied("kms:X denied", "no policy", "have it allowed"))}
     found = judged(replace(WELL, **denied))
     (problem,) = found.problems
-    assert (problem.severity, problem.grade, problem.fix) == (StatusSeverity.UNKNOWN, None, "have it allowed")
+    assert (problem.severity, problem.grade, str(problem.fix)) == (StatusSeverity.UNKNOWN, None, "have it allowed")
     assert "kms:X denied: no policy" in problem.says
     assert exit_code([found], []) is ExitCode.PARTIAL
     assert [str(error) for error in found.errors] == ["kms:X denied: no policy"]

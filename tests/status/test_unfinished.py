@@ -67,7 +67,9 @@ def test_an_operation_without_an_account_is_named_once_for_all_regions():
 def test_a_running_operation_is_not_interrupted_and_hides_no_other(tmp_path):
     world = started(started(World()), "later")
     with world.hsmctl(folder=tmp_path).operations.locks.hold(f"create-{REGION}"):
-        assert [each.about for each in world.hsmctl(folder=tmp_path).use(UnfinishedWorkFinder).read(60)] == [BEGUN]
+        assert [each.problem.about for each in world.hsmctl(folder=tmp_path).use(UnfinishedWorkFinder).read(60)] == [
+            BEGUN
+        ]
 
 
 def test_it_is_named_while_aws_does_not_answer():
@@ -90,7 +92,7 @@ def test_metrics_have_it_once_with_its_command(make, tmp_path):
 
 def test_probes_leave_out_only_what_a_cluster_shows():
     world = started(with_operation(World(), CLUSTER), "other")
-    assert [each.about for each in world.hsmctl().use(UnfinishedWorkFinder).beside_probes(60)] == ["other"]
+    assert [each.problem.about for each in world.hsmctl().use(UnfinishedWorkFinder).beside_probes(60)] == ["other"]
 
 
 def test_an_exporter_for_probes_serves_it_among_its_own_metrics():

@@ -58,6 +58,7 @@ def healthy() -> FaultyWorld:
     made.consoles.cluster.keys = (key,)
     made.consoles.cluster.anchors = {"0x01": ("anchor", set(HSMS))}
     made.clients.hosts = {"app1": tuple(f"10.0.{number}.10" for number in (1, 2, 3))}
+    made.consoles.cluster.addresses = made.clients.hosts["app1"]
     _connect(made, "same-vpc")
     return made
 
@@ -152,6 +153,7 @@ def _mtls(world: FaultyWorld) -> None:
 
 def _stale(world: FaultyWorld) -> None:
     world.clients.hosts["app1"] = world.clients.hosts["app1"][:1]
+    world.consoles.cluster.addresses = world.clients.hosts["app1"]
     _lose(world, *HSMS[1:])
 
 

@@ -14,7 +14,8 @@ from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel, EvidenceSeverity
-from hsmctl.sync.rules.cluster_verdict import CoverageVerdict, judge
+from hsmctl.sync.rules.cluster_verdict import judge
+from hsmctl.sync.rules.comparison import SyncVerdict
 from hsmctl.sync.rules.count_gaps import odd_ones
 
 USER = HsmUser(name="ops_cu", role="crypto-user", locked="false", coverage="full")
@@ -36,7 +37,7 @@ HEALTHY = ClusterEvidence(
 
 def test_a_healthy_cluster_is_no_difference_seen_and_never_in_sync() -> None:
     report = judge(HEALTHY)
-    assert (report.verdict, report.findings, report.full_scope) == (CoverageVerdict.NO_DIFFERENCE_SEEN, (), True)
+    assert (report.verdict, report.findings, report.full_scope) == (SyncVerdict.NO_DIFFERENCE_SEEN, (), True)
 
 
 @pytest.mark.parametrize(
@@ -100,10 +101,10 @@ def test_counts_hint_at_once_and_accuse_only_when_they_last() -> None:
     passing = judge(replace(HEALTHY, counts=counts))
     lasting = judge(replace(HEALTHY, counts=counts, lasting=frozenset({KEY_METRIC})))
     assert (passing.verdict, passing.findings[0].severity) == (
-        CoverageVerdict.NO_DIFFERENCE_SEEN,
+        SyncVerdict.NO_DIFFERENCE_SEEN,
         EvidenceSeverity.NOTE,
     )
-    assert (lasting.verdict, lasting.findings[0].grade) == (CoverageVerdict.NOT_IN_SYNC, Grade.INFERRED)
+    assert (lasting.verdict, lasting.findings[0].grade) == (SyncVerdict.NOT_IN_SYNC, Grade.INFERRED)
 
 
 def test_the_scope_says_what_was_not_seen() -> None:
@@ -115,7 +116,7 @@ def test_the_scope_says_what_was_not_seen() -> None:
 
 def test_nothing_to_go_by_is_unknown() -> None:
     nothing = ClusterEvidence(cluster_id="cluster-a", active=("hsm-1",), failures={EvidenceLevel.HOST: "no answer"})
-    assert judge(nothing).verdict is CoverageVerdict.UNKNOWN
+    assert judge(nothing).verdict is SyncVerdict.UNKNOWN
 
 
 @given(
@@ -133,4 +134,4 @@ def test_nothing_that_is_not_plainly_good_is_passed_over(keys: list[str], users:
         )
     )
     good = set(keys) <= {"full", "session"} and set(users) <= {"full"} and connected >= 2
-    assert (report.verdict is CoverageVerdict.NO_DIFFERENCE_SEEN) == good
+    assert (report.verdict is SyncVerdict.NO_DIFFERENCE_SEEN) == good

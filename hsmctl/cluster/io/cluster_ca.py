@@ -11,7 +11,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.hashes import SHA256
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, OtherCa
 from hsmctl.base.pem import read_certificates
 from hsmctl.base.settings_hints import SET_CUSTOMER_CA
 from hsmctl.cluster.io.certificate_rules import in_issuing_order
@@ -72,7 +72,7 @@ def issuing_ca(certificate: str, cluster: Cluster, hint: str) -> x509.Certificat
         if issued := cluster.certificates.cluster:
             x509.load_pem_x509_certificate(issued.encode()).verify_directly_issued_by(issuer)
     except (ValueError, IndexError, TypeError, InvalidSignature) as error:
-        raise Conflict(
+        raise OtherCa(
             "not the cluster's CA", f"it did not issue the certificate of {cluster.cluster_id}", hint
         ) from error
     return issuer

@@ -68,7 +68,7 @@ def removal_of(inputs: Mapping[str, str]) -> Removal:
 
 def settled(cluster: Cluster) -> Precondition:
     """No HSM is being added or removed."""
-    moving = [hsm for hsm in cluster.hsms if hsm.state in (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS)]
+    moving = [hsm for hsm in cluster.hsms if not hsm.state.settled]
     return Precondition(
         key=SafetyCheck.SETTLED,
         what="no HSM is being added or removed",

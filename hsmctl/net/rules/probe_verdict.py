@@ -51,6 +51,14 @@ def combine(static: str | None, probe: ProbeResult | None) -> Combined:
     return Combined(verdict, agreement, _SENTENCES[met] + (", " if sentence.startswith("as ") else ". ") + sentence)
 
 
+def probe_alone(probe: ProbeResult) -> tuple[NetVerdict, str] | None:
+    """The verdict of a probe by itself, and what happened; None if it did not test the HSM."""
+    outcome = _outcome(probe)
+    if outcome is _Outcome.NOTHING:
+        return None
+    return _PROBE_ONLY[outcome], _SENTENCES[outcome]
+
+
 class _Outcome(StrEnum):
     """Probe results with the same meaning for the path."""
 

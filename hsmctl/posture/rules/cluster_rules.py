@@ -11,17 +11,16 @@ from dataclasses import replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.errors import OtherCa
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import FindingLevel
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.host.rules.user import Trouble
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, or_kept, unknown
-from hsmctl.status.rules.cluster_findings import PARKED
-from hsmctl.status.rules.fact_findings import LAST_CHECK
-from hsmctl.status.rules.finding import StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.cluster_evidence import USER_METRIC, EvidenceKind, EvidenceSeverity
+from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC, EvidenceKind, EvidenceSeverity
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.known_problems import seen_in, subject_of
 
@@ -45,10 +44,10 @@ def from_status(
     def check(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
         found = (
             Observation(
-                outcome=PostureOutcome.NOT_APPLICABLE if each.brief == PARKED else _OUTCOMES[each.severity],
+                outcome=PostureOutcome.NOT_APPLICABLE if each.cause is Cause.PARKED else _OUTCOMES[each.severity],
                 says=each.says,
                 about=each.about,
-                fix=each.fix,
+                fix=str(each.fix),
                 grade=each.grade,
                 at=each.at,
                 mild=each.severity is StatusSeverity.WARNING,
@@ -68,7 +67,7 @@ def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
             outcome=PostureOutcome.UNKNOWN if each.severity is EvidenceSeverity.UNSEEN else PostureOutcome.BROKEN,
             says=each.sentence,
             about=each.name,
-            fix=each.next_command,
+            fix=str(each.fix),
             grade=None if each.severity is EvidenceSeverity.UNSEEN else each.grade,
             mild=each.severity in (EvidenceSeverity.ATTRIBUTES, EvidenceSeverity.NOTE),
         )
@@ -92,17 +91,25 @@ def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     found = (*reported, *known)
     if any(each.outcome is PostureOutcome.BROKEN for each in found) or not facts.cluster.active_hsms:
         return iter(found)
-    return iter((*found, *_keys_compared(report, found)))
+    return iter((*found, *_keys_compared(report, facts)))
 
 
-def _keys_compared(report: CoverageReport, found: tuple[Observation, ...]) -> Iterator[Observation]:
+def _keys_compared(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """Equal counts do not show that the keys are the same; a listing does, or a recent sync check."""
     evidence = report.evidence
     if evidence.keys is not None:
         yield kept(f"{report.headline}. {report.not_checked}".rstrip(". "))
-    elif not any(each.about == LAST_CHECK and "counts" not in each.says for each in found):
+    elif not _last_check_listed_keys(report, facts):
         fix = f"hsmctl sync check {evidence.cluster_id}"
         yield unknown("the keys were not compared, and equal counts do not prove that they are the same", "keys", fix)
+
+
+def _last_check_listed_keys(report: CoverageReport, facts: ClusterFacts) -> bool:
+    """Whether a recent sync check listed keys, or had none to list."""
+    known = facts.status.value.facts if isinstance(facts.status, Ok) else None
+    if known is None or not isinstance(known.last_check, Ok) or known.last_check.value is None:
+        return False
+    return known.last_check.value.listed_keys or set(report.evidence.counts.get(KEY_METRIC, {}).values()) == {0}
 
 
 def capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
@@ -110,7 +117,7 @@ def capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation
     found = tuple(from_status(StatusTopic.CAPACITY, quiet=not_applicable("the cluster has no HSMs"))(status, facts))
     yield from found
     measured = {each.about for each in found}
-    if facts.cluster.state is ClusterState.ACTIVE and "HSMs" in measured:
+    if facts.cluster.state.in_service and "HSMs" in measured:
         missing = (name for name in ("keys", "sessions", "users") if name not in measured)
         yield from (unknown(f"CloudWatch has no recent count of {name}", name) for name in missing)
 
@@ -136,7 +143,7 @@ def customer_ca(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
         yield not_applicable("the cluster has no certificate yet")
     elif isinstance(found, Ok):
         yield kept(f"it issued the cluster's certificate: {found.value}")
-    elif found.error.what == "not the cluster's CA":
+    elif isinstance(found.error, OtherCa):
         yield broken(str(found.error), fix=found.error.hint)
     else:
         yield unknown(str(found.error), fix="set customer_ca in the context: hsmctl help configuration")
@@ -146,7 +153,7 @@ def zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
     """AV-02; `status` reports a single HSM as that, and not as a single zone."""
     active = facts.cluster.active_hsms
     quiet = not_applicable("the cluster is not in use")
-    if len(active) == 1 and facts.cluster.state is ClusterState.ACTIVE:
+    if len(active) == 1 and facts.cluster.state.in_service:
         quiet = broken(f"the only active HSM is in {active[0].zone}")
     found = from_status(StatusTopic.ZONES, quiet=quiet)(status, facts)
     return (replace(each, fix=_more_hsms(facts.cluster, 1)) if each.outcome == "broken" else each for each in found)

@@ -28,7 +28,7 @@ from hsmctl.posture.rules.iam_catalogue import IAM_RULES
 from hsmctl.posture.rules.key_rules import KEY_RULES, of_keys
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, kept, not_applicable, unknown, waived
 from hsmctl.posture.rules.rule import PostureRule
-from hsmctl.status.rules.finding import StatusTopic
+from hsmctl.status.rules.problem import StatusTopic
 
 EVERY_RULE: Mapping[str, PostureRule] = {
     **{rule.rule_id: rule for rule in (*CLUSTER_RULES, *ACCESS_RULES, *IAM_RULES, *ACCOUNT_RULES)},

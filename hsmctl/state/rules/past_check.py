@@ -72,6 +72,15 @@ class PastCheck:
 
 USERS, POLICIES, KEYS = "users", "policies", "keys"
 """Subjects; each client host is one too."""
+ADDRESSES = "addresses"
+"""The first word of the subject of the HSM addresses that a client host is configured for."""
+PROBE = "probe"
+"""The first word of the subject of a connection test."""
+
+
+def addresses_of(host: str) -> str:
+    """The subject of the HSM addresses that a client host is configured for."""
+    return f"{ADDRESSES} {host}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +95,6 @@ class KnownProblem:
     """JSON values that the command which found it keeps with it."""
 
     @property
-    def command(self) -> str:
-        """The command that checks the subject again."""
-        return "hsmctl client check" if self.subject.startswith("client ") else "hsmctl sync check"
+    def kind(self) -> str:
+        """The first word of its subject."""
+        return self.subject.partition(" ")[0]

@@ -11,9 +11,10 @@ from functools import partial
 
 import click
 
-from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, UsageError
+from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Grade, Ok
-from hsmctl.base.marks import GRADES, Mark
+from hsmctl.base.fix import Fix
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted, some
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import ALL, Session, split_names
@@ -21,28 +22,13 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
-from hsmctl.status.rules.cluster_findings import PARKED
-from hsmctl.status.rules.fact_findings import UNFINISHED
-from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, exit_code
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
 from hsmctl.status.status import RegionReader, RegionStatus, StatusChecks, StatusOptions, read_regions
 from hsmctl.status.unfinished import UnfinishedWorkFinder
 from hsmctl.sync.rules.cluster_evidence import minute
 
-_LEVELS: Mapping[str, Level] = {
-    StatusSeverity.CRITICAL: Level.CRITICAL,
-    StatusSeverity.UNKNOWN: Level.UNKNOWN,
-    StatusSeverity.WARNING: Level.WARNING,
-    StatusSeverity.PENDING: Level.OK,
-    StatusSeverity.OK: Level.OK,
-}
-_MARKS: Mapping[str, Mark] = {
-    StatusSeverity.CRITICAL: Mark.BAD,
-    StatusSeverity.UNKNOWN: Mark.UNREADABLE,
-    StatusSeverity.WARNING: Mark.ATTENTION,
-    StatusSeverity.PENDING: Mark.PENDING,
-}
 _MAX_NAMED = 5
 """Most problems to name in a monitoring line, beside unfinished work."""
 GRACE_SECONDS = 0.5
@@ -77,6 +63,11 @@ class StatusFindingRow:
     since: datetime | None = None
     """The earliest time at which it is known to have been wrong."""
     effect: str | None = None
+    cause: str = Cause.NONE
+    """What kind of thing is wrong, such as missing, unhealthy or probe-failed; with cluster, topic and about it stays
+    the same while the problem lasts."""
+    suggestion: str | None = None
+    """What an operator may decide to do; for people."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -148,47 +139,53 @@ def document(results: Sequence[RegionStatus], *, host: bool, options: str = "") 
 
     `options` are added to the suggested commands.
     """
-    rows = [(each.region, one) for each in results if isinstance(each.outcome, Ok) for one in each.outcome.value]
-    order = list(StatusSeverity)
-    rows.sort(key=lambda row: order.index(row[1].severity))
+    statuses: list[tuple[RegionReader, ClusterStatus]] = []
+    unfinished: list[UnfinishedRow] = []
+    for result in results:
+        if isinstance(result.outcome, Ok):
+            statuses += [(result.region, status) for status in result.outcome.value]
+        unfinished += [_unfinished(result.region, work, options) for work in result.unfinished]
+    statuses.sort(key=lambda pair: pair[1].severity.rank)
+    errors = [result.error for result in results if result.error]
     unread = tuple(
-        UnreadRegionRow(place=str(each.region), why=str(each.error), hint=each.error.hint or None)
-        for each in results
-        if each.error
+        UnreadRegionRow(place=str(result.region), why=str(result.error), hint=result.error.hint or None)
+        for result in results
+        if result.error
     )
-    work = [(each.region, one) for each in results for one in each.unfinished]
-    others = [one.severity for _, one in work]
-    found = [*(finding.severity for _, one in rows for finding in one.findings), *others]
-    counts = {str(severity): found.count(severity) for severity in StatusSeverity}
-    worst = min([*(one.severity for _, one in rows), *others], key=order.index, default=StatusSeverity.OK)
-    if unread and worst not in (StatusSeverity.CRITICAL, StatusSeverity.UNKNOWN):
-        worst = StatusSeverity.UNKNOWN
-    errors = [each.error for each in results if each.error]
-    code = exit_code([one for _, one in rows], errors)
-    if others and code in (ExitCode.OK, ExitCode.PARTIAL):
-        code = ExitCode.NO if StatusSeverity.WARNING in others else ExitCode.PARTIAL
+    others = [work.problem for result in results for work in result.unfinished]
+    findings = [*(finding for _, status in statuses for finding in status.findings), *others]
+    severities = [finding.severity for finding in findings]
+    counts = {str(severity): severities.count(severity) for severity in StatusSeverity}
+    if unread:
+        severities.append(StatusSeverity.UNKNOWN)
+    not_asked = _KEYS_NOT_ASKED if host else _NOT_ASKED
     return StatusShown(
-        severity=worst,
-        says=_summary(counts, len(rows), [each.place for each in unread], errors),
-        exit=code,
+        severity=min(severities, key=lambda severity: severity.rank, default=StatusSeverity.OK),
+        says=_summary(counts, len(statuses), [region.place for region in unread], errors),
+        exit=exit_code([status for _, status in statuses], errors, others),
         counts=counts,
-        clusters=tuple(_row(region, one, region.flags or options) for region, one in rows),
+        clusters=tuple(_row(region, status, options) for region, status in statuses),
         unread=unread,
-        not_asked=(_KEYS_NOT_ASKED if host else _NOT_ASKED) if rows else None,
-        unfinished=tuple(_unfinished(region, one) for region, one in work),
+        not_asked=not_asked if statuses else None,
+        unfinished=tuple(unfinished),
     )
 
 
-def _unfinished(region: RegionReader, work: UnfinishedWork) -> UnfinishedRow:
+def _fix_text(fix: Fix, region: RegionReader, options: str) -> str | None:
+    """A fix as it is printed, with the options of its region, or else of this run."""
+    return str(fix.in_context(region.flags or options)) or None
+
+
+def _unfinished(region: RegionReader, work: UnfinishedWork, options: str) -> UnfinishedRow:
     return UnfinishedRow(
-        about=work.about,
+        about=work.problem.about,
         state=work.state,
-        severity=work.severity,
+        severity=work.problem.severity,
         context=region.context or None,
         region=region.name,
-        says=work.says,
-        since=work.since,
-        way_out=work.fix or None,
+        says=work.problem.says,
+        since=work.problem.at,
+        way_out=_fix_text(work.problem.fix, region, options),
     )
 
 
@@ -220,40 +217,42 @@ def _row(region: RegionReader, status: ClusterStatus, options: str) -> ClusterSt
         zones={zone: sum(hsm in cluster.active_hsms for hsm in hsms) for zone, hsms in cluster.hsms_by_zone().items()},
         severity=status.severity,
         why=status.findings[0].says,
-        findings=tuple(_finding(each, options) for each in status.findings),
+        findings=tuple(_finding(finding, region, options) for finding in status.findings),
     )
 
 
-def _finding(each: StatusFinding, options: str) -> StatusFindingRow:
-    is_command = each.fix.startswith("hsmctl ") and not {",", ";"} & set(each.fix)
-    fix = f"{each.fix} {options}".strip() if is_command or (each.details and each.details.steps) else each.fix
+def _finding(finding: Problem, region: RegionReader, options: str) -> StatusFindingRow:
     row = StatusFindingRow(
-        topic=each.topic,
-        about=each.about or None,
-        severity=each.severity,
-        brief=each.brief,
-        says=each.says,
-        grade=each.grade,
-        at=each.at,
-        way_out=fix or None,
+        topic=finding.topic,
+        about=finding.about or None,
+        severity=finding.severity,
+        brief=finding.brief,
+        says=finding.says,
+        grade=finding.grade,
+        at=finding.at,
+        way_out=_fix_text(finding.fix, region, options),
+        cause=finding.cause,
+        suggestion=_fix_text(finding.suggestion, region, options),
     )
-    if (found := each.details) is None:
+    details = finding.details
+    if details is None:
         return row
-    return replace(row, hsms=found.hsms, certainty=found.certainty, since=found.since, effect=found.effect or None)
+    return replace(
+        row, hsms=details.hsms, certainty=details.certainty, since=details.since, effect=details.effect or None
+    )
 
 
 def _finding_symbol(row: StatusFindingRow) -> Mark:
-    """Symbol of a finding: by its severity or, if it is ok, by its grade."""
-    return _MARKS.get(row.severity) or GRADES[row.grade or Grade.INFERRED]
+    return StatusSeverity(row.severity).graded_mark(Grade(row.grade) if row.grade else None)
 
 
 def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
-    sign = _MARKS.get(shown.severity, Mark.REPORTED)
+    sign = StatusSeverity(shown.severity).mark
     told = [
         (row, each)
         for row in shown.clusters
         for each in row.findings
-        if page.wide or each.severity != StatusSeverity.OK or each.brief == PARKED
+        if page.wide or each.severity != StatusSeverity.OK or each.cause == Cause.PARKED
     ]
     if shown.severity == StatusSeverity.OK and shown.not_asked and not told:
         yield f"{sign.glyph} {shown.says}. {shown.not_asked}."
@@ -268,13 +267,14 @@ def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
     if shown.unfinished:
         yield ""
     for work in shown.unfinished:
-        yield f"{_MARKS[work.severity].glyph} {work.says}" + (
+        yield f"{StatusSeverity(work.severity).mark.glyph} {work.says}" + (
             f", {age(page.now, work.since)} ago" if work.since else ""
         )
     for place in shown.unread:
         yield f"{Mark.UNREADABLE.glyph} {place.place}: {place.why}"
     yield from dict.fromkeys(f"effect: {each.effect}" for _, each in told if each.effect)
     yield from dict.fromkeys(f"next: {each.way_out}" for _, each in told if each.way_out)
+    yield from dict.fromkeys(f"hint: {finding.suggestion}" for _, finding in told if finding.suggestion)
     yield from dict.fromkeys(f"next: {work.way_out}" for work in shown.unfinished if work.way_out)
     yield from dict.fromkeys(f"next: {place.hint}" for place in shown.unread if place.hint)
     if shown.not_asked:
@@ -296,7 +296,7 @@ def _clusters(rows: Sequence[ClusterStatusRow], page: Page) -> list[str]:
 
 
 def _state(row: ClusterStatusRow) -> str:
-    return (PARKED if any(each.brief == PARKED for each in row.findings) else row.state).upper()
+    return (Cause.PARKED if any(each.cause == Cause.PARKED for each in row.findings) else row.state).upper()
 
 
 def _hsms(row: ClusterStatusRow) -> str:
@@ -320,7 +320,7 @@ def _cell(topic: StatusTopic) -> Callable[[ClusterStatusRow], str]:
 
 
 def _cluster_symbol(row: ClusterStatusRow) -> Mark:
-    return _MARKS.get(row.severity, Mark.REPORTED)
+    return StatusSeverity(row.severity).mark
 
 
 def _findings(told: Sequence[tuple[ClusterStatusRow, StatusFindingRow]], page: Page, *, alone: bool) -> list[str]:
@@ -341,14 +341,14 @@ def check(shown: StatusShown) -> Check:
         f"{row.name or row.cluster_id}: {_with_command(each)}"
         for row in shown.clusters
         for each in row.findings
-        if each.severity not in (StatusSeverity.OK, StatusSeverity.PENDING) and each.brief != UNFINISHED
+        if each.severity not in (StatusSeverity.OK, StatusSeverity.PENDING) and each.cause != Cause.INTERRUPTED
     ]
     problems += [f"{place.place}: {place.why}" for place in shown.unread]
     on_clusters = [
         f"{row.name or row.cluster_id}: {_with_command(each)}"
         for row in shown.clusters
         for each in row.findings
-        if each.brief == UNFINISHED
+        if each.cause == Cause.INTERRUPTED
     ]
     named = [*problems[:_MAX_NAMED], *on_clusters, *map(_work_says, shown.unfinished)]
     more = f"; and {len(problems) - _MAX_NAMED} more" if len(problems) > _MAX_NAMED else ""
@@ -359,7 +359,7 @@ def check(shown: StatusShown) -> Check:
         **{severity: shown.counts[severity] for severity in ("critical", "warning", "unknown")},
     }
     return Check(
-        level=_LEVELS[shown.severity],
+        level=StatusSeverity(shown.severity).level,
         says=": ".join([shown.says, *(["; ".join(named) + more] if named else [])])
         + (f". {shown.not_asked}" if shown.not_asked else ""),
         figures=figures,
@@ -372,7 +372,7 @@ def check(shown: StatusShown) -> Check:
 def _case(row: ClusterStatusRow, each: StatusFindingRow) -> Case:
     labels = {"cluster": row.cluster_id, "region": row.region, "topic": each.topic, "about": each.about or ""}
     labels |= {"context": row.context} if row.context else {}
-    return Case(labels=labels, level=_LEVELS[each.severity], says=_with_command(each))
+    return Case(labels=labels, level=StatusSeverity(each.severity).level, says=_with_command(each))
 
 
 def _dated(each: StatusFindingRow) -> str:
@@ -382,7 +382,7 @@ def _dated(each: StatusFindingRow) -> str:
 def _with_command(each: StatusFindingRow) -> str:
     if each.certainty and each.way_out:
         return f"{_dated(each)}, next: {each.way_out}"
-    return f"{each.says}: {each.way_out}" if each.brief == UNFINISHED else each.says
+    return f"{each.says}: {each.way_out}" if each.cause == Cause.INTERRUPTED else each.says
 
 
 def _work_says(work: UnfinishedRow) -> str:
@@ -392,7 +392,7 @@ def _work_says(work: UnfinishedRow) -> str:
 def _work_case(work: UnfinishedRow) -> Case:
     labels = {"cluster": "", "region": work.region, "topic": str(StatusTopic.OPERATION), "about": work.about}
     labels |= {"context": work.context} if work.context else {}
-    return Case(labels=labels, level=_LEVELS[work.severity], says=_work_says(work))
+    return Case(labels=labels, level=StatusSeverity(work.severity).level, says=_work_says(work))
 
 
 VIEW: View[StatusShown] = View(
@@ -465,9 +465,9 @@ def noun(
 def _say_unfinished(session: Session, seconds: float) -> None:
     """Name the operations on tokens and hosts in a context without AWS."""
     with suppress(HsmctlError):
-        for each in session.connection.use(UnfinishedWorkFinder).read(seconds):
-            if each.state is WorkState.INTERRUPTED:
-                session.out.say(f"{each.says}: {each.fix}")
+        for work in session.connection.use(UnfinishedWorkFinder).read(seconds):
+            if work.state is WorkState.INTERRUPTED:
+                session.out.say(f"{work.problem.says}: {work.problem.fix.in_context(session.context_options())}")
 
 
 def regions_of(
@@ -489,6 +489,12 @@ def regions_of(
             finder = there.use(UnfinishedWorkFinder)
             look = partial(there.use(StatusChecks).look, options) if clusters else partial(tuple, ())
             unfinished = partial(finder.read if clusters else finder.beside_probes, options.seconds)
-            flags = [*(("--context", name) if name else ()), *(("--region", region) if region else ())]
-            readers.append(RegionReader(name, account.region, look, unfinished, shlex.join(flags)))
+            readers.append(RegionReader(name, account.region, look, unfinished, _flags(session, name, region)))
     return readers
+
+
+def _flags(session: Session, context: str, region: str) -> str:
+    """The options that choose a named context or region; empty for those of this run."""
+    if context:
+        return shlex.join(["--context", context, *(("--region", region) if region else ())])
+    return session.context_options(region) if region else ""

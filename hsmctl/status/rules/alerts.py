@@ -6,8 +6,7 @@ import json
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
-from hsmctl.status.rules.metrics import LEVELS
+from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic
 
 OWN_RUNBOOK = "http://{{ or $labels.exporter $labels.instance `127.0.0.1:9555` }}/runbook"
 """The page that every exporter serves."""
@@ -26,17 +25,18 @@ class FindingAlert:
     """How long a finding must last."""
     severities: tuple[StatusSeverity, ...] = (StatusSeverity.CRITICAL, StatusSeverity.WARNING)
 
-    def matches(self, finding: StatusFinding) -> bool:
+    def matches(self, finding: Problem) -> bool:
         """Whether a finding meets its condition."""
         return finding.topic in self.topics and finding.severity in self.severities
 
     def expression(self, severity: StatusSeverity) -> str:
         """Its condition for one severity; a change of the grade does not start it anew."""
         chosen = "" if len(self.topics) == len(StatusTopic) else f'{{topic=~"{"|".join(self.topics)}"}}'
-        return f"max without (grade) (hsmctl_finding_level{chosen} == {LEVELS[severity]})"
+        return f"max without (grade) (hsmctl_finding_level{chosen} == {severity.level:d})"
 
 
-_T, _S = StatusTopic, StatusSeverity
+_T = StatusTopic
+_S = StatusSeverity
 FINDING_ALERTS = (
     FindingAlert("CloudHsmHsmFailed", "An HSM has failed, or none is active", (_T.HSM,), "1m", (_S.CRITICAL,)),
     FindingAlert("CloudHsmClusterState", "A cluster is degraded or not activated", (_T.STATE,), "5m"),

@@ -3,129 +3,181 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState
-from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic, age
+from hsmctl.base.fix import Fix
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age
 
-PARKED = "parked"
 HSM1 = "hsm1.medium"
 HSM1_ENDS = datetime(2026, 3, 31, tzinfo=UTC)
 """End of support of hsm1.medium (user guide, deprecation notifications)."""
+_UNKNOWN_STATE = Fix(says="this version of hsmctl does not know the state; see the CloudHSM console, or upgrade")
 
 
-RUNNING_STATES = frozenset(
-    {
-        ClusterState.ACTIVE,
-        ClusterState.DEGRADED,
-        ClusterState.MODIFY_IN_PROGRESS,
-        ClusterState.UPDATE_IN_PROGRESS,
-        ClusterState.ROLLBACK_IN_PROGRESS,
-    }
-)
-"""States in which a cluster has users, so that its keys can be read."""
-NOT_ACTIVATED_STATES = frozenset(
-    {ClusterState.UNINITIALIZED, ClusterState.INITIALIZE_IN_PROGRESS, ClusterState.INITIALIZED}
-)
-"""States before activation: the first admin has no password yet."""
-
-
-def of_state(cluster: Cluster) -> Iterator[StatusFinding]:
-    """Finding about the cluster's state."""
-    why = f": {cluster.message}" if cluster.message else ""
-    words = cluster.state.replace("_", " ")
-    if cluster.state is ClusterState.INITIALIZED:
-        yield StatusFinding(
-            topic=StatusTopic.STATE,
-            severity=StatusSeverity.CRITICAL,
+def of_state(cluster: Cluster) -> Problem:
+    """The finding about the cluster's state."""
+    state = cluster.state
+    words = state.replace("_", " ")
+    finding = Problem(
+        topic=StatusTopic.STATE,
+        severity=StatusSeverity.of(state),
+        cause=Cause.STATE,
+        brief=words,
+        says=_with_message(f"the cluster is {words}", cluster.message),
+    )
+    if state is ClusterState.ACTIVE:
+        return replace(finding, cause=Cause.NONE)
+    if state is ClusterState.INITIALIZED:
+        return replace(
+            finding,
             brief="not activated",
             says="not activated yet, so anyone who can reach an HSM can take control of it",
-            fix=f"hsmctl cluster activate {cluster.cluster_id}",
+            fix=Fix.run("cluster", "activate", cluster.cluster_id),
         )
-    elif cluster.state is ClusterState.DEGRADED:
-        says = f"the cluster is degraded{why}"
-        yield StatusFinding(topic=StatusTopic.STATE, severity=StatusSeverity.CRITICAL, brief="degraded", says=says)
-    else:
-        severity = StatusSeverity.OK if cluster.state is ClusterState.ACTIVE else StatusSeverity.PENDING
-        yield StatusFinding(
-            topic=StatusTopic.STATE, severity=severity, brief=words, says=f"the cluster is {words}{why}"
-        )
+    if state is ClusterState.DEGRADED:
+        says = "see which HSM fails; if none does, open an AWS Support case"
+        return replace(finding, suggestion=Fix.run("hsm", "list", cluster.cluster_id, says=says))
+    if state.awaits_activation:
+        return replace(finding, suggestion=Fix.run("cluster", "init", cluster.cluster_id, says="finish setting it up"))
+    if finding.severity is StatusSeverity.UNKNOWN:
+        return replace(finding, suggestion=_UNKNOWN_STATE)
+    return replace(finding, suggestion=_wait(cluster))
 
 
-def of_parking(cluster: Cluster, backup: Backup) -> StatusFinding:
+def _with_message(sentence: str, message: str) -> str:
+    return f"{sentence}: {message}" if message else sentence
+
+
+def _wait(cluster: Cluster) -> Fix:
+    return Fix.run("timeline", cluster.cluster_id, says="wait, or see who started the change")
+
+
+def of_parking(cluster: Cluster, backup: Backup) -> Problem:
     """The finding about a parked cluster, instead of those about its state and its HSMs."""
-    says = f"parked without HSMs; its keys are in {backup.backup_id}"
-    fix = f"hsmctl cluster scale {cluster.cluster_id} --to 2"
-    return StatusFinding(topic=StatusTopic.STATE, severity=StatusSeverity.OK, brief=PARKED, says=says, fix=fix)
+    return Problem(
+        topic=StatusTopic.STATE,
+        severity=StatusSeverity.OK,
+        cause=Cause.PARKED,
+        brief="parked",
+        says=f"parked without HSMs; its keys are in {backup.backup_id}",
+        fix=Fix.run("cluster", "scale", cluster.cluster_id, "--to", "2"),
+    )
 
 
-def of_hsms(cluster: Cluster) -> Iterator[StatusFinding]:
+def of_hsms(cluster: Cluster) -> Iterator[Problem]:
     """Findings about the states of HSMs, and how many of them work."""
     for hsm in cluster.hsms:
         if hsm.state is not HsmState.ACTIVE:
-            yield _of_hsm(hsm)
-    if cluster.state not in RUNNING_STATES:
+            yield _of_inactive_hsm(cluster, hsm)
+    if not cluster.state.in_service:
         return
     active = cluster.active_hsms
     if not active:
-        text = "no HSM is active, so no key can be used"
-        yield StatusFinding(topic=StatusTopic.HSM, severity=StatusSeverity.CRITICAL, brief="no active HSM", says=text)
-    elif len(active) == 1:
-        text = f"only {active[0].hsm_id} is active; if it fails, the cluster is down"
-        yield StatusFinding(topic=StatusTopic.HSM, severity=StatusSeverity.WARNING, brief="single HSM", says=text)
-    elif len(active) == len(cluster.hsms):
-        yield StatusFinding(
-            topic=StatusTopic.HSM, severity=StatusSeverity.OK, brief="active", says=f"{len(active)} HSMs are active"
+        yield Problem(
+            topic=StatusTopic.HSM,
+            severity=StatusSeverity.CRITICAL,
+            cause=Cause.TOO_FEW,
+            brief="no active HSM",
+            says="no HSM is active, so no key can be used",
+            suggestion=add_hsm(cluster),
         )
+    elif len(active) == 1:
+        yield Problem(
+            topic=StatusTopic.HSM,
+            severity=StatusSeverity.WARNING,
+            cause=Cause.TOO_FEW,
+            brief="single HSM",
+            says=f"only {active[0].hsm_id} is active; if it fails, the cluster is down",
+            suggestion=add_hsm(cluster),
+        )
+    elif len(active) == len(cluster.hsms):
+        says = f"{len(active)} HSMs are active"
+        yield Problem(topic=StatusTopic.HSM, severity=StatusSeverity.OK, brief="active", says=says)
 
 
-def _of_hsm(hsm: Hsm) -> StatusFinding:
-    why = f": {hsm.message}" if hsm.message else ""
+def _of_inactive_hsm(cluster: Cluster, hsm: Hsm) -> Problem:
     words = hsm.state.replace("_", " ")
+    problem = Problem(
+        topic=StatusTopic.HSM,
+        severity=StatusSeverity.of(hsm.state),
+        cause=Cause.STATE,
+        brief=words,
+        says=_with_message(f"{hsm.hsm_id}: {words}", hsm.message),
+        about=hsm.hsm_id,
+        hsms=(hsm.hsm_id,),
+        suggestion=_wait(cluster),
+    )
     if hsm.state is HsmState.DEGRADED:
-        says, severity, brief = f"{hsm.hsm_id} is degraded{why}", StatusSeverity.CRITICAL, "HSM degraded"
-    else:
-        says, severity, brief = f"{hsm.hsm_id}: {words}{why}", StatusSeverity.PENDING, words
-    return StatusFinding(topic=StatusTopic.HSM, severity=severity, brief=brief, says=says, about=hsm.hsm_id)
+        says = _with_message(f"{hsm.hsm_id} is degraded", hsm.message)
+        return replace(problem, brief="HSM degraded", says=says, suggestion=replace_hsm(cluster, hsm))
+    if problem.severity is StatusSeverity.UNKNOWN:
+        return replace(problem, suggestion=_UNKNOWN_STATE)
+    return problem
 
 
-def of_zones(cluster: Cluster) -> Iterator[StatusFinding]:
+def add_hsm(cluster: Cluster) -> Fix:
+    """The suggestion for a cluster with too few HSMs."""
+    return Fix.run("hsm", "add", cluster.cluster_id, says="add an HSM")
+
+
+def replace_hsm(cluster: Cluster, hsm: Hsm) -> Fix:
+    """The suggestion for an HSM that has failed. AWS does not replace one that it could not create."""
+    if hsm.creation_failed:
+        return Fix.run("hsm", "remove", hsm.hsm_id, "--cluster", cluster.cluster_id, says="it holds no keys; remove it")
+    says = "wait for AWS, or replace it now"
+    return Fix.run("hsm", "replace", hsm.hsm_id, "--cluster", cluster.cluster_id, says=says)
+
+
+def of_zones(cluster: Cluster) -> Iterator[Problem]:
     """Whether the cluster survives the loss of a zone."""
-    if cluster.state not in RUNNING_STATES or not cluster.active_hsms:
+    if not cluster.state.in_service:
         return
     zones = sorted({hsm.zone for hsm in cluster.active_hsms})
     if len(zones) > 1:
         says = f"active HSMs in {len(zones)} AZs"
-        yield StatusFinding(topic=StatusTopic.ZONES, severity=StatusSeverity.OK, brief=f"{len(zones)} AZs", says=says)
+        yield Problem(topic=StatusTopic.ZONES, severity=StatusSeverity.OK, brief=f"{len(zones)} AZs", says=says)
     elif len(cluster.active_hsms) > 1:
-        says = f"all active HSMs are in {zones[0]}; if this AZ fails, the cluster is down"
-        yield StatusFinding(
+        yield Problem(
             topic=StatusTopic.ZONES,
             severity=StatusSeverity.WARNING,
+            cause=Cause.TOO_FEW,
             brief="single AZ",
-            says=says,
-            fix=f"hsmctl cluster scale {cluster.cluster_id} --per-az 1",
+            says=f"all active HSMs are in {zones[0]}; if this AZ fails, the cluster is down",
+            fix=Fix.run("cluster", "scale", cluster.cluster_id, "--per-az", "1"),
         )
 
 
-def of_type(cluster: Cluster, now: datetime) -> Iterator[StatusFinding]:
+def of_type(cluster: Cluster, now: datetime) -> Iterator[Problem]:
     """End of support of hsm1, and the rollback deadline of a migration (user guide, hsm1-to-hsm2-migration)."""
-    if cluster.hsm_type == HSM1 and cluster.rollback_until is None:
-        over = now >= HSM1_ENDS
-        yield StatusFinding(
+    if cluster.rollback_until is None:
+        if cluster.hsm_type == HSM1:
+            yield _of_hsm1(cluster, now)
+    elif now < cluster.rollback_until:
+        migrated = sum(hsm.hsm_type != HSM1 for hsm in cluster.hsms)
+        time_left = age(cluster.rollback_until - now)
+        yield Problem(
             topic=StatusTopic.TYPE,
-            severity=StatusSeverity.CRITICAL if over else StatusSeverity.WARNING,
-            brief="hsm1",
-            says=f"hsm1.medium is {'out of support since' if over else 'supported until'} {HSM1_ENDS:%Y-%m-%d}",
-            fix=f"hsmctl cluster modify {cluster.cluster_id} --type hsm2m.medium",
+            severity=StatusSeverity.WARNING,
+            cause=Cause.MIGRATION,
+            brief=f"migrating, {time_left} left",
+            says=f"{migrated} of {len(cluster.hsms)} HSMs have migrated; a rollback is possible for another "
+            f"{time_left} and loses everything created since",
+            suggestion=Fix(says="test your applications before the time for a rollback ends"),
         )
-    if cluster.rollback_until is not None and now < cluster.rollback_until:
-        moved = sum(hsm.hsm_type != HSM1 for hsm in cluster.hsms)
-        left = age(cluster.rollback_until - now)
-        says = (
-            f"{moved} of {len(cluster.hsms)} HSMs have migrated; a rollback is possible for another {left} "
-            "and loses everything created since"
-        )
-        yield StatusFinding(
-            topic=StatusTopic.TYPE, severity=StatusSeverity.WARNING, brief=f"migrating, {left} left", says=says
-        )
+
+
+def _of_hsm1(cluster: Cluster, now: datetime) -> Problem:
+    problem = Problem(
+        topic=StatusTopic.TYPE,
+        severity=StatusSeverity.WARNING,
+        cause=Cause.EXPIRY,
+        brief="hsm1",
+        says=f"hsm1.medium is supported until {HSM1_ENDS:%Y-%m-%d}",
+        fix=Fix.run("cluster", "modify", cluster.cluster_id, "--type", "hsm2m.medium"),
+    )
+    if now < HSM1_ENDS:
+        return problem
+    says = f"hsm1.medium is out of support since {HSM1_ENDS:%Y-%m-%d}"
+    return replace(problem, severity=StatusSeverity.CRITICAL, says=says)

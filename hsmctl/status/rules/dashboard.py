@@ -75,7 +75,8 @@ def _numbers() -> Iterator[_Json]:
 def _problems() -> _Json:
     query = f"max by (context, region, cluster, name, topic, about) (hsmctl_finding_level{_CHOSEN} > 0)"
     words = {str(level): {"text": word, "color": colour} for level, (word, colour) in _LEVELS.items()}
-    target, defaults = {"expr": query, "instant": True, "format": "table"}, {"custom": {"filterable": True}}
+    target = {"expr": query, "instant": True, "format": "table"}
+    defaults = {"custom": {"filterable": True}}
     panel = _panel("table", "Problems", target, (0, 4, 24, 9), defaults)
     level = [
         {"id": "mappings", "value": [{"type": "value", "options": words}]},

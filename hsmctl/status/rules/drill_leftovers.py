@@ -11,19 +11,17 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.iam_policy import DRILL_TAG
 
 NOUN = "recovery"
-
-
-TAG, SOURCE_TAG = DRILL_TAG, f"{DRILL_TAG}-of"
-
-
+TAG = DRILL_TAG
+SOURCE_TAG = f"{DRILL_TAG}-of"
 TEMPORARY = "temporary_cluster"
 """The result with the new cluster's id. It is not `cluster_id`, so that the operation keeps its target."""
 
 
 def own_backups(backups: Iterable[Backup], temporary: str, restored: str) -> list[Backup]:
     """The backups that AWS took of a temporary cluster and that are not deleted; never the one that was restored."""
-    kept = (each for each in backups if each.state in (BackupState.READY, BackupState.CREATE_IN_PROGRESS))
-    return [each for each in kept if each.cluster_id == temporary and each.backup_id != restored]
+    deleted = (BackupState.DELETED, BackupState.PENDING_DELETION)
+    kept = (backup for backup in backups if backup.state not in deleted)
+    return [backup for backup in kept if backup.cluster_id == temporary and backup.backup_id != restored]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,18 +39,23 @@ class DrillLeftover:
     @property
     def resume(self) -> str:
         """The command that finishes its drill; empty if that is not open."""
-        found = self.operation
-        return f"hsmctl operation resume {found.operation_id}" if found and found.state is OperationState.OPEN else ""
+        if self.operation is None or self.operation.state is not OperationState.OPEN:
+            return ""
+        return f"hsmctl operation resume {self.operation.operation_id}"
 
 
 def leftovers(
     clusters: Sequence[Cluster], backups: Sequence[Backup], operations: Iterable[Operation]
 ) -> tuple[DrillLeftover, ...]:
     """What drills left in a region: clusters by their tag, and backups of clusters that a drill has deleted."""
-    drills = {each.plan.steps[0].inputs["drill"]: each for each in operations if each.plan.noun == NOUN}
-    known = {each.cluster_id: each for each in (*_deleted(drills), *_tagged(clusters, drills))}
-    there = {each.cluster_id for each in clusters if each.state is not ClusterState.DELETED}
-    return tuple(each for name, each in known.items() if name in there or own_backups(backups, name, each.backup))
+    drills = {drill_of(operation): operation for operation in operations if operation.plan.noun == NOUN}
+    by_cluster = {leftover.cluster_id: leftover for leftover in (*_deleted(drills), *_tagged(clusters, drills))}
+    existing = {cluster.cluster_id for cluster in clusters if cluster.state is not ClusterState.DELETED}
+    return tuple(
+        leftover
+        for cluster_id, leftover in by_cluster.items()
+        if cluster_id in existing or own_backups(backups, cluster_id, leftover.backup)
+    )
 
 
 def _tagged(clusters: Sequence[Cluster], drills: Mapping[str, Operation]) -> Iterator[DrillLeftover]:
@@ -72,11 +75,16 @@ def _deleted(drills: Mapping[str, Operation]) -> Iterator[DrillLeftover]:
     for drill, operation in drills.items():
         for record in operation.steps:
             if record.step.action == ClusterAction.DELETE_CLUSTER and record.state is StepState.DONE:
-                known = {**record.step.inputs, **operation.found}
-                name, source, backup = known[TEMPORARY], known["source"], known["backup"]
-                yield DrillLeftover(cluster_id=name, drill=drill, source=source, backup=backup, operation=operation)
+                inputs = {**record.step.inputs, **operation.found}
+                yield DrillLeftover(
+                    cluster_id=inputs[TEMPORARY],
+                    drill=drill,
+                    source=inputs["source"],
+                    backup=inputs["backup"],
+                    operation=operation,
+                )
 
 
 def drill_of(operation: Operation) -> str:
     """The id of the drill that an operation runs or cleans up after; empty for other operations."""
-    return next((each.step.inputs.get("drill", "") for each in operation.steps), "")
+    return next((record.step.inputs.get("drill", "") for record in operation.steps), "")

@@ -64,7 +64,8 @@ def folded(events: Iterable[Event]) -> Iterator[EventGroup[Event]]:
     for _, run in groupby(events, key=lambda event: (event.source, event.on, event.weight, event.failed)):
         alike: dict[str, list[Event]] = {}
         for number, event in enumerate(run):
-            alike.setdefault(event.what if event.source == EventSource.AUDIT else str(number), []).append(event)
+            kind = event.what if event.source == EventSource.AUDIT else str(number)
+            alike.setdefault(kind, []).append(event)
         yield from (EventGroup(tuple(members)) for members in alike.values())
 
 
@@ -73,4 +74,4 @@ def where(on: Sequence[str]) -> str:
     hsms = [name for name in on if name.startswith("hsm-")]
     if len(hsms) > 1:
         return f"{len(hsms)} HSMs"
-    return (hsms or list(on) or [""])[0]
+    return next(iter(hsms or on), "")

@@ -1,4 +1,4 @@
-"""Findings from facts that come from CloudWatch, KMS, backups, certificates, the network and this machine."""
+"""Findings about health, key stores, backups, certificates, limits, holds and operations."""
 
 from __future__ import annotations
 
@@ -9,421 +9,292 @@ from datetime import datetime, timedelta
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
 from hsmctl.aws.metrics import Samples
-from hsmctl.base.evidence import Grade, Ok
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.backup import Freshness, checked
 from hsmctl.cluster.rules.past_drills import PastDrill, next_drill, unresolved_failure
 from hsmctl.cluster.rules.safety_checks import newest_ready
-from hsmctl.host.rules.user import Trouble
-from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS, KnownProblem
-from hsmctl.status.rules.facts import CertificateExpiry, ClientReach, Facts, LastCheck
-from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic, age
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence, CoverageFinding, EvidenceKind
-from hsmctl.sync.rules.cluster_evidence import EvidenceSeverity as Coverage
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.key_location import HALF_DELETED, LOST, MISSING
-from hsmctl.sync.rules.known_problems import RECENT, gaps_of, is_itemized, seen_in, stored_finding
+from hsmctl.status.rules.cluster_findings import add_hsm, replace_hsm
+from hsmctl.status.rules.facts import CertificateExpiry, Facts
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age, of_error
+from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
 EXPIRES_SOON = timedelta(days=30)
-UNFINISHED = "unfinished"
-NEARLY, FULL = 80, 95
-"""Percent of a limit that cause a warning and a critical finding (80: user guide, hsm-metrics-cw)."""
+NEARLY = 80
+"""Percent of a limit that causes a warning (user guide, hsm-metrics-cw)."""
+FULL = 95
+"""Percent of a limit that is critical."""
+_STORE_SEVERITIES = {
+    "connected": StatusSeverity.OK,
+    "connecting": StatusSeverity.PENDING,
+    "disconnecting": StatusSeverity.PENDING,
+    "disconnected": StatusSeverity.WARNING,
+    "failed": StatusSeverity.CRITICAL,
+}
 
 
-def of_health(cluster: Cluster, seen: Samples) -> Iterator[StatusFinding]:
+def of_health(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
     """CloudWatch's metric HsmUnhealthy of each active HSM; no value does not mean 0 (user guide, hsm-metrics-cw)."""
-    active = [hsm.hsm_id for hsm in cluster.active_hsms]
-    silent = [name for name in active if not seen.get(name)]
-    sick = [name for name in active if seen.get(name) and seen[name][-1].value > 0]
-    for name in sick:
-        says = f"{name} is unhealthy; AWS should replace it automatically"
-        yield StatusFinding(
+    healthy_at: list[datetime] = []
+    for hsm in cluster.active_hsms:
+        series = samples.get(hsm.hsm_id)
+        if not series:
+            yield _of_silent_hsm(cluster, hsm.hsm_id)
+        elif series[-1].value > 0:
+            yield Problem(
+                topic=StatusTopic.HSM,
+                severity=StatusSeverity.CRITICAL,
+                cause=Cause.UNHEALTHY,
+                brief="unhealthy",
+                says=f"{hsm.hsm_id} is unhealthy; AWS should replace it automatically",
+                about=hsm.hsm_id,
+                hsms=(hsm.hsm_id,),
+                at=series[-1].at,
+                fix=Fix.run("hsm", "list", cluster.cluster_id),
+                suggestion=replace_hsm(cluster, hsm),
+            )
+        else:
+            healthy_at.append(series[-1].at)
+    if healthy_at and len(healthy_at) == len(cluster.active_hsms):
+        yield Problem(
             topic=StatusTopic.HSM,
-            severity=StatusSeverity.CRITICAL,
-            brief="unhealthy",
-            says=says,
-            about=name,
-            at=seen[name][-1].at,
-            fix=f"hsmctl hsm list {cluster.cluster_id}",
-        )
-    for name in silent:
-        says = f"the health of {name} is unknown: CloudWatch has no recent HsmUnhealthy metric"
-        yield StatusFinding(
-            topic=StatusTopic.HSM, severity=StatusSeverity.UNKNOWN, brief="no metric", says=says, about=name, grade=None
-        )
-    if active and not silent and not sick:
-        at = min(seen[name][-1].at for name in active)
-        says = f"{len(active)} of {len(active)} HSMs are healthy"
-        yield StatusFinding(
-            topic=StatusTopic.HSM, severity=StatusSeverity.OK, brief="healthy", says=says, about="health", at=at
+            severity=StatusSeverity.OK,
+            brief="healthy",
+            says=f"{len(healthy_at)} of {len(healthy_at)} HSMs are healthy",
+            about="health",
+            at=min(healthy_at),
         )
 
 
-def of_key_stores(cluster: Cluster, stores: Sequence[KeyStore]) -> Iterator[StatusFinding]:
-    """The KMS key stores that use the cluster, and whether it meets the requirements of KMS."""
-    linked = [store for store in stores if store.cluster_id == cluster.cluster_id]
-    severities = {
-        "connected": StatusSeverity.OK,
-        "connecting": StatusSeverity.PENDING,
-        "disconnecting": StatusSeverity.PENDING,
-    }
-    severities |= {"disconnected": StatusSeverity.WARNING, "failed": StatusSeverity.CRITICAL}
-    for store in linked:
-        severity = severities.get(store.state, StatusSeverity.UNKNOWN)
-        known = KEY_STORE_ERRORS.get(store.error)
-        cause = f", {store.error}" + (f": {known.means}" if known else "") if store.error else ""
-        yield StatusFinding(
-            topic=StatusTopic.KMS,
-            severity=severity,
-            brief=store.state,
-            says=f"key store {store.name} is {store.state}{cause}",
-            about=store.name,
-            fix=f"hsmctl kms store repair {store.store_id}" if store.state == "failed" else "",
-        )
-    zones = {hsm.zone for hsm in cluster.active_hsms}
-    if linked and len(zones) < 2:
-        says = f"KMS needs 2 active HSMs in 2 AZs; the cluster has {len(cluster.active_hsms)} in {len(zones)}"
-        yield StatusFinding(topic=StatusTopic.KMS, severity=StatusSeverity.CRITICAL, brief="too few HSMs", says=says)
-    if not linked:
-        yield StatusFinding(
-            topic=StatusTopic.KMS, severity=StatusSeverity.OK, brief="none", says="no KMS key store uses the cluster"
-        )
-
-
-def of_backup(facts: Facts, backups: Sequence[Backup], most: timedelta) -> Iterator[StatusFinding]:
-    """The age of the newest READY backup."""
-    found = checked(facts.cluster, backups, facts.at, most)
-    match found.freshness:
-        case Freshness.NOT_APPLICABLE | Freshness.DRILL_FAILED:
-            return
-        case Freshness.NONE:
-            severity, brief, says = StatusSeverity.CRITICAL, "no backup", "there is no READY backup"
-        case Freshness.OLD:
-            severity, brief = StatusSeverity.CRITICAL, age(found.age)
-            says = f"the newest backup is {age(found.age)} old (maximum {age(most)})"
-        case Freshness.FRESH:
-            severity, brief, says = StatusSeverity.OK, age(found.age), f"the newest backup is {age(found.age)} old"
-    at = found.newest.created if found.newest else None
-    fix = "" if severity is StatusSeverity.OK else f"hsmctl backup list {facts.cluster.cluster_id}"
-    figure = found.age.total_seconds() if found.age else None
-    yield StatusFinding(
-        topic=StatusTopic.BACKUP,
-        severity=severity,
-        brief=brief,
-        says=says,
-        at=at,
-        fix=fix,
-        figure=figure,
-        time=at,
+def _of_silent_hsm(cluster: Cluster, hsm_id: str) -> Problem:
+    advice = "a new HSM publishes metrics after some minutes; test whether it answers"
+    return Problem(
+        topic=StatusTopic.HSM,
+        severity=StatusSeverity.UNKNOWN,
+        cause=Cause.NO_METRIC,
+        brief="no metric",
+        says=f"the health of {hsm_id} is unknown: CloudWatch has no recent HsmUnhealthy metric",
+        about=hsm_id,
+        hsms=(hsm_id,),
+        grade=None,
+        suggestion=Fix.run("net", "probe", cluster.cluster_id, says=advice),
     )
 
 
-def of_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[StatusFinding]:
-    """A failed restore drill, until the same backup or a newer one passes."""
-    name = facts.cluster.cluster_id
-    if failed := unresolved_failure(name, drills):
-        newest = newest_ready(facts.backups.value, name) if isinstance(facts.backups, Ok) else None
-        yield StatusFinding(
-            topic=StatusTopic.BACKUP,
+def of_key_stores(cluster: Cluster, stores: Sequence[KeyStore]) -> Iterator[Problem]:
+    """The KMS key stores that use the cluster, and whether it meets the requirements of KMS."""
+    linked = [store for store in stores if store.cluster_id == cluster.cluster_id]
+    if not linked:
+        says = "no KMS key store uses the cluster"
+        yield Problem(topic=StatusTopic.KMS, severity=StatusSeverity.OK, cause=Cause.NOT_USED, brief="none", says=says)
+        return
+    yield from map(_of_key_store, linked)
+    zones = {hsm.zone for hsm in cluster.active_hsms}
+    if len(zones) < 2:
+        yield Problem(
+            topic=StatusTopic.KMS,
             severity=StatusSeverity.CRITICAL,
-            brief="drill failed",
-            says=str(failed),
-            about="drill",
-            at=failed.at,
-            fix=next_drill(failed, newest),
+            cause=Cause.TOO_FEW,
+            brief="too few HSMs",
+            says=f"KMS needs 2 active HSMs in 2 AZs; the cluster has {len(cluster.active_hsms)} in {len(zones)}",
+            suggestion=add_hsm(cluster),
         )
 
 
-def of_certificates(expiries: Sequence[CertificateExpiry], now: datetime) -> Iterator[StatusFinding]:
-    """Certificates that have expired, or expire soon."""
-    for paper in expiries:
-        left = paper.expires - now
-        if left > EXPIRES_SOON:
-            continue
-        over = left <= timedelta(0)
-        says = f"the {paper.what} certificate {'expired' if over else 'expires'} on {paper.expires:%Y-%m-%d}"
-        yield StatusFinding(
-            topic=StatusTopic.CERTIFICATE,
-            severity=StatusSeverity.CRITICAL if over else StatusSeverity.WARNING,
-            brief="expired" if over else f"expires in {left.days} d",
-            says=says,
-            about=paper.what,
-            figure=left.total_seconds(),
-            time=paper.expires,
-        )
-    good = [paper for paper in expiries if paper.expires - now > EXPIRES_SOON]
-    if good and len(good) == len(expiries):
-        first = min(good, key=lambda paper: paper.expires)
-        says = f"{len(good)} valid certificates; next expiry: {first.what} certificate, on {first.expires:%Y-%m-%d}"
-        yield StatusFinding(
+def _of_key_store(store: KeyStore) -> Problem:
+    says = f"key store {store.name} is {store.state}"
+    if store.error:
+        says += f", {store.error}"
+    if known_error := KEY_STORE_ERRORS.get(store.error):
+        says += f": {known_error.means}"
+    severity = _STORE_SEVERITIES.get(store.state, StatusSeverity.UNKNOWN)
+    finding = Problem(topic=StatusTopic.KMS, severity=severity, brief=store.state, says=says, about=store.name)
+    if severity is StatusSeverity.OK:
+        return finding
+    if severity is StatusSeverity.CRITICAL:
+        return replace(finding, cause=Cause.STATE, fix=Fix.run("kms", "store", "repair", store.store_id))
+    suggestion = Fix.run("kms", "store", "show", store.store_id, says="see its state")
+    return replace(finding, cause=Cause.STATE, suggestion=suggestion)
+
+
+def of_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]) -> Iterator[Problem]:
+    """The age of the newest READY backup."""
+    result = checked(facts.cluster, backups, facts.at, oldest_allowed)
+    created = result.newest.created if result.newest else None
+    finding = Problem(
+        topic=StatusTopic.BACKUP,
+        severity=StatusSeverity.OK,
+        brief=age(result.age),
+        says=f"the newest backup is {age(result.age)} old",
+        at=created,
+        time=created,
+        figure=result.age.total_seconds() if result.age else None,
+    )
+    problem = replace(
+        finding, severity=StatusSeverity.CRITICAL, fix=Fix.run("backup", "list", facts.cluster.cluster_id)
+    )
+    if result.freshness is Freshness.FRESH:
+        yield finding
+    elif result.freshness is Freshness.OLD:
+        yield replace(problem, cause=Cause.TOO_OLD, says=f"{finding.says} (maximum {age(oldest_allowed)})")
+    elif result.freshness is Freshness.NONE:
+        yield replace(problem, cause=Cause.MISSING, brief="no backup", says="there is no READY backup")
+
+
+def of_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]:
+    """A failed restore drill, until the same backup or a newer one passes."""
+    cluster_id = facts.cluster.cluster_id
+    failed = unresolved_failure(cluster_id, drills)
+    if failed is None:
+        return
+    newest = newest_ready(facts.backups.value, cluster_id) if isinstance(facts.backups, Ok) else None
+    yield Problem(
+        topic=StatusTopic.BACKUP,
+        severity=StatusSeverity.CRITICAL,
+        cause=Cause.DRILL_FAILED,
+        brief="drill failed",
+        says=str(failed),
+        about="drill",
+        at=failed.at,
+        fix=Fix.of_hint(next_drill(failed, newest)),
+    )
+
+
+def of_certificates(now: datetime, expiries: Sequence[CertificateExpiry]) -> Iterator[Problem]:
+    """Certificates that have expired or expire soon; if there is none, the next expiry."""
+    expiring = [certificate for certificate in expiries if certificate.expires - now <= EXPIRES_SOON]
+    for certificate in expiring:
+        yield _of_expiring_certificate(certificate, now)
+    if expiries and not expiring:
+        first = min(expiries, key=lambda certificate: certificate.expires)
+        day = f"{first.expires:%Y-%m-%d}"
+        yield Problem(
             topic=StatusTopic.CERTIFICATE,
             severity=StatusSeverity.OK,
-            brief=f"{first.expires:%Y-%m-%d}",
-            says=says,
+            brief=day,
+            says=f"{len(expiries)} valid certificates; next expiry: {first.what} certificate, on {day}",
             figure=(first.expires - now).total_seconds(),
             time=first.expires,
         )
 
 
-def of_reach(reach: ClientReach) -> Iterator[StatusFinding]:
-    """Whether clients can reach the HSMs according to the AWS configuration; no connection is made."""
-    severities = {
-        "reachable": StatusSeverity.OK,
-        "degraded": StatusSeverity.WARNING,
-        "blocked": StatusSeverity.CRITICAL,
-    }
-    for client, verdict in reach.verdicts.items():
-        severity = severities.get(verdict, StatusSeverity.UNKNOWN)
-        fix = "" if severity is StatusSeverity.OK else f"hsmctl net explain --client {shell_word(client)}"
-        cause = reach.causes.get(client)
-        why = f": {cause.sentence.removesuffix('.')} ({cause.code})" if cause else ""
-        what = f"the path from {client} is {verdict}"
-        if verdict == "blocked" and (hsms := reach.blocked.get(client)):
-            what = f"{client} cannot reach {hsms[0] if len(hsms) == 1 else f'{len(hsms)} of {reach.hsms} HSMs'}"
-        yield StatusFinding(
-            topic=StatusTopic.REACH,
-            severity=severity,
-            brief=verdict,
-            says=f"{what} according to the network configuration{why}",
-            cause=cause.code if cause else "",
-            about=client,
-            grade=Grade.INFERRED,
-            fix=fix,
-        )
+def _of_expiring_certificate(certificate: CertificateExpiry, now: datetime) -> Problem:
+    time_left = certificate.expires - now
+    day = f"{certificate.expires:%Y-%m-%d}"
+    advice = "ask AWS Support about a new certificate, and test whether clients still connect"
+    problem = Problem(
+        topic=StatusTopic.CERTIFICATE,
+        severity=StatusSeverity.WARNING,
+        cause=Cause.EXPIRY,
+        brief=f"expires in {time_left.days} d",
+        says=f"the {certificate.what} certificate expires on {day}",
+        about=certificate.what,
+        figure=time_left.total_seconds(),
+        time=certificate.expires,
+        suggestion=Fix(says=advice),
+    )
+    if time_left > timedelta(0):
+        return problem
+    says = f"the {certificate.what} certificate expired on {day}"
+    return replace(problem, severity=StatusSeverity.CRITICAL, brief="expired", says=says)
 
 
-def follows_from_network(found: CoverageFinding | None, facts: Facts) -> bool:
-    """Whether a client misses HSMs because its path is blocked, which has a finding of its own."""
-    if found is None or found.kind is not EvidenceKind.CONNECTION or not isinstance(facts.reach, Ok):
-        return False
-    return facts.reach.value.verdicts.get(found.name) == "blocked"
-
-
-def of_sessions(cluster: Cluster, seen: Samples) -> Iterator[StatusFinding]:
+def of_sessions(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
     """Open sessions against the limit; an HSM without a value is reported by the health check."""
-    counts = {name: int(seen[name][-1].value) for name in (hsm.hsm_id for hsm in cluster.active_hsms) if seen.get(name)}
+    counts = {hsm.hsm_id: int(samples[hsm.hsm_id][-1].value) for hsm in cluster.active_hsms if samples.get(hsm.hsm_id)}
     if counts:
-        name = max(counts, key=counts.__getitem__)
-        yield _used_limit("sessions", counts[name], SESSIONS, f" on {name}")
+        busiest = max(counts, key=counts.__getitem__)
+        yield _of_limit("sessions", counts[busiest], SESSIONS, where=f" on {busiest}")
 
 
-def of_capacity(facts: Facts) -> Iterator[StatusFinding]:
+def of_capacity(facts: Facts) -> Iterator[Problem]:
     """Used part of each limit of this HSM type, in percent; none of these limits can be raised."""
-    cluster, most = facts.cluster, limits(facts.cluster.hsm_type)
-    if len(cluster.hsms) > HSMS:  # the limit does not hold here, as in the lab
-        beyond = _used_limit("HSMs", len(cluster.hsms), HSMS)
-        yield replace(beyond, severity=StatusSeverity.OK, says=f"{len(cluster.hsms)} HSMs; AWS allows {HSMS}")
-    elif cluster.hsms:
-        full = ": no more can be added" if len(cluster.hsms) == HSMS else ""
-        yield _used_limit("HSMs", len(cluster.hsms), HSMS, after=full)
+    if facts.cluster.hsms:
+        yield _of_hsm_limit(len(facts.cluster.hsms))
     if not isinstance(facts.coverage, Ok):
         return
+    most = limits(facts.cluster.hsm_type)
     counts = facts.coverage.value.evidence.counts
     if keys := counts.get(KEY_METRIC):
-        yield _used_limit("keys", max(keys.values()), most.keys)
-    if free := counts.get(USER_METRIC):
-        yield _used_limit("users", most.users - min(free.values()), most.users)
+        yield _of_limit("keys", max(keys.values()), most.keys)
+    if free_users := counts.get(USER_METRIC):
+        yield _of_limit("users", most.users - min(free_users.values()), most.users)
 
 
-def _used_limit(what: str, used: int, most: int, where: str = "", after: str = "") -> StatusFinding:
-    percent = 100 * used // most
-    severity = (
-        StatusSeverity.CRITICAL
-        if percent >= FULL
-        else StatusSeverity.WARNING
-        if percent >= NEARLY
-        else StatusSeverity.OK
-    )
-    says = f"{used:,} of {most:,} {what}{where} ({percent} %){after}"
-    return StatusFinding(
+def _of_hsm_limit(count: int) -> Problem:
+    finding = _of_limit("HSMs", count, HSMS)
+    if count > HSMS:  # the limit does not hold here, as in the lab
+        says = f"{count} HSMs; AWS allows {HSMS}"
+        return replace(finding, severity=StatusSeverity.OK, cause=Cause.NONE, says=says, suggestion=NO_FIX)
+    if count == HSMS:
+        return replace(finding, says=f"{finding.says}: no more can be added")
+    return finding
+
+
+def _of_limit(what: str, used: int, limit: int, where: str = "") -> Problem:
+    percent = 100 * used // limit
+    finding = Problem(
         topic=StatusTopic.CAPACITY,
-        severity=severity,
+        severity=StatusSeverity.OK,
         brief=f"{percent} % {what}",
-        says=says,
+        says=f"{used:,} of {limit:,} {what}{where} ({percent} %)",
         about=what,
-        figure=used / most,
+        figure=used / limit,
+    )
+    if percent < NEARLY:
+        return finding
+    return replace(
+        finding,
+        severity=StatusSeverity.CRITICAL if percent >= FULL else StatusSeverity.WARNING,
+        cause=Cause.LIMIT,
+        suggestion=Fix(says="this limit cannot be raised: remove what is unused, or use another cluster"),
     )
 
 
-def of_hold(hold: Hold | None) -> Iterator[StatusFinding]:
-    """A warning if the cluster is on hold."""
-    if hold is not None:
-        says = f"the cluster is on hold, set by {hold.set_by}: {hold.reason}"
-        yield StatusFinding(
+def of_hold(outcome: Outcome[Hold | None] | None) -> Iterator[Problem]:
+    """A warning if the cluster is on hold; a hold that could not be read is never no hold."""
+    if isinstance(outcome, Failed):
+        says = f"cannot tell whether it is on hold: {outcome.error}"
+        yield replace(of_error(StatusTopic.HOLD, "holds", outcome.error), says=says)
+    elif outcome and (hold := outcome.value):
+        yield Problem(
             topic=StatusTopic.HOLD,
             severity=StatusSeverity.WARNING,
+            cause=Cause.HELD,
             brief="held",
-            says=says,
+            says=f"on hold by {hold.set_by}, nothing can be deleted: {hold.reason}",
             at=hold.set_at,
-            fix=f"hsmctl sync hold release {shell_word(hold.cluster_id)} --reason REASON",
+            fix=Fix.run("sync", "hold", "release", hold.cluster_id, "--reason", "REASON"),
         )
 
 
-def of_operations(names: Sequence[str]) -> Iterator[StatusFinding]:
+def of_operations(operation_ids: Sequence[str]) -> Iterator[Problem]:
     """A warning for every interrupted operation."""
-    for name in names:
-        yield StatusFinding(
+    for operation_id in operation_ids:
+        yield Problem(
             topic=StatusTopic.OPERATION,
             severity=StatusSeverity.WARNING,
-            brief=UNFINISHED,
-            says=f"operation {name} was interrupted and is still open",
-            about=name,
-            fix=f"hsmctl operation resume {name}",
+            cause=Cause.INTERRUPTED,
+            brief="unfinished",
+            says=f"operation {operation_id} was interrupted and is still open",
+            about=operation_id,
+            fix=Fix.run("operation", "resume", operation_id),
         )
 
 
-def of_coverage(
-    cluster: Cluster, report: CoverageReport, known: Sequence[CoverageFinding] = ()
-) -> Iterator[StatusFinding]:
-    """Findings from the cluster's own evidence, except counts that `known` problems explain.
-
-    Equal counts only support the grade inferred.
-    """
-    evidence = report.evidence
-    absent = {
-        KEY_METRIC: sum(len(each.references) or 1 for each in known if each.cause in (MISSING, LOST, HALF_DELETED)),
-        USER_METRIC: sum(Trouble.COVERAGE in each.says for each in known if each.kind is EvidenceKind.USER),
-    }
-    for each in report.findings:
-        if each.name in evidence.moving or each.kind is EvidenceKind.HSM:
-            continue  # its state or its health says so already
-        counts = evidence.counts.get(each.name, {}).values() if each.kind is EvidenceKind.COUNT and each.hsms else ()
-        if not counts or max(counts) - min(counts) > absent[each.name]:
-            yield of_sync_finding(each)
-    yield from _of_counts(cluster, evidence)
-
-
-def of_sync_finding(found: CoverageFinding, at: datetime | None = None) -> StatusFinding:
-    """A finding of a sync check as every command and screen shows it; `at` is when an earlier check saw it."""
-    severities = {
-        Coverage.DRIFT: StatusSeverity.CRITICAL,
-        Coverage.ATTRIBUTES: StatusSeverity.WARNING,
-        Coverage.UNSEEN: StatusSeverity.UNKNOWN,
-        Coverage.NOTE: StatusSeverity.WARNING,
-    }
-    of_users = found.kind in (EvidenceKind.USER, EvidenceKind.QUORUM, EvidenceKind.ANCHOR)
-    topic = StatusTopic.USERS if of_users or found.name == USER_METRIC else StatusTopic.KEYS
-    return StatusFinding(
-        topic=topic,
-        severity=StatusSeverity.PENDING if _is_replicating(found) else severities[found.severity],
-        brief=f"{topic} differ" if found.severity is Coverage.DRIFT else str(found.kind),
-        says=found.sentence,
-        about=found.name,
-        grade=found.grade,
-        at=at,
-        fix=found.next_command,
-        details=found,
-    )
-
-
-def _is_replicating(finding: CoverageFinding) -> bool:
-    """Whether counts differ only for now, as after a key was created; a sync check finds no difference then."""
-    return finding.kind is EvidenceKind.COUNT and finding.severity is Coverage.NOTE
-
-
-def _of_counts(cluster: Cluster, evidence: ClusterEvidence) -> Iterator[StatusFinding]:
-    """Findings from equal counts."""
-    if not evidence.active or evidence.failures:
-        return
-    nouns = {KEY_METRIC: (StatusTopic.KEYS, "token keys"), USER_METRIC: (StatusTopic.USERS, "users")}
-    for metric, (topic, noun) in nouns.items():
-        counts = evidence.counts.get(metric, {})
-        if set(evidence.active) <= set(counts) and len(set(counts.values())) == 1:
-            number = next(iter(counts.values()))
-            held = limits(cluster.hsm_type).users - number if metric == USER_METRIC else number
-            says = f"{held:,} {noun} on each of {len(counts)} HSMs"
-            yield StatusFinding(
-                topic=topic,
-                severity=StatusSeverity.OK,
-                brief=f"{held:,}",
-                says=says,
-                about=metric,
-                grade=Grade.INFERRED,
-                figure=held,
-            )
-
-
-LAST_CHECK = "sync check"
-"""What the finding about the last sync check is about."""
-_TOPICS = {USERS: StatusTopic.USERS, POLICIES: StatusTopic.USERS, KEYS: StatusTopic.KEYS}
-
-
-def of_last_check(facts: Facts, last: LastCheck | None) -> Iterator[StatusFinding]:
-    """Result of the last sync check, with its age. It is no problem beside the problems that it stored."""
-    if last is None:
-        return
-    says, brief, fix = f"last sync check: {last.says}", last.verdict, ""
-    known = facts.known_problems.value if isinstance(facts.known_problems, Ok) else ()
-    gaps = gaps_of(last.at, known)
-    if last.well:
-        severity = StatusSeverity.OK
-    elif is_itemized(last.at, known):
-        severity, brief = StatusSeverity.OK, "checked"
-        says = "last sync check: failed; its problems stay listed until they are fixed"
-    elif gaps and not (gaps := [each for each in gaps if not _is_explained(each, facts)]):
-        severity, brief = StatusSeverity.OK, "checked"
-        says = "last sync check: incomplete; its cause is listed as a problem of its own"
-    elif gaps:
-        severity, brief, fix = StatusSeverity.UNKNOWN, "incomplete", "hsmctl sync check"
-        says = f"last sync check: incomplete: {gaps[0].sentence}"
-    else:
-        unknown = last.verdict in ("incomplete", "unknown")
-        severity, fix = StatusSeverity.UNKNOWN if unknown else StatusSeverity.CRITICAL, "hsmctl sync check"
-    yield StatusFinding(
-        topic=StatusTopic.KEYS,
-        severity=severity,
-        brief=brief,
-        says=says,
-        about=LAST_CHECK,
-        at=last.at,
-        time=last.at,
-        fix=fix,
-    )
-
-
-def _is_explained(gap: CoverageFinding, facts: Facts) -> bool:
-    """Whether what a check could not see has a finding of its own now."""
-    seen = facts.coverage.value.findings if isinstance(facts.coverage, Ok) else ()
-    if gap.kind is EvidenceKind.HSM and isinstance(facts.unhealthy, Ok):
-        return any(each.value > 0 for each in facts.unhealthy.value.get(gap.name, ())[-1:])
-    return follows_from_network(gap, facts) or any(each.identity == gap.identity for each in seen)
-
-
-def of_known_problems(facts: Facts, problems: Sequence[KnownProblem]) -> Iterator[StatusFinding]:
-    """Each recent problem once, unless its subject was seen just now."""
-    seen = seen_in(facts.coverage.value) if isinstance(facts.coverage, Ok) else {}
-    held = isinstance(facts.hold, Ok) and facts.hold.value is not None
-    named = set[object]()
-    for each in sorted(problems, key=lambda each: each.at, reverse=True):
-        if not each.says or facts.at - each.at > RECENT or each.subject in seen:
-            continue
-        found = stored_finding(each)
-        if found is None:
-            yield StatusFinding(
-                topic=_TOPICS.get(each.subject.partition(" ")[0], StatusTopic.REACH),
-                severity=StatusSeverity.CRITICAL,
-                brief="unresolved",
-                says=f"{each.says} (unresolved, last seen {age(facts.at - min(each.at, facts.at))} ago)",
-                about=each.subject,
-                at=each.at,
-                fix=each.command,
-            )
-        elif found.identity not in named:
-            named.add(found.identity)
-            yield of_sync_finding(found.with_hold(held=held), each.at)
-
-
-def of_journal_losses(losses: Sequence[str]) -> Iterator[StatusFinding]:
+def of_journal_losses(losses: Sequence[str]) -> Iterator[Problem]:
     """With a damaged journal it is unknown whether an operation is open."""
-    for says in losses:
-        yield StatusFinding(
+    for number, says in enumerate(losses):
+        yield Problem(
             topic=StatusTopic.OPERATION,
             severity=StatusSeverity.UNKNOWN,
+            cause=Cause.UNREAD,
             grade=None,
             brief="unknown",
             says=says,
             about="journal",
-            fix="hsmctl doctor",
+            part=number,
+            fix=Fix.run("doctor"),
         )

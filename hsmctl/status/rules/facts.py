@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Samples
-from hsmctl.base.evidence import Ok, Outcome
+from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.state.rules.past_check import KnownProblem
+from hsmctl.status.rules.problem import Problem
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
 if TYPE_CHECKING:
@@ -37,6 +38,20 @@ class LastCheck:
     verdict: str
     says: str
     well: bool
+    listed_keys: bool = False
+    """Whether it listed keys, and did not only count them."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Comparison:
+    """What this process found when it read the HSMs or tokens one by one."""
+
+    problems: tuple[Problem, ...]
+    at: datetime | None
+    """When it ended; None while the first one is running."""
+    saw_every_key: bool
+    stores_problems: bool
+    """Whether its problems are stored for other commands, if it read every HSM."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,6 +77,8 @@ class Facts:
 
     cluster: Cluster
     at: datetime
+    clients: frozenset[str] = frozenset()
+    """The names of the clients that the context gives the cluster."""
     unhealthy: Outcome[Samples] | None = None
     sessions: Outcome[Samples] | None = None
     coverage: Outcome[CoverageReport] | None = None
@@ -78,6 +95,24 @@ class Facts:
     open_operations: Outcome[Sequence[str]] | None = None
     known_problems: Outcome[Sequence[KnownProblem]] | None = None
     journal_losses: Outcome[Sequence[str]] | None = None
+    own_check: Failed | None = None
+    """Why the last sync check of this process failed as a whole."""
+    comparison: Comparison | None = None
+
+    @property
+    def stored_problems(self) -> Sequence[KnownProblem]:
+        """The problems and notes of earlier commands; none if they could not be read."""
+        return self.known_problems.value if isinstance(self.known_problems, Ok) else ()
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the cluster is known to be on hold."""
+        return isinstance(self.hold, Ok) and self.hold.value is not None
+
+    def is_unhealthy(self, hsm_id: str) -> bool:
+        """Whether CloudWatch's last value says so."""
+        series = self.unhealthy.value.get(hsm_id) if isinstance(self.unhealthy, Ok) else None
+        return series[-1].value > 0 if series else False
 
     @property
     def last_drill(self) -> PastDrill | None:

@@ -9,20 +9,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
-from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import printable
-from hsmctl.status.rules.fact_findings import UNFINISHED
-from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Problem, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
 
-LEVELS: Mapping[StatusSeverity, int] = {
-    StatusSeverity.OK: 0,
-    StatusSeverity.PENDING: 0,
-    StatusSeverity.WARNING: 1,
-    StatusSeverity.CRITICAL: 2,
-    StatusSeverity.UNKNOWN: 3,
-}
 _SCALE = "0 ok, 1 warning, 2 critical, 3 unknown"
 _FIGURES: Mapping[StatusTopic, tuple[str, str]] = {
     StatusTopic.BACKUP: ("hsmctl_newest_backup_age_seconds", "Age of the newest READY backup."),
@@ -80,29 +71,34 @@ class MetricsCollection:
     """Collections in which no region could be read."""
 
 
+Series = tuple[Mapping[str, str], float]
+"""Labels and value."""
+
+
 def families(collected: MetricsCollection, now: datetime) -> tuple[MetricFamily, ...]:
     """All metrics, including the age of the data."""
-    own = (
+    regions = collected.places
+    metrics = [
         *_collecting(collected, now),
-        _family("hsmctl_place_read", "Whether the clusters of a region could be listed.", _read(collected.places)),
-        _family("hsmctl_cluster_level", f"The worst finding about a cluster: {_SCALE}.", _levels(collected.places)),
-        _family("hsmctl_cluster_hsms", "HSMs of a cluster by state.", _hsms(collected.places)),
-        *finding_families(collected.places),
-        _family("hsmctl_not_asked", "A subject that no client host reported; always 1.", _not_asked(collected.places)),
-        _family("hsmctl_finding_cause", "The code for the cause of a finding; always 1.", _causes(collected.places)),
-    )
-    figures = (_family(name, says, _figures(collected.places, topic)) for topic, (name, says) in _FIGURES.items())
-    times = (_family(name, says, _times(collected.places, topic)) for topic, (name, says) in _TIMES.items())
-    return tuple(each for each in (*own, *figures, *times) if each.samples)
+        _family("hsmctl_place_read", "Whether the clusters of a region could be listed.", _read(regions)),
+        _family("hsmctl_cluster_level", f"The worst finding about a cluster: {_SCALE}.", _levels(regions)),
+        _family("hsmctl_cluster_hsms", "HSMs of a cluster by state.", _hsms(regions)),
+        *finding_families(regions),
+        _family("hsmctl_not_asked", "A subject that no client host reported; always 1.", _not_asked(regions)),
+        _family("hsmctl_finding_cause", "The code for the cause of a finding; always 1.", _codes(regions)),
+    ]
+    metrics += [_family(name, says, _figures(regions, topic)) for topic, (name, says) in _FIGURES.items()]
+    metrics += [_family(name, says, _times(regions, topic)) for topic, (name, says) in _TIMES.items()]
+    return tuple(metric for metric in metrics if metric.samples)
 
 
-def finding_families(places: Sequence[RegionMetrics]) -> tuple[MetricFamily, ...]:
+def finding_families(regions: Sequence[RegionMetrics]) -> tuple[MetricFamily, ...]:
     """The findings, among which unfinished work has an empty `cluster`, and the commands that end such work."""
-    levels = _family("hsmctl_finding_level", f"A finding about a cluster or an operation: {_SCALE}.", _findings(places))
+    says = f"A finding about a cluster or an operation: {_SCALE}."
+    levels = _family("hsmctl_finding_level", says, _finding_levels(regions))
     says = "An interrupted operation or the remains of a drill, with the command that ends it; always 1."
-    return tuple(
-        each for each in (levels, _family("hsmctl_unfinished_work", says, _unfinished(places))) if each.samples
-    )
+    unfinished = _family("hsmctl_unfinished_work", says, _unfinished(regions))
+    return tuple(metric for metric in (levels, unfinished) if metric.samples)
 
 
 def apart_from(own: Sequence[MetricFamily], file: str, others: Sequence[Mapping[str, str]]) -> list[MetricFamily]:
@@ -110,30 +106,32 @@ def apart_from(own: Sequence[MetricFamily], file: str, others: Sequence[Mapping[
 
     The label `file` is added to the series about collecting, and to those of a region that another file has too.
     """
-    regions = [{name: value for name, value in each.items() if name != "file"} for each in others]
+    regions = [{name: value for name, value in labels.items() if name != "file"} for labels in others]
 
-    def labelled(labels: Mapping[str, str]) -> Mapping[str, str]:
-        shared = not labels or any(region.items() <= labels.items() for region in regions)
-        return {**labels, "file": printable(file)} if shared else labels
+    def labelled(series: Series) -> Series:
+        labels, value = series
+        if not labels or any(region.items() <= labels.items() for region in regions):
+            return {**labels, "file": printable(file)}, value
+        return series
 
-    return [replace(each, samples=tuple((labelled(labels), value) for labels, value in each.samples)) for each in own]
+    return [replace(metric, samples=tuple(map(labelled, metric.samples))) for metric in own]
 
 
 def _collecting(collected: MetricsCollection, now: datetime) -> Iterator[MetricFamily]:
     yield MetricFamily("hsmctl_collections", "Collections started.", (({}, collected.collections),), counts=True)
     says = "Collections in which no region could be read."
     yield MetricFamily("hsmctl_collection_failures", says, (({}, collected.failures),), counts=True)
-    if collected.at is not None:
-        ended = collected.at.timestamp()
-        yield MetricFamily(
-            "hsmctl_collection_time_seconds", "End of the last collection, in Unix time.", (({}, ended),)
-        )
-        age, took = (now - collected.at).total_seconds(), collected.took.total_seconds()
-        yield MetricFamily("hsmctl_collection_age_seconds", "Age of all other metrics.", (({}, age),))
-        yield MetricFamily("hsmctl_collection_duration_seconds", "Duration of the last collection.", (({}, took),))
+    if collected.at is None:
+        return
+    ended = collected.at.timestamp()
+    age = (now - collected.at).total_seconds()
+    took = collected.took.total_seconds()
+    yield MetricFamily("hsmctl_collection_time_seconds", "End of the last collection, in Unix time.", (({}, ended),))
+    yield MetricFamily("hsmctl_collection_age_seconds", "Age of all other metrics.", (({}, age),))
+    yield MetricFamily("hsmctl_collection_duration_seconds", "Duration of the last collection.", (({}, took),))
 
 
-def _family(name: str, says: str, samples: Iterable[tuple[Mapping[str, str], float]]) -> MetricFamily:
+def _family(name: str, says: str, samples: Iterable[Series]) -> MetricFamily:
     """Make a metric. Of two series with the same labels the first counts: findings are sorted, worst first."""
     known: dict[tuple[tuple[str, str], ...], float] = {}
     for labels, value in samples:
@@ -141,81 +139,76 @@ def _family(name: str, says: str, samples: Iterable[tuple[Mapping[str, str], flo
     return MetricFamily(name, says, tuple((dict(labels), value) for labels, value in known.items()))
 
 
-def _clusters(places: Iterable[RegionMetrics]) -> Iterator[tuple[dict[str, str], ClusterStatus]]:
+def _clusters(regions: Iterable[RegionMetrics]) -> Iterator[tuple[dict[str, str], ClusterStatus]]:
     """Each cluster with its labels."""
-    for place in places:
-        for status in place.statuses:
-            name = printable(status.cluster.tags.get("Name", ""))
-            yield {**place.labels, "cluster": status.cluster.cluster_id, "name": name}, status
+    for region in regions:
+        for status in region.statuses:
+            cluster = status.cluster
+            yield {**region.labels, "cluster": cluster.cluster_id, "name": printable(cluster.name)}, status
 
 
-def _read(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
-    for place in places:
-        yield place.labels, float(place.read)
+def _findings(regions: Iterable[RegionMetrics]) -> Iterator[tuple[dict[str, str], Problem]]:
+    """Each finding with the labels of its cluster."""
+    for labels, status in _clusters(regions):
+        for finding in status.findings:
+            yield labels, finding
 
 
-def _levels(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
-    for labels, status in _clusters(places):
-        yield labels, LEVELS[status.severity]
+def _read(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+    for region in regions:
+        yield region.labels, float(region.read)
 
 
-def _not_asked(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
-    for labels, status in _clusters(places):
+def _levels(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+    for labels, status in _clusters(regions):
+        yield labels, int(status.severity.level)
+
+
+def _not_asked(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+    for labels, status in _clusters(regions):
         for subject in status.not_asked:
             yield {**labels, "subject": subject}, 1
 
 
-def _hsms(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
-    for labels, status in _clusters(places):
+def _hsms(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+    for labels, status in _clusters(regions):
         states = [str(hsm.state) for hsm in status.cluster.hsms]
         for state in sorted({"active", *states}):
             yield {**labels, "state": state}, states.count(state)
 
 
-def _findings(places: Sequence[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
-    for labels, status in _clusters(places):
-        for each in status.findings:
-            about = {"topic": str(each.topic), "about": each.about, "grade": str(each.grade or "")}
-            yield {**labels, **about}, LEVELS[each.severity]
-    for place in places:
-        for work in place.unfinished:
-            grade = "" if work.state is WorkState.UNKNOWN else str(Grade.REPORTED)
-            about = {"topic": str(StatusTopic.OPERATION), "about": work.about, "grade": grade}
-            yield {**place.labels, "cluster": "", "name": "", **about}, LEVELS[work.severity]
+def _finding_levels(regions: Sequence[RegionMetrics]) -> Iterator[Series]:
+    findings = list(_findings(regions))
+    for region in regions:
+        findings += [({**region.labels, "cluster": "", "name": ""}, work.problem) for work in region.unfinished]
+    for labels, finding in findings:
+        about = {"topic": str(finding.topic), "about": finding.about, "grade": str(finding.grade or "")}
+        yield {**labels, **about}, int(finding.severity.level)
 
 
-def _unfinished(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
-    for place in places:
-        for work in place.unfinished:
+def _unfinished(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+    for region in regions:
+        on_clusters = [UnfinishedWork(problem=problem) for status in region.statuses for problem in status.problems]
+        for work in (*region.unfinished, *on_clusters):
             if work.state is not WorkState.UNKNOWN:
-                yield {**place.labels, "about": work.about, "state": str(work.state), "command": work.fix}, 1
-        for each in (finding for status in place.statuses for finding in status.findings):
-            if each.topic is StatusTopic.OPERATION and each.brief == UNFINISHED:
-                state = str(WorkState.INTERRUPTED)
-                yield {**place.labels, "about": each.about, "state": state, "command": each.fix}, 1
+                about = {"about": work.problem.about, "state": str(work.state), "command": str(work.problem.fix)}
+                yield {**region.labels, **about}, 1
 
 
-def _causes(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
-    for labels, status in _clusters(places):
-        for each in status.findings:
-            if each.cause:
-                yield {**labels, "topic": str(each.topic), "about": each.about, "cause": str(each.cause)}, 1
+def _codes(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+    for labels, finding in _findings(regions):
+        if finding.code:
+            yield {**labels, "topic": str(finding.topic), "about": finding.about, "cause": str(finding.code)}, 1
 
 
-def _figures(places: Iterable[RegionMetrics], topic: StatusTopic) -> Iterator[tuple[Mapping[str, str], float]]:
-    for labels, status in _clusters(places):
-        for each in status.findings:
-            if each.topic is topic and each.figure is not None:
-                yield {**labels, **_about(each)}, each.figure
+def _figures(regions: Iterable[RegionMetrics], topic: StatusTopic) -> Iterator[Series]:
+    for labels, finding in _findings(regions):
+        if finding.topic is topic and finding.figure is not None:
+            limit = {"limit": finding.about} if topic is StatusTopic.CAPACITY else {}
+            yield {**labels, **limit}, finding.figure
 
 
-def _times(places: Iterable[RegionMetrics], topic: StatusTopic) -> Iterator[tuple[Mapping[str, str], float]]:
-    for labels, status in _clusters(places):
-        for each in status.findings:
-            if each.topic is topic and each.time is not None:
-                yield labels, each.time.timestamp()
-
-
-def _about(each: StatusFinding) -> dict[str, str]:
-    """Labels that tell several numbers of one topic apart."""
-    return {"limit": each.about} if each.topic is StatusTopic.CAPACITY else {}
+def _times(regions: Iterable[RegionMetrics], topic: StatusTopic) -> Iterator[Series]:
+    for labels, finding in _findings(regions):
+        if finding.topic is topic and finding.time is not None:
+            yield labels, finding.time.timestamp()

@@ -1,4 +1,4 @@
-"""Status of clusters: findings from facts, worst first, each with its reason, grade and age.
+"""Status of clusters: the one place where problems are made from facts, joined and ranked.
 
 A fact that could not be read is an unknown finding, never an ok one; facts that were not requested are left out.
 Sources: user guide (life cycle, backups, quotas, HSM metrics, hsm1 to hsm2 migration), KMS developer guide (key
@@ -7,8 +7,8 @@ stores).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, fields, replace
 from datetime import timedelta
 from functools import partial
 from typing import TypeVar
@@ -18,28 +18,30 @@ from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.cluster.rules.parking import parking_backup
 from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS
-from hsmctl.status.rules.cluster_findings import PARKED, of_hsms, of_parking, of_state, of_type, of_zones
+from hsmctl.status.rules.client_findings import of_addresses, of_probes, of_reach
+from hsmctl.status.rules.cluster_findings import of_hsms, of_parking, of_state, of_type, of_zones
 from hsmctl.status.rules.fact_findings import (
-    follows_from_network,
     of_backup,
     of_capacity,
     of_certificates,
-    of_coverage,
     of_drills,
     of_health,
     of_hold,
     of_journal_losses,
     of_key_stores,
-    of_known_problems,
-    of_last_check,
     of_operations,
-    of_reach,
     of_sessions,
 )
-from hsmctl.status.rules.facts import Facts
-from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
+from hsmctl.status.rules.facts import Comparison, Facts
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, of_error, ranked
+from hsmctl.status.rules.sync_findings import LAST_CHECK, of_coverage, of_known_problems, of_last_check
+from hsmctl.sync.rules.cluster_evidence import KEY_METRIC
+from hsmctl.sync.rules.known_problems import is_itemized
 
 T = TypeVar("T")
+
+OLDEST_BACKUP = timedelta(hours=26)
+"""Maximum age of the newest backup: CloudHSM makes one at least every 24 hours (user guide, backups)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,8 +49,8 @@ class ClusterStatus:
     """Status of one cluster."""
 
     cluster: Cluster
-    findings: tuple[StatusFinding, ...]
-    """Worst first."""
+    findings: tuple[Problem, ...]
+    """Its problems, worst first, then what is in order."""
     errors: tuple[HsmctlError, ...] = ()
     """Why facts are unknown."""
     not_asked: tuple[str, ...] = ()
@@ -62,109 +64,141 @@ class ClusterStatus:
         return self.findings[0].severity if self.findings else StatusSeverity.UNKNOWN
 
     @property
-    def problems(self) -> tuple[StatusFinding, ...]:
+    def problems(self) -> tuple[Problem, ...]:
         """Findings that are not ok."""
-        return tuple(each for each in self.findings if each.severity is not StatusSeverity.OK)
+        return tuple(finding for finding in self.findings if finding.severity is not StatusSeverity.OK)
 
     @property
     def parked(self) -> bool:
         """Whether the cluster was scaled to zero on purpose, and the backup of that is READY."""
-        return any(each.brief == PARKED for each in self.findings)
+        return any(finding.cause is Cause.PARKED for finding in self.findings)
 
-    def on(self, topic: StatusTopic) -> StatusFinding | None:
+    def on(self, topic: StatusTopic) -> Problem | None:
         """The worst finding about a topic."""
-        return next((each for each in self.findings if each.topic is topic), None)
+        return next((finding for finding in self.findings if finding.topic is topic), None)
 
 
-def cluster_status(facts: Facts, oldest_backup: timedelta) -> ClusterStatus:
+def cluster_status(facts: Facts, oldest_backup: timedelta = OLDEST_BACKUP) -> ClusterStatus:
     """Evaluate the facts about a cluster; `oldest_backup` is the maximum age of its newest backup."""
-    earlier = [*_findings_from(StatusTopic.KEYS, "last check", facts.known_problems, partial(of_known_problems, facts))]
-    known = [each.details for each in earlier if each.details]
-    parked = _parked_in(facts)
-    found = [
-        *([of_parking(facts.cluster, parked)] if parked else [*of_state(facts.cluster), *of_hsms(facts.cluster)]),
-        *of_zones(facts.cluster),
-        *_findings_from(StatusTopic.HSM, "health", facts.unhealthy, lambda seen: of_health(facts.cluster, seen)),
-        *_findings_from(
-            StatusTopic.KEYS, "keys", facts.coverage, lambda report: of_coverage(facts.cluster, report, known)
-        ),
-        *_findings_from(StatusTopic.KEYS, "last check", facts.last_check, partial(of_last_check, facts)),
-        *_findings_from(
-            StatusTopic.KMS, "KMS stores", facts.stores, lambda stores: of_key_stores(facts.cluster, stores)
-        ),
-        *_findings_from(
-            StatusTopic.BACKUP, "backups", facts.backups, lambda seen: of_backup(facts, seen, oldest_backup)
-        ),
-        *_findings_from(StatusTopic.BACKUP, "drills", facts.drills, partial(of_drills, facts)),
-        *_findings_from(
-            StatusTopic.CERTIFICATE, "certificates", facts.expiries, lambda seen: of_certificates(seen, facts.at)
-        ),
-        *_findings_from(StatusTopic.REACH, "reach", facts.reach, of_reach),
-        *_findings_from(
-            StatusTopic.CAPACITY, "sessions", facts.sessions, lambda seen: of_sessions(facts.cluster, seen)
-        ),
-        *of_capacity(facts),
-        *of_type(facts.cluster, facts.at),
-        *_findings_from(StatusTopic.HOLD, "holds", facts.hold, of_hold),
-        *_findings_from(StatusTopic.OPERATION, "operations", facts.operations, lambda _: iter(())),
-        *_findings_from(StatusTopic.OPERATION, "operations", facts.open_operations, of_operations),
-        *_findings_from(StatusTopic.OPERATION, "operations", facts.journal_losses, of_journal_losses),
-        *earlier,
-    ]
-    order = list(StatusSeverity)
-    found = [each for each in found if not follows_from_network(each.details, facts)]
-    ranked = tuple(sorted(dict.fromkeys(found), key=lambda each: order.index(each.severity)))
+    findings = _with_comparison(list(_findings(facts, oldest_backup)), facts)
     return ClusterStatus(
-        cluster=facts.cluster, findings=ranked, errors=_errors(facts), not_asked=_not_asked(facts), facts=facts
+        cluster=facts.cluster,
+        findings=ranked(replace(finding, cluster=facts.cluster) for finding in findings),
+        errors=_errors(facts),
+        not_asked=_not_asked(facts),
+        facts=facts,
     )
 
 
 def worst_first(statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
     """Sort clusters, worst first."""
-    order = list(StatusSeverity)
-    return tuple(sorted(statuses, key=lambda each: (order.index(each.severity), each.cluster.cluster_id)))
+    return tuple(sorted(statuses, key=lambda status: (status.severity.rank, status.cluster.cluster_id)))
 
 
-def exit_code(statuses: Sequence[ClusterStatus], failed: Sequence[HsmctlError]) -> ExitCode:
-    """Exit code: NO before PARTIAL before UNKNOWN; `failed` has the errors of regions that could not be read."""
-    severities = {each.severity for each in (finding for one in statuses for finding in one.findings)}
-    if severities & {StatusSeverity.CRITICAL, StatusSeverity.WARNING}:
+def exit_code(
+    statuses: Sequence[ClusterStatus], failed: Sequence[HsmctlError], others: Sequence[Problem] = ()
+) -> ExitCode:
+    """Exit code: NO before PARTIAL before UNKNOWN.
+
+    `failed` has the errors of regions that could not be read, `others` the problems that belong to no cluster.
+    """
+    if failed and not statuses:
+        all_denied = all(isinstance(error, Denied) for error in failed)
+        return ExitCode.DENIED if all_denied else ExitCode.UNKNOWN
+    problems = [*(problem for status in statuses for problem in status.problems), *others]
+    codes = {problem.severity.exit_code for problem in problems}
+    if ExitCode.NO in codes:
         return ExitCode.NO
-    if not statuses and failed:
-        return ExitCode.DENIED if all(isinstance(error, Denied) for error in failed) else ExitCode.UNKNOWN
-    return ExitCode.PARTIAL if failed or StatusSeverity.UNKNOWN in severities else ExitCode.OK
+    if failed or ExitCode.PARTIAL in codes:
+        return ExitCode.PARTIAL
+    return ExitCode.OK
 
 
-def _findings_from(
-    topic: StatusTopic, about: str, outcome: Outcome[T] | None, judge: Callable[[T], Iterator[StatusFinding]]
-) -> Iterator[StatusFinding]:
+def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
+    """All findings. Within one severity, their order here is the order in which they are shown."""
+    cluster = facts.cluster
+    stored = _from(facts.known_problems, StatusTopic.KEYS, "last check", partial(of_known_problems, facts))
+    paths = _from(facts.reach, StatusTopic.REACH, "reach", partial(of_reach, cluster.cluster_id))
+    clients = [*of_probes(facts), *of_addresses(facts)]
+    # A client that misses HSMs is a symptom if one of these says why.
+    troubled_clients = {path.client for path in paths if path.severity is StatusSeverity.CRITICAL}
+    troubled_clients |= {problem.client for problem in clients}
+
+    if parked_in := _parking_backup(facts):
+        yield of_parking(cluster, parked_in)
+    else:
+        yield of_state(cluster)
+        yield from of_hsms(cluster)
+    yield from of_zones(cluster)
+    yield from _from(facts.unhealthy, StatusTopic.HSM, "health", partial(of_health, cluster))
+    for finding in _from(facts.coverage, StatusTopic.KEYS, "keys", partial(of_coverage, facts, stored)):
+        if finding.client not in troubled_clients:
+            yield finding
+    yield from _from(facts.last_check, StatusTopic.KEYS, "last check", partial(of_last_check, facts, troubled_clients))
+    yield from _from(facts.stores, StatusTopic.KMS, "KMS stores", partial(of_key_stores, cluster))
+    yield from _from(facts.backups, StatusTopic.BACKUP, "backups", partial(of_backup, facts, oldest_backup))
+    yield from _from(facts.drills, StatusTopic.BACKUP, "drills", partial(of_drills, facts))
+    yield from _from(facts.expiries, StatusTopic.CERTIFICATE, "certificates", partial(of_certificates, facts.at))
+    yield from paths
+    yield from clients
+    yield from _from(facts.sessions, StatusTopic.CAPACITY, "sessions", partial(of_sessions, cluster))
+    yield from of_capacity(facts)
+    yield from of_type(cluster, facts.at)
+    yield from of_hold(facts.hold)
+    yield from _from(facts.operations, StatusTopic.OPERATION, "operations", lambda _: ())
+    yield from _from(facts.open_operations, StatusTopic.OPERATION, "operations", of_operations)
+    yield from _from(facts.journal_losses, StatusTopic.OPERATION, "operations", of_journal_losses)
+    yield from stored
+    if facts.own_check:
+        yield replace(of_error(StatusTopic.KEYS, "keys not checked", facts.own_check.error), brief="not checked")
+
+
+def _from(
+    outcome: Outcome[T] | None, topic: StatusTopic, about: str, judge: Callable[[T], Iterable[Problem]]
+) -> list[Problem]:
     """Findings of one source; if it could not be read, an unknown finding."""
     if isinstance(outcome, Ok):
-        yield from judge(outcome.value)
-    elif isinstance(outcome, Failed):
-        error = outcome.error
-        yield StatusFinding(
-            topic=topic,
-            severity=StatusSeverity.UNKNOWN,
-            grade=None,
-            brief="unknown",
-            says=f"{about}: {error}",
-            about=about,
-            fix=error.hint,
-        )
+        return list(judge(outcome.value))
+    if isinstance(outcome, Failed):
+        return [of_error(topic, about, outcome.error)]
+    return []
 
 
-def _parked_in(facts: Facts) -> Backup | None:
+def _with_comparison(findings: list[Problem], facts: Facts) -> list[Problem]:
+    """The findings with those of a comparison by this process, which says more than the recorded verdict."""
+    comparison = facts.comparison
+    if comparison is None:
+        return findings
+    if comparison.stores_problems and comparison.at and is_itemized(comparison.at, facts.stored_problems):
+        return findings  # its problems were stored, and are listed like those of any other check
+    return [*comparison.problems, *(finding for finding in findings if not _is_superseded(finding, comparison))]
+
+
+def _is_superseded(finding: Problem, comparison: Comparison) -> bool:
+    """Whether a comparison says the same in more detail.
+
+    Counts that differ while it finds nothing stay, because one of the two must be wrong. So does a later check.
+    """
+    if comparison.at is None:
+        return False
+    if finding.about == LAST_CHECK:
+        return finding.at is not None and finding.at <= comparison.at
+    is_count_problem = finding.about == KEY_METRIC and finding.severity is not StatusSeverity.OK
+    return is_count_problem and comparison.saw_every_key and bool(comparison.problems)
+
+
+def _parking_backup(facts: Facts) -> Backup | None:
     if isinstance(facts.operations, Ok) and isinstance(facts.backups, Ok):
         return parking_backup(facts.cluster, facts.operations.value, facts.backups.value)
     return None
 
 
 def _not_asked(facts: Facts) -> tuple[str, ...]:
-    read = isinstance(facts.coverage, Ok) and facts.coverage.value.evidence.users is not None
-    return (KEYS,) if read else (KEYS, USERS, POLICIES)
+    if isinstance(facts.coverage, Ok) and facts.coverage.value.evidence.users is not None:
+        return (KEYS,)
+    return KEYS, USERS, POLICIES
 
 
 def _errors(facts: Facts) -> tuple[HsmctlError, ...]:
-    fields = (getattr(facts, name) for name in Facts.__slots__)
-    return tuple(each.error for each in fields if isinstance(each, Failed))
+    outcomes = (getattr(facts, fact.name) for fact in fields(facts))
+    return tuple(outcome.error for outcome in outcomes if isinstance(outcome, Failed))

@@ -25,12 +25,13 @@ def region_targets(
 
     The clusters of a small region go to one exporter, which reads them together.
     """
-    small = len(clusters or ()) <= BATCH
-    for cluster in ("",) if clusters is None else clusters:
-        asked = {
-            name: value for name, value in (("context", context), ("region", region), ("cluster", cluster)) if value
-        }
-        exporter = _chosen(f"{context}/{region}" if small else cluster, exporters)
+    if clusters is None:
+        clusters = ("",)
+    is_small = len(clusters) <= BATCH
+    for cluster in clusters:
+        parameters = {"context": context, "region": region, "cluster": cluster}
+        asked = {name: value for name, value in parameters.items() if value}
+        exporter = _chosen(f"{context}/{region}" if is_small else cluster, exporters)
         labels = {"__metrics_path__": "/probe", "instance": "/".join(asked.values()), "exporter": exporter}
         yield TargetGroup((exporter,), labels | {f"__param_{name}": value for name, value in asked.items()})
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Grade
-from hsmctl.change.rules.operation import operations
+from hsmctl.change.rules.operation import Operation, operations
 from hsmctl.change.rules.plan import Effect
 from hsmctl.cluster.rules.audit_log import ALARMING, OPCODES, SESSIONS, SUCCESS, AuditEntry, MissingEntries, gaps
 
@@ -144,41 +144,52 @@ class Timeline:
     @property
     def unread(self) -> tuple[SourceRead, ...]:
         """The sources that were not read completely."""
-        return tuple(each for each in self.looked if not each.whole)
+        return tuple(read for read in self.looked if not read.whole)
 
 
 def timeline(
     cluster_id: str, since: datetime, until: datetime, happenings: Iterable[TimelineEvent], looked: Iterable[SourceRead]
 ) -> Timeline:
     """Sort the events by time, without duplicates; the same event on several HSMs becomes one."""
-    within = {each: None for each in happenings if since <= each.at <= until}
-    ordered = sorted(within, key=lambda each: (each.at, each.what != GAP, each.source))
+    within = dict.fromkeys(event for event in happenings if since <= event.at <= until)
+    ordered = sorted(within, key=_order_of_event)
     return Timeline(
         cluster_id=cluster_id,
         since=since,
         until=until,
         happenings=tuple(join_same_events(ordered)),
-        looked=tuple(sorted(looked, key=lambda each: (list(EventSource).index(each.source), each.name))),
+        looked=tuple(sorted(looked, key=_order_of_source)),
     )
+
+
+def _order_of_event(event: TimelineEvent) -> tuple[datetime, bool, str]:
+    """A gap comes before the entry that follows it, whose time it has."""
+    return event.at, event.what != GAP, event.source
+
+
+def _order_of_source(read: SourceRead) -> tuple[int, str]:
+    return list(EventSource).index(read.source), read.name
 
 
 def of_trail(event: CloudTrailEvent, cluster_id: str, source: EventSource) -> TimelineEvent:
     """Convert a CloudTrail event."""
     kinds = ("eni-", "sg-") if source is EventSource.NETWORK else ("hsm-", "backup-")
     about = sorted(name for name in event.mentions if name.startswith(kinds))
-    by = f", called by {event.invoked_by}" if event.invoked_by and not event.by_service else ""
+    says = f"{event.service}:{event.name}"
     if event.by_service:
-        by = f": {_SERVICE_EVENTS.get(event.name, 'service event')}"
-    alarming = event.name in _ALARMING_OPERATIONS or event.name.startswith(("Authorize", "Revoke"))
-    grave = bool(event.error) or (alarming and not event.by_service)
+        says += f": {_SERVICE_EVENTS.get(event.name, 'service event')}"
+    elif event.invoked_by:
+        says += f", called by {event.invoked_by}"
+    deletes_or_opens = event.name in _ALARMING_OPERATIONS or event.name.startswith(("Authorize", "Revoke"))
+    is_alarm = bool(event.error) or (deletes_or_opens and not event.by_service)
     return TimelineEvent(
         at=event.at,
         source=source,
         what=event.name,
-        says=f"{event.service}:{event.name}{by}",
+        says=says,
         who=event.who,
         on=tuple(about) or (cluster_id,),
-        weight=Importance.ALARM if grave else Importance.CHANGE,
+        weight=Importance.ALARM if is_alarm else Importance.CHANGE,
         failed=event.error,
         address=event.address,
         reference=event.event_id,
@@ -195,18 +206,23 @@ def of_stream(hsm_id: str, entries: Sequence[AuditEntry], now: datetime) -> Iter
 
 def join_same_events(ordered: Sequence[TimelineEvent]) -> Iterator[TimelineEvent]:
     """Join the entries of several HSMs about the same event at nearly the same time."""
-    waiting: dict[tuple[str, str, str, str], int] = {}
-    done: list[TimelineEvent] = []
-    for each in ordered:
-        key = (each.what, each.says, each.who, each.failed)
-        first = done[waiting[key]] if key in waiting and each.source is EventSource.AUDIT else None
-        if first is not None and each.at - first.at <= SAME_EVENT_SPAN and not set(each.on) & set(first.on):
-            done[waiting[key]] = replace(first, on=(*first.on, *each.on))
-            continue
-        if each.source is EventSource.AUDIT:
-            waiting[key] = len(done)
-        done.append(each)
-    return iter(done)
+    joined: list[TimelineEvent] = []
+    positions: dict[tuple[str, str, str, str], int] = {}
+    for event in ordered:
+        if event.source is EventSource.AUDIT:
+            kind = (event.what, event.says, event.who, event.failed)
+            position = positions.get(kind)
+            if position is not None and _is_echo(event, joined[position]):
+                joined[position] = replace(joined[position], on=(*joined[position].on, *event.on))
+                continue
+            positions[kind] = len(joined)
+        joined.append(event)
+    return iter(joined)
+
+
+def _is_echo(event: TimelineEvent, first: TimelineEvent) -> bool:
+    """Whether another HSM logged it soon enough to mean the same event."""
+    return event.at - first.at <= SAME_EVENT_SPAN and set(event.on).isdisjoint(first.on)
 
 
 def changes_by_others(events: Iterable[CloudTrailEvent], cluster_id: str, arn: str) -> tuple[CloudTrailEvent, ...]:
@@ -221,13 +237,19 @@ def is_about(event: CloudTrailEvent, cluster_id: str, events: Iterable[CloudTrai
     An event of the service may name a backup alone. Then the other events tell whose backup it is; if none does, it may
     be this cluster's.
     """
-    if event.read_only or cluster_id in event.mentions:
-        return not event.read_only
-    backups = {name for name in event.mentions if name.startswith("backup-")}
-    if not event.by_service or not backups or any(name.startswith("cluster-") for name in event.mentions):
+    if event.read_only:
         return False
-    owners = {name for each in events if backups & each.mentions for name in each.mentions if name[:8] == "cluster-"}
+    if cluster_id in event.mentions:
+        return True
+    backups = {name for name in event.mentions if name.startswith("backup-")}
+    if not event.by_service or not backups or _clusters_in(event):
+        return False
+    owners = {cluster for other in events if backups & other.mentions for cluster in _clusters_in(other)}
     return not owners or cluster_id in owners
+
+
+def _clusters_in(event: CloudTrailEvent) -> set[str]:
+    return {name for name in event.mentions if name.startswith("cluster-")}
 
 
 def _of_entry(hsm_id: str, entry: AuditEntry) -> TimelineEvent:
@@ -235,15 +257,18 @@ def _of_entry(hsm_id: str, entry: AuditEntry) -> TimelineEvent:
     weight = Importance.SESSION if entry.opcode in SESSIONS else Importance.CHANGE
     if failed or entry.opcode in ALARMING:
         weight = Importance.ALARM
-    keys = ", ".join(f"key {handle:#x}" for handle in entry.handles)
-    # Only entries about a user name a user: the one they are about or, for a login, the one who logs in.
-    about = f" {entry.user}" if entry.user and entry.opcode not in SESSIONS else ""
     says = OPCODES.get(entry.opcode, entry.opcode)
+    # Only entries about a user name a user: the one they are about or, for a login, the one who logs in.
+    if entry.user and entry.opcode not in SESSIONS:
+        says += f" {entry.user}"
+    if entry.handles:
+        keys = ", ".join(f"key {handle:#x}" for handle in entry.handles)
+        says += f" ({keys})"
     return TimelineEvent(
         at=entry.at,
         source=EventSource.AUDIT,
         what=entry.opcode,
-        says=f"{says}{about}{f' ({keys})' if keys else ''}",
+        says=says,
         who=entry.user if entry.opcode in SESSIONS else "",
         on=(hsm_id,),
         weight=weight,
@@ -269,24 +294,34 @@ def _of_gap(hsm_id: str, gap: MissingEntries, now: datetime) -> TimelineEvent:
 
 
 def of_journal(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Iterator[TimelineEvent]:
-    """What hsmctl did to a cluster from this machine: operations, ceremonies and holds."""
-    kept = [dict(record) for record in records]
-    ours = {each.operation_id: each for each in operations(kept) if each.target == cluster_id}
-    for record in kept:
+    """What hsmctl did to a cluster from this machine: operations, initializations and holds."""
+    entries = [dict(record) for record in records]
+    ours = {operation.operation_id: operation for operation in operations(entries) if operation.target == cluster_id}
+    for record in entries:
         operation = ours.get(str(record.get("operation", "")))
-        says = ""
         if operation is not None:
-            steps = {each.number: each.step for each in operation.steps}
-            step = steps.get(number) if isinstance(number := record.get("number"), int) else None
-            says = _record_text(record, operation.plan.title, "" if step is None else step.says)
-            if step is not None and step.effect is Effect.WAIT and record["kind"] == "step-done":
-                continue
+            if says := _operation_text(record, operation):
+                yield _of_record(record, says, cluster_id, operation.caller)
         elif record.get("cluster") == cluster_id:
-            says = str(record.get("what") or record.get("reason") or record["kind"])
-            if record["kind"] in ("hold-set", "hold-released"):
-                says = f"{record['kind'].replace('-', ' ')}: {says}"
-        if says:
-            yield _of_record(record, says, cluster_id, operation.caller if operation else "")
+            yield _of_record(record, _cluster_text(record), cluster_id, "")
+
+
+def _cluster_text(record: Mapping[str, Any]) -> str:
+    """Text for a record of an initialization or a hold."""
+    says = str(record.get("what") or record.get("reason") or record["kind"])
+    if record["kind"] in ("hold-set", "hold-released"):
+        return f"{record['kind'].replace('-', ' ')}: {says}"
+    return says
+
+
+def _operation_text(record: Mapping[str, Any], operation: Operation) -> str:
+    """Text for a record of an operation; empty for the end of a wait."""
+    step = next((journaled.step for journaled in operation.steps if journaled.number == record.get("number")), None)
+    if step is None:
+        return _record_text(record, operation.plan.title, "")
+    if step.effect is Effect.WAIT and record["kind"] == "step-done":
+        return ""
+    return _record_text(record, operation.plan.title, step.says)
 
 
 def _record_text(record: Mapping[str, Any], title: str, step: str) -> str:
@@ -318,7 +353,7 @@ def _of_record(record: Mapping[str, Any], says: str, cluster_id: str, caller: st
         source=EventSource.JOURNAL,
         what=str(record["kind"]),
         says=says,
-        who=f"{person} as {arn}" if person and arn else person or arn,
+        who=" as ".join(filter(None, (person, arn))),
         on=(cluster_id,),
         weight=Importance.ALARM if failed else Importance.CHANGE,
         failed=failed,

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from decimal import Decimal
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.text_format import clipped, counted, shell_word
+from hsmctl.base.fix import Fix
+from hsmctl.base.text_format import clipped, counted
 from hsmctl.change.rules.operation import Operation
 from hsmctl.cluster.rules.iam_policy import DRILL_TAG
 from hsmctl.status.rules.drill_leftovers import drill_of
-from hsmctl.status.rules.finding import StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, of_error, ranked
 from hsmctl.status.rules.status import ClusterStatus
 
 _LONGEST_DRILL = timedelta(hours=3)
@@ -22,85 +23,110 @@ _LONGEST_DRILL = timedelta(hours=3)
 
 
 class WorkState(StrEnum):
-    """Why work is unfinished."""
+    """Why work is unfinished; scripts read these words."""
 
     INTERRUPTED = "interrupted"
     LEFT_BEHIND = "left-behind"
     UNKNOWN = "unknown"
 
 
+_STATES = {Cause.INTERRUPTED: WorkState.INTERRUPTED, Cause.LEFT_BEHIND: WorkState.LEFT_BEHIND}
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnfinishedWork:
     """An interrupted operation, or the remains of a drill."""
 
-    about: str
-    """The id of the operation, or of the drill's temporary cluster."""
-    state: WorkState
-    says: str
-    fix: str
-    """The command that resumes or removes it."""
-    since: datetime | None = None
+    problem: Problem
+    """It is about the operation, or about the drill's temporary cluster; its fix resumes or removes that."""
     target: str = ""
     drill: str = ""
 
     @property
-    def severity(self) -> StatusSeverity:
-        """A warning, unless it could not be read."""
-        return StatusSeverity.UNKNOWN if self.state is WorkState.UNKNOWN else StatusSeverity.WARNING
+    def state(self) -> WorkState:
+        """Why it is unfinished."""
+        return _STATES.get(self.problem.cause, WorkState.UNKNOWN)
+
+    def in_context(self, options: str) -> UnfinishedWork:
+        """The same work, with the options that its command needs."""
+        return replace(self, problem=replace(self.problem, fix=self.problem.fix.in_context(options)))
 
 
 def of_interrupted(operation: Operation) -> UnfinishedWork:
     """An open operation that no process is running."""
-    name = operation.operation_id
-    return UnfinishedWork(
-        about=name,
-        state=WorkState.INTERRUPTED,
-        says=f"interrupted: {clipped(operation.plan.title)} (operation {name})",
-        fix=f"hsmctl operation resume {name}",
-        since=operation.updated_at,
-        target=operation.target,
-        drill=drill_of(operation),
+    problem = Problem(
+        topic=StatusTopic.OPERATION,
+        severity=StatusSeverity.WARNING,
+        cause=Cause.INTERRUPTED,
+        brief="interrupted",
+        says=f"interrupted: {clipped(operation.plan.title)} (operation {operation.operation_id})",
+        about=operation.operation_id,
+        at=operation.updated_at,
+        fix=Fix.run("operation", "resume", operation.operation_id),
     )
+    return UnfinishedWork(problem=problem, target=operation.target, drill=drill_of(operation))
 
 
 def of_remains(cluster_id: str, drill: str, cluster: Cluster | None, since: datetime | None) -> UnfinishedWork:
     """A temporary cluster whose drill has ended; `cluster` is None if only its backups are left."""
     if cluster is None or cluster.state is ClusterState.DELETED:
         says = f"a drill left backups of its temporary cluster {cluster_id}; they contain all your keys"
+    elif cluster.hsms:
+        hsms = counted(len(cluster.hsms), "HSM")
+        says = f"a drill left {hsms}, {hsm_cost(None)}, in its temporary cluster {cluster_id}"
     else:
-        hsms = f"{counted(len(cluster.hsms), 'HSM')}, {hsm_cost(None)}, in " if cluster.hsms else ""
-        says = f"a drill left {hsms}its temporary cluster {cluster_id}"
-    fix = f"hsmctl recovery clean {shell_word(cluster_id)}"
-    return UnfinishedWork(about=cluster_id, state=WorkState.LEFT_BEHIND, says=says, fix=fix, since=since, drill=drill)
+        says = f"a drill left its temporary cluster {cluster_id}"
+    problem = Problem(
+        topic=StatusTopic.OPERATION,
+        severity=StatusSeverity.WARNING,
+        cause=Cause.LEFT_BEHIND,
+        brief="left behind",
+        says=says,
+        about=cluster_id,
+        at=since,
+        fix=Fix.run("recovery", "clean", cluster_id),
+    )
+    return UnfinishedWork(problem=problem, drill=drill)
 
 
-def of_error(about: str, error: HsmctlError) -> UnfinishedWork:
+def of_unread_work(about: str, error: HsmctlError) -> UnfinishedWork:
     """Says that a kind of unfinished work could not be read."""
-    return UnfinishedWork(about=about, state=WorkState.UNKNOWN, says=f"{about}: {error}", fix=error.hint)
+    return UnfinishedWork(problem=of_error(StatusTopic.OPERATION, about, error))
 
 
 def named_by(statuses: Iterable[ClusterStatus]) -> set[str]:
-    """The operations that the findings of these clusters name."""
-    return {each.about for status in statuses for each in status.problems if each.topic is StatusTopic.OPERATION}
+    """The operations that the problems of these clusters name."""
+    problems = (problem for status in statuses for problem in status.problems)
+    return {problem.about for problem in problems if problem.topic is StatusTopic.OPERATION}
 
 
-def beside(statuses: Sequence[ClusterStatus], work: Sequence[UnfinishedWork]) -> Iterator[UnfinishedWork]:
-    """The work that no finding of these clusters names, and old temporary clusters of drills of other machines."""
+def beside(statuses: Sequence[ClusterStatus], all_work: Sequence[UnfinishedWork]) -> Iterator[UnfinishedWork]:
+    """The work that no problem of these clusters names, and old temporary clusters of drills of other machines."""
     named = named_by(statuses)
-    yield from (each for each in work if each.about not in named)
-    drills = {"", *(each.drill for each in work)}
+    yield from (work for work in all_work if work.problem.about not in named)
+    own_drills = {work.drill for work in all_work}
     for status in statuses:
-        cluster, drill = status.cluster, status.cluster.tags.get(DRILL_TAG, "")
-        if drill in drills or not (status.facts and cluster.created and cluster.source_backup_id):
-            continue
-        if status.facts.at - cluster.created > _LONGEST_DRILL and cluster.state is not ClusterState.DELETED:
+        cluster = status.cluster
+        drill = cluster.tags.get(DRILL_TAG, "")
+        if drill and drill not in own_drills and status.facts and _outlived_its_drill(cluster, status.facts.at):
             yield of_remains(cluster.cluster_id, drill, cluster, cluster.created)
 
 
-def once_each(work: Iterable[UnfinishedWork], seen: set[str]) -> tuple[UnfinishedWork, ...]:
+def work_problems(statuses: Sequence[ClusterStatus], all_work: Sequence[UnfinishedWork]) -> tuple[Problem, ...]:
+    """The problems of all unfinished work, including that which the status of a cluster names too."""
+    return ranked(work.problem for work in (*all_work, *beside(statuses, all_work)))
+
+
+def _outlived_its_drill(cluster: Cluster, now: datetime) -> bool:
+    if cluster.created is None or not cluster.source_backup_id or cluster.state is ClusterState.DELETED:
+        return False
+    return now - cluster.created > _LONGEST_DRILL
+
+
+def once_each(all_work: Iterable[UnfinishedWork], seen: set[str]) -> tuple[UnfinishedWork, ...]:
     """The work that is not in `seen`, to which it is added: all regions show the operations on tokens and hosts."""
-    new = tuple(each for each in work if each.state is WorkState.UNKNOWN or each.about not in seen)
-    seen.update(each.about for each in new)
+    new = tuple(work for work in all_work if work.state is WorkState.UNKNOWN or work.problem.about not in seen)
+    seen.update(work.problem.about for work in new)
     return new
 
 

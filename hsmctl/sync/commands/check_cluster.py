@@ -9,7 +9,7 @@ from datetime import datetime
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.fanout import within
-from hsmctl.base.marks import VERDICTS, Mark
+from hsmctl.base.fix import Fix
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.text_format import counted
 from hsmctl.cli.session import Session
@@ -19,26 +19,14 @@ from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.sync.check_sources import compares_tokens, has_evidence
 from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.rules.cluster_evidence import Clue, CoverageFinding, EvidenceLevel, EvidenceSeverity, NextStep, minute
-from hsmctl.sync.rules.cluster_verdict import ComparedItem, CoverageReport, CoverageVerdict, HsmCounts
+from hsmctl.sync.rules.cluster_verdict import ComparedItem, CoverageReport, HsmCounts
+from hsmctl.sync.rules.comparison import SyncVerdict
 
 LAB_NODE = "lab-node"
 MOST_SECONDS = 180.0
 """The time limit if none is typed."""
 _EXPLAINED = 3
 """How many findings are shown with their evidence and steps, unless the output is wide."""
-EVIDENCE_MARKS = {
-    EvidenceSeverity.DRIFT: Mark.BAD,
-    EvidenceSeverity.ATTRIBUTES: Mark.ATTRIBUTES,
-    EvidenceSeverity.UNSEEN: Mark.UNREADABLE,
-    EvidenceSeverity.NOTE: Mark.ATTENTION,
-}
-_LEVELS = {
-    CoverageVerdict.NOT_IN_SYNC: Level.CRITICAL,
-    CoverageVerdict.ATTRIBUTES_DIFFER: Level.WARNING,
-    CoverageVerdict.INCOMPLETE: Level.WARNING,
-    CoverageVerdict.UNKNOWN: Level.UNKNOWN,
-    CoverageVerdict.NO_DIFFERENCE_SEEN: Level.OK,
-}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -229,7 +217,7 @@ def coverage_document(report: CoverageReport, levels: frozenset[EvidenceLevel], 
 
 def _row(finding: CoverageFinding, options: str) -> EvidenceRow:
     def in_context(command: str) -> str:
-        return f"{command} {options}".strip() if command.startswith("hsmctl ") else command
+        return str(Fix.of_hint(command).in_context(options))
 
     return EvidenceRow(
         kind=finding.kind,
@@ -255,13 +243,13 @@ def _row(finding: CoverageFinding, options: str) -> EvidenceRow:
 
 def coverage_lines(found: Coverage, page: Page) -> Iterator[str]:
     """The result as text."""
-    if found.verdict == CoverageVerdict.NO_DIFFERENCE_SEEN:
-        yield f"{VERDICTS[found.verdict].glyph} {found.says}. {found.not_checked or ''}".strip()
+    if found.verdict == SyncVerdict.NO_DIFFERENCE_SEEN:
+        yield f"{SyncVerdict(found.verdict).mark.glyph} {found.says}. {found.not_checked or ''}".strip()
     for number, row in enumerate(found.findings):
-        yield f"{EVIDENCE_MARKS[EvidenceSeverity(row.severity)].glyph} {row.headline}"
+        yield f"{EvidenceSeverity(row.severity).mark.glyph} {row.headline}"
         if page.wide or (number < _EXPLAINED and row.severity != EvidenceSeverity.NOTE):
             yield from _explanation(row)
-    if found.verdict != CoverageVerdict.NO_DIFFERENCE_SEEN:
+    if found.verdict != SyncVerdict.NO_DIFFERENCE_SEEN:
         yield ""
         more = " -o wide explains every problem." if found.findings[_EXPLAINED:] and not page.wide else ""
         yield f"{found.verdict.capitalize()}. {found.checked}{more}"
@@ -316,7 +304,7 @@ def coverage_check(found: Coverage) -> Check:
     figures = {"active": found.active, "findings": len(found.findings)}
     figures |= {} if found.keys is None else {"keys": found.keys}
     says = f"{found.verdict}: {named}" if named else f"{found.says}. {found.checked}"
-    return Check(level=_LEVELS[CoverageVerdict(found.verdict)], says=says, figures=figures, cases=cases)
+    return Check(level=SyncVerdict(found.verdict).level, says=says, figures=figures, cases=cases)
 
 
 COVERAGE: View[Coverage] = View(

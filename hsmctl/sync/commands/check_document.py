@@ -8,7 +8,7 @@ from datetime import datetime
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
-from hsmctl.base.marks import CELLS, VERDICTS, Mark, Tone
+from hsmctl.base.marks import CELLS, Mark, Tone
 from hsmctl.base.text_format import brief, counted, counted_of, instant, user_names
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, Check, Level, Page, View
@@ -290,16 +290,6 @@ def _unproven(row: ComparedKey) -> UnprovenRow:
     )
 
 
-_LEVELS: Mapping[str, Level] = {
-    SyncVerdict.NOT_IN_SYNC: Level.CRITICAL,
-    SyncVerdict.ATTRIBUTES_DIFFER: Level.WARNING,
-    SyncVerdict.INCOMPLETE: Level.WARNING,
-    SyncVerdict.UNKNOWN: Level.UNKNOWN,
-    SyncVerdict.NO_DIFFERENCE_SEEN: Level.OK,
-    SyncVerdict.IN_SYNC: Level.OK,
-}
-
-
 def progress(reading: Reading) -> str:
     """The result of reading one replica, printed while the check runs."""
     row = replica_row(reading)
@@ -315,7 +305,7 @@ def _lines(report: SyncReport, page: Page) -> Iterator[str]:
 
 
 def _comparison_lines(report: SyncReport, page: Page) -> Iterator[str]:
-    mark = VERDICTS[SyncVerdict(report.verdict)]
+    mark = SyncVerdict(report.verdict).mark
     if mark.tone is Tone.GOOD and report.exit != ExitCode.OK:
         mark = Mark.BAD if report.exit == ExitCode.NO else Mark.UNREADABLE
     yield f"{mark.glyph} {report.says}"
@@ -446,7 +436,9 @@ def _instead(cell: Cell, row: DifferenceRow) -> str:
 def _check(report: SyncReport) -> Check:
     demanded = {1: Level.CRITICAL, 6: Level.WARNING}.get(report.exit, Level.OK)
     failed = report.scarce or (report.baseline and (report.baseline.gone or report.baseline.changed))
-    level = max(_LEVELS[report.verdict], demanded) if failed else _LEVELS[report.verdict] or demanded
+    level = (
+        max(SyncVerdict(report.verdict).level, demanded) if failed else SyncVerdict(report.verdict).level or demanded
+    )
     named = [f"{_name(row)} {'; '.join(_found(row))}" for row in report.differences[:_NAMED]]
     more = [f"{len(report.differences) - _NAMED} more"] if len(report.differences) > _NAMED else []
     unreadable = sum(row.keys is None for row in report.replicas)

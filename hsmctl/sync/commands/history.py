@@ -10,7 +10,7 @@ from statistics import median
 import click
 
 from hsmctl.base.errors import Conflict
-from hsmctl.base.marks import VERDICTS, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted, instant
 from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
@@ -18,6 +18,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import PastCheck
+from hsmctl.sync.rules.comparison import SyncVerdict
 from hsmctl.sync.rules.history import Summary, sparks, summary
 
 _NAMED = 10
@@ -161,7 +162,7 @@ _PLAIN = {"no difference seen": "no differences"}
 
 def _history_lines(rows: Sequence[CheckRow], page: Page) -> list[str]:
     columns: tuple[Column[CheckRow], ...] = (
-        Column(title="", cell=lambda row: VERDICTS[row.verdict].glyph),
+        Column(title="", cell=lambda row: SyncVerdict(row.verdict).mark.glyph),
         Column(title="TIME", cell=lambda row: instant(row.at)),
         Column(title="SCOPE", cell=lambda row: row.scope, shrinks=True),
         Column(title="KEYS", cell=lambda row: f"{row.keys:,}", right=True),

@@ -13,7 +13,7 @@ from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.commands.check_cluster import MOST_SECONDS, coverage_document
 from hsmctl.sync.commands.check_document import SyncReport
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import CoverageReport, CoverageVerdict
+from hsmctl.sync.rules.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.comparison import SyncVerdict
 
 _LEVELS = frozenset(EvidenceLevel)
@@ -82,9 +82,9 @@ def _clusters(session: Session, cluster: str | None) -> tuple[Cluster, ...]:
 
 def _verdict(comparison: SyncVerdict, clusters: TokenClusters) -> SyncVerdict:
     verdicts = {report.verdict for report in clusters.reports}
-    if comparison is SyncVerdict.NOT_IN_SYNC or CoverageVerdict.NOT_IN_SYNC in verdicts:
+    if comparison is SyncVerdict.NOT_IN_SYNC or SyncVerdict.NOT_IN_SYNC in verdicts:
         return SyncVerdict.NOT_IN_SYNC
-    if CoverageVerdict.ATTRIBUTES_DIFFER in verdicts:
+    if SyncVerdict.ATTRIBUTES_DIFFER in verdicts:
         return SyncVerdict.ATTRIBUTES_DIFFER
     passed = comparison in (SyncVerdict.IN_SYNC, SyncVerdict.NO_DIFFERENCE_SEEN)
     if passed and clusters.exit_code(ExitCode.OK) is not ExitCode.OK:

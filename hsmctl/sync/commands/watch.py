@@ -12,7 +12,7 @@ import click
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.fanout import within
-from hsmctl.base.marks import CELLS, VERDICTS, Mark
+from hsmctl.base.marks import CELLS, Mark
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import instant
 from hsmctl.cli.output import Format
@@ -24,7 +24,6 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.commands.check_cluster import (
-    EVIDENCE_MARKS,
     LAB_NODE,
     EvidenceOptions,
     find_cluster,
@@ -35,8 +34,8 @@ from hsmctl.sync.commands.run_check import checked
 from hsmctl.sync.commands.token_clusters import TokenClusters, check_token_clusters
 from hsmctl.sync.rules.changes import FINE, SyncChange, SyncChangeKind, changes
 from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceLevel, EvidenceSeverity
-from hsmctl.sync.rules.cluster_verdict import CoverageReport, CoverageVerdict
-from hsmctl.sync.rules.comparison import Report
+from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.comparison import Report, SyncVerdict
 
 
 def cluster_checks(
@@ -72,7 +71,7 @@ def _changes(before: CoverageReport | None, after: CoverageReport) -> Iterator[S
                 subject=" ".join(place[:2]),
                 before=gone.severity if gone else FINE,
                 after=found.severity if found else FINE,
-                says=", next: ".join(filter(None, (found.sentence, found.next_command))) if found else "",
+                says=", next: ".join(filter(None, (found.sentence, str(found.fix)))) if found else "",
             )
 
 
@@ -112,7 +111,7 @@ def _round_changes(before: TokenRound | None, after: TokenRound) -> tuple[SyncCh
     error = after.clusters.error
     if error and str(error) != str(earlier.error):
         says = f"unknown: the cluster's own evidence was not read: {error}"
-        unknown = CoverageVerdict.UNKNOWN
+        unknown = SyncVerdict.UNKNOWN
         news.append(SyncChange(kind=SyncChangeKind.VERDICT, subject="clusters", before=None, after=unknown, says=says))
     return tuple(news)
 
@@ -270,9 +269,9 @@ def _lines(rows: Sequence[ChangeRow], page: Page) -> list[str]:
 
 def _mark(row: ChangeRow) -> Mark:
     if row.kind == SyncChangeKind.VERDICT:
-        return VERDICTS[row.after]
+        return SyncVerdict(row.after).mark
     if row.kind == SyncChangeKind.FINDING and row.after in tuple(EvidenceSeverity):
-        return EVIDENCE_MARKS[EvidenceSeverity(row.after)]
+        return EvidenceSeverity(row.after).mark
     return CELLS.get(row.after, Mark.ATTENTION if row.after in ("absent", "not seen", "not checked") else Mark.REPORTED)
 
 

@@ -12,9 +12,13 @@ from dataclasses import KW_ONLY, dataclass, field, replace
 from datetime import UTC, datetime
 from enum import StrEnum
 
+from hsmctl.aws.cluster import Hsm
 from hsmctl.aws.metrics import Samples
-from hsmctl.base.errors import HsmctlError
+from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.evidence import Grade
+from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.marks import Mark
+from hsmctl.base.scale import Level, Scale
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, QuorumValues
@@ -62,13 +66,13 @@ class EvidenceKind(StrEnum):
     COUNT = "count"
 
 
-class EvidenceSeverity(StrEnum):
+class EvidenceSeverity(Scale):
     """How serious a finding is, worst first."""
 
-    DRIFT = "drift"
-    ATTRIBUTES = "attributes"
-    UNSEEN = "unseen"
-    NOTE = "note"
+    DRIFT = "drift", Mark.BAD, Level.CRITICAL, ExitCode.NO
+    ATTRIBUTES = "attributes", Mark.ATTRIBUTES, Level.WARNING, ExitCode.NO
+    UNSEEN = "unseen", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.PARTIAL
+    NOTE = "note", Mark.ATTENTION, Level.WARNING
 
 
 class Certainty(StrEnum):
@@ -161,14 +165,27 @@ class CoverageFinding:
         return self.kind, self.name, self.references[0] if self.references else self.listed_by
 
     @property
-    def next_command(self) -> str:
+    def troubles(self) -> tuple[str, ...]:
+        """For a user, the words of `Trouble` that apply."""
+        return tuple(self.says.split(", ")) if self.kind is EvidenceKind.USER else ()
+
+    @property
+    def fix(self) -> Fix:
         """The command of the first step that is not done."""
-        return next((each.command for each in self.steps if each.command and not each.done), self.repair)
+        return first_open_step(self.steps) or Fix.of_hint(self.repair)
 
     def with_hold(self, *, held: bool) -> CoverageFinding:
         """The finding with its step that sets a hold marked as done or not."""
         steps = (replace(each, done=held) if each.action is StepAction.HOLD else each for each in self.steps)
         return replace(self, steps=tuple(steps))
+
+
+def first_open_step(steps: Sequence[NextStep]) -> Fix:
+    """The first step that has a command and is not done."""
+    for step in steps:
+        if step.command and not step.done:
+            return Fix(command=step.command, title=step.title)
+    return NO_FIX
 
 
 def some_hsms(hsm_ids: Sequence[str]) -> str:
@@ -208,6 +225,10 @@ class ClusterEvidence:
     lasting: frozenset[str] = frozenset()
     """The metrics in which two HSMs differed throughout the last 15 minutes."""
     host: str = ""
+    hsms: tuple[Hsm, ...] = ()
+    """All HSMs as AWS describes them."""
+    configured: tuple[str, ...] | None = None
+    """The addresses that the configuration of the client host names."""
     connected: int | None = None
     users: tuple[HsmUser, ...] | None = None
     anchors: tuple[Anchor, ...] | None = None

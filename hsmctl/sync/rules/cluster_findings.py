@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from hsmctl.base.errors import PinRefused
+from hsmctl.base.errors import LoginBlocked, PinRefused
 from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import shell_word
 from hsmctl.cluster.rules.audit_log import missed
@@ -71,7 +71,7 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             headline=f"Could not log in as {user}: {error.why or error.what}",
             effect="Its keys were not checked.",
         )
-        if isinstance(error, PinRefused) or "login reset" in error.hint:
+        if isinstance(error, PinRefused | LoginBlocked):
             says = "If the configured password is correct, it differs on at least one HSM."
             change = f"hsmctl user change-password {name} --cluster {cluster}"
             steps = (

@@ -5,10 +5,9 @@ A known error counts more than missing evidence. Reported evidence alone never l
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from enum import StrEnum
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import ExitCode
@@ -22,27 +21,11 @@ from hsmctl.sync.rules.cluster_evidence import (
     EvidenceSeverity,
 )
 from hsmctl.sync.rules.cluster_findings import cluster_findings
+from hsmctl.sync.rules.comparison import SyncVerdict
 from hsmctl.sync.rules.count_gaps import gap_series
 from hsmctl.token.rules.hsm_limits import limits
 
-
-class CoverageVerdict(StrEnum):
-    """The verdict on a real cluster. The words are those of the comparison of replicas; scripts read them."""
-
-    NOT_IN_SYNC = "not in sync"
-    ATTRIBUTES_DIFFER = "attributes differ"
-    INCOMPLETE = "incomplete"
-    UNKNOWN = "unknown"
-    NO_DIFFERENCE_SEEN = "no difference seen"
-
-
-_EXITS: Mapping[CoverageVerdict, ExitCode] = {
-    CoverageVerdict.NOT_IN_SYNC: ExitCode.NO,
-    CoverageVerdict.ATTRIBUTES_DIFFER: ExitCode.NO,
-    CoverageVerdict.INCOMPLETE: ExitCode.PARTIAL,
-    CoverageVerdict.UNKNOWN: ExitCode.UNKNOWN,
-    CoverageVerdict.NO_DIFFERENCE_SEEN: ExitCode.OK,
-}
+CoverageVerdict = SyncVerdict
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +59,7 @@ class CoverageReport:
 
     evidence: ClusterEvidence
     findings: tuple[CoverageFinding, ...]
-    verdict: CoverageVerdict
+    verdict: SyncVerdict
     scope: str
     """How much the check could see, in one line."""
     full_scope: bool
@@ -84,7 +67,7 @@ class CoverageReport:
     @property
     def exit_code(self) -> ExitCode:
         """The verdict as an exit code."""
-        return _EXITS[self.verdict]
+        return self.verdict.exit_code
 
     @property
     def problems(self) -> tuple[CoverageFinding, ...]:
@@ -206,15 +189,15 @@ def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
     return "; ".join(parts), complete and (evidence.connected or 0) >= len(evidence.active)
 
 
-def _verdict(evidence: ClusterEvidence, findings: Sequence[CoverageFinding]) -> CoverageVerdict:
+def _verdict(evidence: ClusterEvidence, findings: Sequence[CoverageFinding]) -> SyncVerdict:
     """The verdict word. A known error counts more than missing evidence."""
     worst = {finding.severity for finding in findings}
     if EvidenceSeverity.DRIFT in worst:
-        return CoverageVerdict.NOT_IN_SYNC
+        return SyncVerdict.NOT_IN_SYNC
     if EvidenceSeverity.ATTRIBUTES in worst:
-        return CoverageVerdict.ATTRIBUTES_DIFFER
+        return SyncVerdict.ATTRIBUTES_DIFFER
     if evidence.users is None and evidence.keys is None and (evidence.failures or not evidence.active):
-        return CoverageVerdict.UNKNOWN
+        return SyncVerdict.UNKNOWN
     if EvidenceSeverity.UNSEEN in worst:
-        return CoverageVerdict.INCOMPLETE
-    return CoverageVerdict.NO_DIFFERENCE_SEEN
+        return SyncVerdict.INCOMPLETE
+    return SyncVerdict.NO_DIFFERENCE_SEEN

@@ -14,12 +14,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
-from enum import StrEnum
 from itertools import filterfalse, pairwise
 from operator import attrgetter
 
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.marks import Mark
+from hsmctl.base.scale import Level, OpenScale
 from hsmctl.base.text_format import counted
 from hsmctl.state.rules.past_check import Cell as Cell
 from hsmctl.sync.rules.compared_key import ERRORS as ERRORS
@@ -74,25 +75,15 @@ def _unequal(one: Mapping[Identity, Key], other: Mapping[Identity, Key]) -> set[
     return {identity for identity, _ in one.items() ^ other.items()}
 
 
-class SyncVerdict(StrEnum):
-    """The verdict of a check. Scripts read these words."""
+class SyncVerdict(OpenScale):
+    """The verdict of a check, worst first. Scripts read these words; only a comparison can find `in sync`."""
 
-    NOT_IN_SYNC = "not in sync"
-    ATTRIBUTES_DIFFER = "attributes differ"
-    INCOMPLETE = "incomplete"
-    UNKNOWN = "unknown"
-    NO_DIFFERENCE_SEEN = "no difference seen"
-    IN_SYNC = "in sync"
-
-
-_EXITS: Mapping[SyncVerdict, ExitCode] = {
-    SyncVerdict.NOT_IN_SYNC: ExitCode.NO,
-    SyncVerdict.ATTRIBUTES_DIFFER: ExitCode.NO,
-    SyncVerdict.INCOMPLETE: ExitCode.PARTIAL,
-    SyncVerdict.UNKNOWN: ExitCode.UNKNOWN,
-    SyncVerdict.NO_DIFFERENCE_SEEN: ExitCode.OK,
-    SyncVerdict.IN_SYNC: ExitCode.OK,
-}
+    NOT_IN_SYNC = "not in sync", Mark.BAD, Level.CRITICAL, ExitCode.NO
+    ATTRIBUTES_DIFFER = "attributes differ", Mark.ATTRIBUTES, Level.WARNING, ExitCode.NO
+    INCOMPLETE = "incomplete", Mark.UNREADABLE, Level.WARNING, ExitCode.PARTIAL
+    UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.UNKNOWN
+    NO_DIFFERENCE_SEEN = "no difference seen", Mark.REPORTED
+    IN_SYNC = "in sync", Mark.PROVED
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -132,7 +123,7 @@ class Report:
         """The verdict as an exit code; DENIED if every replica refused the login."""
         if self.verdict is SyncVerdict.UNKNOWN and self.readings and all(map(_refused, self.readings)):
             return ExitCode.DENIED
-        return _EXITS[self.verdict]
+        return self.verdict.exit_code
 
     @property
     def differences(self) -> tuple[ComparedKey, ...]:

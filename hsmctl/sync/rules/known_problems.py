@@ -9,8 +9,9 @@ from datetime import datetime, timedelta
 
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.json_encoding import encoded
+from hsmctl.cluster.rules.client_addresses import address_problems, refusal
 from hsmctl.host.rules.client_check import ClientFinding
-from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS, KnownProblem
+from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS, KnownProblem, addresses_of
 from hsmctl.sync.rules.cluster_evidence import (
     ClusterEvidence,
     CoverageFinding,
@@ -49,7 +50,13 @@ def login_of(user: str) -> str:
 
 def of_client(host: str, findings: Sequence[ClientFinding]) -> Seen:
     """What a check of a client host says about it."""
-    return {f"{CLIENT} {host}": [f"client {host}: {each.says}" for each in findings if each.level is FindingLevel.BAD]}
+    failures = [f"client {host}: {finding.says}" for finding in findings if finding.level is FindingLevel.BAD]
+    seen = {f"{CLIENT} {host}": failures}
+    for finding in findings:
+        if (finding.component, finding.what) == ("cli", "addresses"):
+            is_outdated = finding.level is FindingLevel.WARN
+            seen[addresses_of(host)] = [refusal(host, finding.says)] if is_outdated else []
+    return seen
 
 
 def seen_in(report: CoverageReport) -> Seen:
@@ -64,7 +71,17 @@ def seen_in(report: CoverageReport) -> Seen:
     }
     for each in filter(is_kept, report.findings):
         seen.setdefault(subject_of(each), []).append(each)
-    return seen
+    return {**seen, **addresses_seen(evidence)}
+
+
+def addresses_seen(evidence: ClusterEvidence) -> dict[str, list[str]]:
+    """What a check can say about the addresses of its client host. One that misses HSMs has a finding already."""
+    if evidence.configured is None:
+        return {}
+    problems = address_problems(evidence.host, evidence.hsms, evidence.configured)
+    if problems and (evidence.connected or 0) < len(evidence.active):
+        return {}
+    return {addresses_of(evidence.host): problems}
 
 
 def is_kept(finding: CoverageFinding) -> bool:
@@ -132,7 +149,7 @@ def _by_identity(known: Sequence[KnownProblem]) -> Mapping[object, CoverageFindi
 def _dated(finding: CoverageFinding, known: Mapping[object, CoverageFinding], now: datetime) -> CoverageFinding:
     """The finding with its first time. A command that only lists users keeps the HSM that a check has named."""
     earlier = known.get(finding.identity, finding)
-    if finding.kind is EvidenceKind.USER and finding.says == earlier.says and not finding.clues[1:]:
+    if finding.troubles and finding.troubles == earlier.troubles and len(finding.clues) <= 1:
         finding = replace(earlier, effect=finding.effect)
     return replace(finding, since=min(finding.since or now, earlier.since or now))
 

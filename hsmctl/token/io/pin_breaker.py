@@ -22,7 +22,7 @@ from urllib.parse import quote, unquote
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.documents import json_document, reading_fault
-from hsmctl.base.errors import Conflict, Denied, PinRefused, Unreachable
+from hsmctl.base.errors import Conflict, Denied, LoginBlocked, PinRefused, Unreachable
 from hsmctl.base.private_files import private_folder, set_aside, write_private
 from hsmctl.base.text_format import instant, shell_word
 from hsmctl.token.login import Login, RefusedLogin
@@ -140,7 +140,7 @@ class FileBreaker:
         for known in self.refused():
             if _Attempt(known.cluster_or_token, known.user, known.fingerprint) == attempt:
                 login.password.was_refused = True
-                raise Denied(
+                raise LoginBlocked(
                     f"user {known.user}",
                     f"this PIN was rejected at {instant(known.at)} by {known.replica}; hsmctl does not retry it, "
                     "to avoid a lockout",

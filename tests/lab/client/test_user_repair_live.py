@@ -34,7 +34,7 @@ from hsmctl.host.rules.user import Role
 from hsmctl.lab_client.values import LabFault, LabOptions
 from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import CoverageVerdict
+from hsmctl.sync.rules.comparison import SyncVerdict
 from hsmctl.token.rules.key import KeyKind
 
 ZONES = ("us-east-1a", "us-east-1b")
@@ -68,7 +68,7 @@ class RealLab:
         assert plan.unmet == ()
         assert list(self.hsmctl.operations.apply(plan, playbook_of(self.hsmctl, plan.noun)))
 
-    def verdict(self) -> CoverageVerdict:
+    def verdict(self) -> SyncVerdict:
         return self.hsmctl.use(ClusterChecks).check(self.live.cluster(), LEVELS, "app1").verdict
 
     def checked(self, via: str) -> str:
@@ -134,7 +134,7 @@ def test_a_user_is_made_on_every_node(lab: RealLab) -> None:
     cluster = lab.live.cluster()
     lab.carry_out(lab.hsmctl.use(UserAccounts).plan_create(cluster, lab.way, "alice", Role.CRYPTO_USER))
     assert lab.on_nodes("alice") == [("crypto-user", 0, False)] * 2
-    assert lab.verdict() is CoverageVerdict.NO_DIFFERENCE_SEEN
+    assert lab.verdict() is SyncVerdict.NO_DIFFERENCE_SEEN
 
 
 @pytest.mark.parametrize("fault", ["user-locked", "user-role", "user-mfa"])
@@ -143,19 +143,19 @@ def test_drift_is_reported_and_repaired_and_the_nodes_agree(lab: RealLab, fault:
     before = lab.on_nodes("ops_cu")
     injected = lab.live.program.inject(LabFault(name=fault, hsm=hsm, user="ops_cu"), None)
     assert lab.on_nodes("ops_cu") != before
-    assert lab.verdict() is CoverageVerdict.NOT_IN_SYNC
+    assert lab.verdict() is SyncVerdict.NOT_IN_SYNC
     lab.carry_out(lab.hsmctl.use(UserAccounts).plan_repair(lab.live.cluster(), lab.way, "ops_cu", Role.CRYPTO_USER))
     lab.live.program.clear(injected.fault_id)
-    assert lab.verdict() is CoverageVerdict.NO_DIFFERENCE_SEEN
+    assert lab.verdict() is SyncVerdict.NO_DIFFERENCE_SEEN
     assert lab.on_nodes("ops_cu") == [("crypto-user", 0, False)] * 2
 
 
 def test_a_registration_that_differs_is_mended_by_registering_again(lab: RealLab, tmp_path: Path) -> None:
     cluster, hsm = lab.live.cluster(), lab.live.hsms()[0].hsm_id
     injected = lab.live.program.inject(LabFault(name="user-quorum", hsm=hsm, user="admin"), None)
-    assert lab.verdict() is CoverageVerdict.NOT_IN_SYNC
+    assert lab.verdict() is SyncVerdict.NOT_IN_SYNC
     lab.carry_out(lab.hsmctl.use(Quorums).plan_register(cluster, lab.way, str(write_key(tmp_path / "admin.pem"))))
-    assert lab.verdict() is CoverageVerdict.NO_DIFFERENCE_SEEN
+    assert lab.verdict() is SyncVerdict.NO_DIFFERENCE_SEEN
     lab.live.program.clear(injected.fault_id)
 
 
@@ -170,9 +170,9 @@ def test_policies_that_differ_are_reported_and_repaired(lab: RealLab, tmp_path: 
     }
     for fault, repair in repairs.items():
         injected = lab.live.program.inject(LabFault(name=fault, hsm=hsm), None)
-        assert lab.verdict() is CoverageVerdict.NOT_IN_SYNC, fault
+        assert lab.verdict() is SyncVerdict.NOT_IN_SYNC, fault
         lab.carry_out(repair())
-        assert lab.verdict() is CoverageVerdict.NO_DIFFERENCE_SEEN, fault
+        assert lab.verdict() is SyncVerdict.NO_DIFFERENCE_SEEN, fault
         lab.live.program.clear(injected.fault_id)
 
 
@@ -181,9 +181,9 @@ def test_an_outdated_client_configuration_is_found_before_any_change(lab: RealLa
     injected = lab.live.program.inject(LabFault(name="client-stale", hsm=lab.live.hsms()[0].hsm_id), None)
     plan = lab.hsmctl.use(UserAccounts).plan_create(cluster, lab.way, "bob", Role.CRYPTO_USER)
     assert {each.key for each in plan.unmet} == {"every-hsm-connected", "addresses-configured"}
-    assert lab.verdict() is CoverageVerdict.INCOMPLETE
+    assert lab.verdict() is SyncVerdict.INCOMPLETE
     lab.carry_out(client.plan_configure(cluster, "app1"))
-    assert lab.verdict() is CoverageVerdict.NO_DIFFERENCE_SEEN
+    assert lab.verdict() is SyncVerdict.NO_DIFFERENCE_SEEN
     lab.live.program.clear(injected.fault_id)
 
 

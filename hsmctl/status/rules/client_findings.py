@@ -1,0 +1,122 @@
+"""Findings about clients: their paths in the AWS configuration, their last probes and their own configuration."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import datetime
+
+from hsmctl.base.evidence import Grade, Ok
+from hsmctl.base.fix import Fix
+from hsmctl.host.rules.probe import LOCAL
+from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.past_probe import PastProbe, past_probes
+from hsmctl.state.rules.past_check import ADDRESSES
+from hsmctl.status.rules.facts import ClientReach, Facts
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.sync.rules.cluster_evidence import some_hsms
+from hsmctl.sync.rules.known_problems import RECENT, addresses_seen, to_store
+
+
+def of_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
+    """Whether the AWS configuration lets clients reach the HSMs; no connection is made."""
+    for client, word in reach.verdicts.items():
+        verdict = NetVerdict(word)
+        says = f"{_path_sentence(reach, client, verdict)} according to the network configuration"
+        finding = Problem(
+            topic=StatusTopic.REACH,
+            severity=StatusSeverity.of(verdict),
+            brief=verdict,
+            says=says,
+            about=client,
+            client=client,
+            grade=Grade.INFERRED,
+        )
+        if cause := reach.causes.get(client):
+            says += f": {cause.sentence.removesuffix('.')} ({cause.code})"
+            finding = replace(finding, says=says, code=cause.code)
+        if verdict is not NetVerdict.REACHABLE:
+            finding = replace(finding, cause=Cause.PATH, fix=Fix.run("net", "explain", cluster_id, "--client", client))
+        yield finding
+
+
+def _path_sentence(reach: ClientReach, client: str, verdict: NetVerdict) -> str:
+    blocked = reach.blocked.get(client, ())
+    if not blocked:
+        return f"the path from {client} is {verdict.untested_word}"
+    if len(blocked) == 1:
+        return f"{client} cannot reach {blocked[0]}"
+    return f"{client} cannot reach {len(blocked)} of {reach.hsms} HSMs"
+
+
+def of_probes(facts: Facts) -> Iterator[Problem]:
+    """One problem for each client whose last probe failed, unless a blocked path or a failed HSM explains that."""
+    failed_by_client: dict[str, list[PastProbe]] = {}
+    for probe in _current_probes(facts):
+        if probe.verdict is not NetVerdict.REACHABLE and not _is_explained(probe, facts):
+            failed_by_client.setdefault(probe.client, []).append(probe)
+    for client, failed in failed_by_client.items():
+        worst = min(failed, key=lambda probe: StatusSeverity.of(probe.verdict).rank)
+        hsms = tuple(sorted({probe.hsm_id for probe in failed}))
+        origin = ("--local",) if client == LOCAL else ("--client", client)
+        yield Problem(
+            topic=StatusTopic.REACH,
+            severity=StatusSeverity.of(worst.verdict),
+            cause=Cause.PROBE_FAILED,
+            brief="test failed",
+            says=f"the connection test from {client} to {some_hsms(hsms)} failed: {worst.why}",
+            about=f"probe {client}",
+            client=client,
+            hsms=hsms if worst.answer else (),
+            at=worst.at,
+            fix=Fix.run("net", "probe", facts.cluster.cluster_id, *origin),
+        )
+
+
+def has_reached_all(facts: Facts, client: str) -> bool:
+    """Whether the last probes of a client connected to every active HSM, and not long ago."""
+    probes = [probe for probe in _current_probes(facts) if probe.client == client and facts.at - probe.at <= RECENT]
+    if not probes or any(probe.verdict is not NetVerdict.REACHABLE for probe in probes):
+        return False
+    return {hsm.hsm_id for hsm in facts.cluster.active_hsms} <= {probe.hsm_id for probe in probes}
+
+
+def _current_probes(facts: Facts) -> Iterator[PastProbe]:
+    """The last probes of the addresses that the active HSMs have now."""
+    addresses = {hsm.hsm_id: (hsm.address, hsm.address6) for hsm in facts.cluster.active_hsms}
+    for probe in past_probes(facts.stored_problems):
+        if probe.address in addresses.get(probe.hsm_id, ()) and _still_counts(facts, probe.client, probe.at):
+            yield probe
+
+
+def _still_counts(facts: Facts, client: str, seen_at: datetime) -> bool:
+    """What was seen of a client lasts until a later look; only a day if the context does not name that client."""
+    return client in facts.clients or facts.at - seen_at <= RECENT
+
+
+def _is_explained(probe: PastProbe, facts: Facts) -> bool:
+    if facts.is_unhealthy(probe.hsm_id):
+        return True
+    return isinstance(facts.reach, Ok) and probe.hsm_id in facts.reach.value.blocked.get(probe.client, ())
+
+
+def of_addresses(facts: Facts) -> Iterator[Problem]:
+    """The client hosts through which hsmctl refuses changes, because they are not configured for the current HSMs."""
+    if not all(hsm.state.settled for hsm in facts.cluster.hsms):
+        return  # the addresses are about to change
+    seen_now = addresses_seen(facts.coverage.value.evidence) if isinstance(facts.coverage, Ok) else {}
+    known = [stored for stored in facts.stored_problems if stored.kind == ADDRESSES and stored.subject not in seen_now]
+    for stored in (*to_store(seen_now, (), facts.at), *known):
+        client = stored.subject.partition(" ")[2]
+        if _still_counts(facts, client, stored.at):
+            yield Problem(
+                topic=StatusTopic.REACH,
+                severity=StatusSeverity.WARNING,
+                cause=Cause.CLIENT_SETUP,
+                brief="client outdated",
+                says=stored.says,
+                about=stored.subject,
+                client=client,
+                at=stored.at,
+                fix=Fix.run("client", "configure", client, "--cluster", facts.cluster.cluster_id),
+            )

@@ -1,0 +1,102 @@
+"""The problems of a comparison of HSMs or tokens that were read one by one."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from hsmctl.base.errors import HsmctlError, TimedOut
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fix import Fix
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.sync.rules.compared_key import ComparedKey
+from hsmctl.sync.rules.comparison import Report
+
+_KINDS = {
+    Cell.MISSING: (StatusSeverity.CRITICAL, Cause.MISSING),
+    Cell.DIFFERENT: (StatusSeverity.CRITICAL, Cause.DIFFERS),
+    Cell.ATTRIBUTES: (StatusSeverity.WARNING, Cause.DIFFERS),
+    Cell.CHANGING: (StatusSeverity.PENDING, Cause.CHANGING),
+    Cell.HEALING: (StatusSeverity.PENDING, Cause.CHANGING),
+}
+_VERBS = {
+    Cell.MISSING: ("lacks", "lack"),
+    Cell.DIFFERENT: ("has a different key value for", "have different key values for"),
+    Cell.ATTRIBUTES: ("has different attributes for", "have different attributes for"),
+    Cell.CHANGING: ("may differ in", "may differ in"),
+    Cell.HEALING: ("is still receiving", "are still receiving"),
+}
+"""For one HSM or token, and for several."""
+_NAMED = 2
+"""The most keys, HSMs or tokens that a sentence names."""
+_ERRNO = re.compile(r"\[Errno -?\d+\] ")
+"""Begins the operating system's errors; the text after it says the same."""
+_WAIT = Fix.run("sync", "check", says="wait a minute, then check again")
+_KEEP_COPIES = Fix.run(
+    "sync", "check", says="Do not delete any copy. If it still differs in 15 min, save the evidence for AWS Support"
+)
+_TEST_CONNECTION = Fix.run("net", "probe", says="test the connection from the client hosts")
+
+
+def comparison_problems(report: Report) -> tuple[Problem, ...]:
+    """One problem for each kind of difference, and for each reason why HSMs or tokens could not be read."""
+    names = [reading.replica.name for reading in report.readings]
+    rows_by_cell: dict[Cell, list[ComparedKey]] = {}
+    for row in (*report.differences, *report.unsettled):
+        rows_by_cell.setdefault(row.worst, []).append(row)
+    differences = (_of_difference(cell, rows, names) for cell, rows in rows_by_cell.items())
+    return *differences, *_of_unreadable(report)
+
+
+def _of_difference(cell: Cell, rows: Sequence[ComparedKey], names: Sequence[str]) -> Problem:
+    """A difference with the HSM first, as in `hsm-b lacks key db-kek`."""
+    affected = sorted({name for row in rows for name, seen in zip(names, row.cells, strict=True) if seen is cell})
+    singular, plural = _VERBS[cell]
+    verb = singular if len(affected) == 1 else plural
+    noun = "key" if len(rows) == 1 else "keys"
+    severity, cause = _KINDS[cell]
+    return Problem(
+        topic=StatusTopic.KEYS,
+        severity=severity,
+        cause=cause,
+        brief=f"{len(rows):,} {cell}",
+        says=f"{_listed(affected)} {verb} {noun} {_listed([str(row.identity) for row in rows])}",
+        part=cell,
+        hsms=tuple(affected),
+        suggestion=_WAIT if cause is Cause.CHANGING else _KEEP_COPIES,
+    )
+
+
+def _of_unreadable(report: Report) -> Iterator[Problem]:
+    errors_by_reason: dict[str, dict[str, HsmctlError]] = {}
+    for reading in report.unreadable:
+        if not reading.replica.absent and isinstance(reading.outcome, Failed):
+            error = reading.outcome.error
+            errors_by_reason.setdefault(reason_of(error), {})[reading.replica.name] = error
+    for reason, errors in errors_by_reason.items():
+        names = tuple(errors)
+        error = errors[names[0]]
+        verb = "is" if len(names) == 1 else "are"
+        yield Problem(
+            topic=StatusTopic.KEYS,
+            severity=StatusSeverity.UNKNOWN,
+            cause=Cause.UNREAD,
+            brief=f"{len(names)} unreadable",
+            says=f"{_listed(names)} {verb} unreadable: {reason}",
+            about=names[0],
+            hsms=names,
+            grade=None,
+            fix=_TEST_CONNECTION if isinstance(error, TimedOut) else Fix.of_hint(error.hint),
+            error=error,
+        )
+
+
+def reason_of(error: HsmctlError) -> str:
+    """Why an HSM or token could not be read, without its name."""
+    return _ERRNO.sub("", error.why or error.what)
+
+
+def _listed(names: Sequence[str]) -> str:
+    shown = ", ".join(names[:_NAMED])
+    return f"{shown} and {len(names) - _NAMED} more" if len(names) > _NAMED else shown

@@ -1,0 +1,40 @@
+"""Adds a sync check that this process ran to the facts that it read before, as a new `status` would find them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import datetime
+
+from hsmctl.base.evidence import Ok
+from hsmctl.status.rules.facts import Facts
+from hsmctl.sync.rules.cluster_evidence import ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.cluster_verdict import CoverageReport, judge
+
+
+def with_check(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:
+    """The facts with the check's newer counts. Its other findings are among the stored ones, if it was recorded."""
+    evidence = report.evidence
+    last = facts.last_check.value if isinstance(facts.last_check, Ok) else None
+    if last is None or last.at < (evidence.at or ended):
+        return replace(facts, coverage=Ok(report), last_check=None)
+    if facts.at > ended or not evidence.counts:
+        return facts
+    return replace(facts, coverage=Ok(judge(_from_aws(evidence))))
+
+
+def _from_aws(evidence: ClusterEvidence) -> ClusterEvidence:
+    """The part of the evidence that `status` reads without a client host."""
+    return ClusterEvidence(
+        cluster_id=evidence.cluster_id,
+        active=evidence.active,
+        at=evidence.at,
+        zones=evidence.zones,
+        hsm_type=evidence.hsm_type,
+        moving=evidence.moving,
+        degraded=evidence.degraded,
+        unhealthy=evidence.unhealthy,
+        counts=evidence.counts,
+        series=evidence.series,
+        lasting=evidence.lasting,
+        failures={level: why for level, why in evidence.failures.items() if level is EvidenceLevel.CONTROL},
+    )

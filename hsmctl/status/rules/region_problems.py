@@ -1,0 +1,27 @@
+"""Problems that belong to no cluster: a region that cannot be read, and an AWS that answers slowly."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.fix import Fix
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, of_error
+
+
+def of_unread_region(error: HsmctlError, where: str = "") -> Problem:
+    """The clusters or their status could not be read; `where` names context and region if several are shown."""
+    says = f"could not be read: {error}" if where else str(error)
+    return replace(of_error(StatusTopic.STATE, "", error), brief="not read", says=says, where=where)
+
+
+def of_slow_aws(seconds: float) -> Problem:
+    """Listing the clusters took this long."""
+    return Problem(
+        topic=StatusTopic.STATE,
+        severity=StatusSeverity.WARNING,
+        cause=Cause.SLOW,
+        brief="AWS is slow",
+        says=f"AWS is slow: it took {seconds:.0f} s to list the clusters",
+        suggestion=Fix(says="check your proxy and the AWS Health Dashboard. Applications do not use this API."),
+    )

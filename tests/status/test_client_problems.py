@@ -1,0 +1,186 @@
+"""A failed probe and a client that cannot be used for changes are problems until a later look clears them."""
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from support.command_run import hsmctl
+from support.world import CLUSTER, HSMS, NOW, three_hsms
+from support.world_faults import FAULTS, healthy
+
+from hsmctl.aws.cluster import HsmState
+from hsmctl.aws.metrics import Sample
+from hsmctl.base.errors import Unreachable
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.host.rules.probe import LOCAL, ProbeAnswer, ProbePair, ProbeResult, ProbeTarget
+from hsmctl.net.rules.past_probe import probes_to_store
+from hsmctl.state.rules.past_check import KnownProblem
+from hsmctl.status.rules.client_findings import has_reached_all
+from hsmctl.status.rules.facts import ClientReach, Facts
+from hsmctl.status.rules.problem import Cause, StatusTopic
+from hsmctl.status.rules.status import cluster_status
+
+GOOD, LOST, PROXY = ProbeAnswer.OPEN_TLS_SERVER, ProbeAnswer.TIMED_OUT, ProbeAnswer.OPEN_TLS_UNTRUSTED
+FIRST, SECOND, _ = three_hsms().hsms
+LATER = NOW + timedelta(days=2)
+OUTDATED = KnownProblem("addresses app1", NOW, "outdated")
+
+
+def probed(*answers, hsm=FIRST, client="app1", port=2223):
+    """What is stored after these probes, one after the other; None is a host that does not answer."""
+    known = []
+    target = ProbeTarget(hsm.hsm_id, hsm.address, port)
+    for answer in answers:
+        outcome = Ok(ProbeResult(target=target, answer=answer)) if answer else Failed(Unreachable("app1", "no answer"))
+        known = list(probes_to_store([(ProbePair(client, target), outcome)], known, NOW)) or known
+    return known
+
+
+def facts(known, **changes):
+    return replace(
+        Facts(cluster=three_hsms(), at=NOW, clients=frozenset({"app1"}), known_problems=Ok(known)), **changes
+    )
+
+
+def problems(known, **changes):
+    return [each for each in cluster_status(facts(known, **changes)).problems if each.topic is StatusTopic.REACH]
+
+
+@pytest.mark.parametrize(
+    ("answers", "severities"),
+    [
+        ([GOOD], []),
+        ([LOST], ["critical"]),
+        ([PROXY], ["unknown"]),
+        ([None], ["unknown"]),
+        ([ProbeAnswer.PROHIBITED], ["unknown"]),
+        ([LOST, GOOD], []),
+        ([None, GOOD], []),
+        ([GOOD, None], ["unknown"]),
+        ([LOST, None], ["critical"]),
+        ([LOST, ProbeAnswer.OPEN], []),
+        ([PROXY, ProbeAnswer.OPEN], ["unknown"]),
+    ],
+)
+def test_only_a_probe_that_got_as_far_clears_a_failure(answers, severities):
+    assert [each.severity for each in problems(probed(*answers))] == severities
+
+
+def test_the_failures_of_a_client_are_one_problem_with_the_worst_sign():
+    (problem,) = problems([*probed(PROXY), *probed(LOST, hsm=SECOND)])
+    assert (problem.severity, problem.cause, problem.hsms) == ("critical", Cause.PROBE_FAILED, HSMS[:2])
+    assert str(problem.fix) == f"hsmctl net probe {CLUSTER} --client app1"
+    assert str(problems(probed(LOST, client=LOCAL))[0].fix) == f"hsmctl net probe {CLUSTER} --local"
+    assert problems(probed(None))[0].hsms == (), "a silent host says nothing about an HSM"
+
+
+def test_a_port_that_no_client_needs_is_no_problem():
+    assert probed(LOST, port=2224) == []
+
+
+@pytest.mark.parametrize("known", [probed(LOST), [OUTDATED]])
+def test_a_problem_lasts_as_long_as_the_context_names_the_client(known):
+    assert len(problems(known, at=LATER)) == len(problems(known, clients=frozenset())) == 1
+    assert problems(known, at=LATER, clients=frozenset()) == []
+
+
+@pytest.mark.parametrize("change", [{"address": "10.9.9.9"}, {"state": HsmState.DEGRADED}, {"hsm_id": "hsm-other"}])
+def test_a_failure_ends_with_its_address_or_its_hsm(change):
+    cluster = replace(three_hsms(), hsms=(replace(FIRST, **change), SECOND))
+    assert problems(probed(LOST), cluster=cluster) == []
+
+
+@pytest.mark.parametrize(("hsm", "causes"), [(FIRST, []), (SECOND, [Cause.PROBE_FAILED])])
+def test_a_failure_is_no_second_problem_beside_its_cause(hsm, causes):
+    reach = Ok(ClientReach(verdicts={"app1": "blocked"}, blocked={"app1": [FIRST.hsm_id]}))
+    assert [each.cause for each in problems(probed(LOST, hsm=hsm), reach=reach)] == [Cause.PATH, *causes]
+    unhealthy = Ok({FIRST.hsm_id: [Sample(NOW, 1)], SECOND.hsm_id: [Sample(NOW, 0)]})
+    assert [each.cause for each in problems(probed(LOST, hsm=hsm), unhealthy=unhealthy)] == causes
+
+
+def test_a_path_is_reached_only_after_a_recent_test_of_every_hsm():
+    every = [known for hsm in three_hsms().hsms for known in probed(GOOD, hsm=hsm)]
+    assert has_reached_all(facts(every), "app1")
+    assert not has_reached_all(facts(every), "app2")
+    assert not has_reached_all(facts(every[1:]), "app1")
+    assert not has_reached_all(facts([*probed(LOST), *every[1:]]), "app1")
+    assert not has_reached_all(facts(every, at=LATER), "app1")
+
+
+def test_addresses_are_not_judged_while_an_hsm_is_added():
+    cluster = replace(three_hsms(), hsms=(replace(FIRST, state=HsmState.CREATE_IN_PROGRESS), SECOND))
+    assert problems([OUTDATED], cluster=cluster) == []
+
+
+def run(world, line):
+    return hsmctl(world, *line.split(), context=world.context)
+
+
+def causes(world, options=""):
+    (cluster,) = run(world, f"status -o json {options}").document["data"]["clusters"]
+    return [each["cause"] for each in cluster["findings"] if each["severity"] != "ok"]
+
+
+def configure(world, addresses):
+    world.clients.hosts["app1"] = world.consoles.cluster.addresses = addresses
+
+
+@pytest.mark.parametrize(
+    "look", ["user create bob --role crypto-user --dry-run", "sync check", "client check", "status --host"]
+)
+def test_every_look_at_a_host_finds_and_clears_outdated_addresses(look):
+    world = healthy()
+    addresses = world.clients.hosts["app1"]
+    configure(world, addresses[:2])
+    assert causes(world) == []
+    run(world, look)
+    assert causes(world) == ["client-setup"]
+    assert f"next: hsmctl client configure app1 --cluster {CLUSTER}" in run(world, "status").out
+    configure(world, addresses)
+    run(world, look)
+    assert causes(world) == []
+
+
+def test_status_shows_what_it_sees_on_the_host_at_once():
+    world = healthy()
+    addresses = world.clients.hosts["app1"]
+    configure(world, addresses[:2])
+    assert causes(world, "--host") == ["client-setup"]
+    configure(world, addresses)
+    assert causes(world, "--host") == []
+
+
+def test_outdated_addresses_explain_why_a_check_missed_hsms():
+    world = healthy()
+    FAULTS["client-stale"](world)
+    run(world, "sync check")
+    assert causes(world) == ["not-connected"]
+    run(world, "client check")
+    assert causes(world) == causes(world, "--host") == ["client-setup"]
+
+
+class Proxied:
+    """Client hosts and a prober; a proxy answers in place of the HSMs in `behind`."""
+
+    def __init__(self, *behind):
+        self.behind = behind
+
+    def connect(self, name, deadline):
+        return self
+
+    def close(self):
+        pass
+
+    def probe(self, host, target, deadline):
+        return ProbeResult(target=target, answer=PROXY if target.hsm_id in self.behind else GOOD)
+
+
+def test_net_probe_stores_its_result_for_status():
+    world = healthy()
+    world.prober = Proxied(HSMS[1])
+    assert run(world, "net probe").code != 0
+    assert causes(world) == ["probe-failed"]
+    assert run(world, "status -o nagios").code == 3
+    world.prober = Proxied()
+    assert run(world, "net probe").code == 0
+    assert causes(world) == []

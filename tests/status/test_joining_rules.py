@@ -1,0 +1,280 @@
+"""How problems of several sources are joined and aged, and the edges of each rule."""
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from support.world import CLUSTER, HSMS, NOW, three_hsms
+
+from hsmctl.aws.cluster import Backup, BackupState, ClusterState, HsmState
+from hsmctl.aws.metrics import Sample
+from hsmctl.base.errors import Denied, ExitCode, Unreachable
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.change.storage import Hold
+from hsmctl.cluster.rules.iam_policy import DRILL_TAG
+from hsmctl.state.rules.past_check import KnownProblem
+from hsmctl.status.rules.drill_leftovers import own_backups
+from hsmctl.status.rules.facts import CertificateExpiry, Comparison, Facts, LastCheck
+from hsmctl.status.rules.own_check import with_check
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, ranked
+from hsmctl.status.rules.status import cluster_status, exit_code
+from hsmctl.status.rules.unfinished import beside, of_remains, of_unread_work, once_each
+from hsmctl.sync.rules.cluster_evidence import (
+    KEY_METRIC,
+    USER_METRIC,
+    ClusterEvidence,
+    CoverageFinding,
+    EvidenceKind,
+    EvidenceLevel,
+    EvidenceSeverity,
+)
+from hsmctl.sync.rules.cluster_verdict import judge
+from hsmctl.sync.rules.key_findings import protecting_steps
+from hsmctl.sync.rules.known_problems import CHECK, GAP
+from hsmctl.sync.rules.stored_findings import to_details
+
+SECOND = timedelta(seconds=1)
+FAILED = LastCheck(at=NOW, verdict="not in sync", says="differs", well=False)
+INCOMPLETE = replace(FAILED, verdict="incomplete")
+KEY = CoverageFinding(
+    EvidenceKind.KEY,
+    "db-kek",
+    "is missing",
+    EvidenceSeverity.DRIFT,
+    EvidenceLevel.LOGIN,
+    cause="missing",
+    references=("0x1",),
+    steps=protecting_steps(CLUSTER, "a key is missing"),
+)
+USER = CoverageFinding(
+    EvidenceKind.USER, "bob", "locked, missing on some HSM", EvidenceSeverity.DRIFT, EvidenceLevel.HOST
+)
+LACKS = Problem(topic=StatusTopic.KEYS, severity=StatusSeverity.CRITICAL, cause=Cause.MISSING, brief="", says="lacks")
+COMPARED = Comparison(problems=(LACKS,), at=NOW, saw_every_key=True, stores_problems=False)
+
+
+def report(keys=(5, 5, 5), free=(1_020,) * 3, **more):
+    counts = {KEY_METRIC: dict(zip(HSMS, keys, strict=False)), USER_METRIC: dict(zip(HSMS, free, strict=False))}
+    evidence = ClusterEvidence(cluster_id=CLUSTER, active=HSMS, at=NOW, counts=counts, lasting=frozenset(counts))
+    return judge(replace(evidence, **more))
+
+
+def stored(finding, subject="keys", at=NOW):
+    return KnownProblem(subject, at, "" if subject == GAP else finding.sentence, to_details(finding))
+
+
+def facts(*known, **more):
+    return replace(Facts(cluster=three_hsms(), at=NOW, known_problems=Ok(known)), **more)
+
+
+def problems(*known, **more):
+    return cluster_status(facts(*known, **more)).problems
+
+
+def subjects(*known, **more):
+    return [each.about for each in problems(*known, **more)]
+
+
+def test_identity_does_not_depend_on_words_and_the_worse_of_two_is_kept():
+    milder = replace(LACKS, severity=StatusSeverity.WARNING, says="other words")
+    assert ranked([milder, LACKS]) == (LACKS,)
+    others = [{"cluster": three_hsms()}, {"where": "eu"}, {"topic": StatusTopic.USERS}, {"cause": Cause.DIFFERS}]
+    others += [{"about": "kek"}, {"part": 1}]
+    assert len(ranked([LACKS, *(replace(LACKS, **other) for other in others)])) == 7
+
+
+@pytest.mark.parametrize(("state", "severity"), [("pending_rollback", "pending"), ("resting", "unknown")])
+def test_a_rare_state_skips_no_check_and_is_not_healthy(state, severity):
+    cluster = replace(three_hsms(), state=ClusterState(state), hsms=three_hsms().hsms[:1])
+    assert {each.topic: each.severity for each in problems(cluster=cluster)} == {"state": severity, "hsm": "warning"}
+
+
+@pytest.mark.parametrize("state", [*(set(HsmState) - {HsmState.ACTIVE}), HsmState("resting")])
+def test_an_hsm_has_the_sign_of_its_state(state):
+    first, *others = three_hsms().hsms
+    status = cluster_status(facts(cluster=replace(three_hsms(), hsms=(replace(first, state=state), *others))))
+    assert [each.mark for each in status.findings if each.topic is StatusTopic.HSM] == [state.mark]
+
+
+def test_an_hsm_that_was_never_created_is_removed_and_not_replaced():
+    first, *others = three_hsms().hsms
+    for message, verb in (("HSM creation failed", "remove"), ("fan", "replace")):
+        hsms = (replace(first, state=HsmState.DEGRADED, message=message), *others)
+        (problem,) = problems(cluster=replace(three_hsms(), hsms=hsms))
+        assert problem.suggestion.command == f"hsmctl hsm {verb} {first.hsm_id} --cluster {CLUSTER}"
+
+
+def test_zones_and_types_are_judged_only_where_they_matter():
+    one_zone = tuple(replace(hsm, zone="a") for hsm in three_hsms().hsms)
+    deleting = replace(three_hsms(), state=ClusterState.DELETE_IN_PROGRESS, hsms=one_zone)
+    assert [each.topic for each in problems(cluster=deleting)] == ["state"]
+    assert problems(cluster=replace(three_hsms(), rollback_until=NOW)) == ()
+    migrating = replace(three_hsms(), hsm_type="hsm1.medium", rollback_until=NOW + SECOND)
+    assert [each.cause for each in problems(cluster=migrating)] == [Cause.MIGRATION]
+
+
+@pytest.mark.parametrize(
+    ("sessions", "severity"), [(1_638, "ok"), (1_639, "warning"), (1_945, "warning"), (1_946, "critical")]
+)
+def test_the_edges_of_a_limit(sessions, severity):
+    status = cluster_status(facts(sessions=Ok({HSMS[0]: [Sample(NOW, sessions)]})))
+    assert [each.severity for each in status.findings if each.about == "sessions"] == [severity]
+
+
+def test_more_hsms_than_aws_allows_are_no_problem():
+    assert problems(cluster=replace(three_hsms(), hsms=three_hsms().hsms * 10)) == ()
+
+
+def test_nothing_is_called_healthy_or_valid_beside_one_that_is_not():
+    soon = NOW + timedelta(days=30)
+    expiries = [CertificateExpiry(what="hsm", expires=soon), CertificateExpiry(what="cluster", expires=soon + SECOND)]
+    status = cluster_status(facts(expiries=Ok(expiries), unhealthy=Ok({name: [Sample(NOW, 0)] for name in HSMS[:2]})))
+    assert [each.about for each in status.findings if each.topic is StatusTopic.CERTIFICATE] == ["hsm"]
+    assert "health" not in [each.about for each in status.findings]
+
+
+@pytest.mark.parametrize(
+    ("change", "called_equal"),
+    [
+        ({}, True),
+        ({"keys": (5, 5)}, False),
+        ({"keys": (5, 4, 5)}, False),
+        ({"failures": {EvidenceLevel.HOST: "down"}}, False),
+        ({"active": ()}, False),
+    ],
+)
+def test_counts_are_equal_only_if_every_hsm_and_source_answered(change, called_equal):
+    findings = cluster_status(facts(coverage=Ok(report(**change)))).findings
+    assert any(each.about == KEY_METRIC and each.severity is StatusSeverity.OK for each in findings) == called_equal
+
+
+@pytest.mark.parametrize(
+    ("known", "counts", "listed"),
+    [
+        (stored(KEY), {"keys": (5, 4, 5)}, ["db-kek"]),
+        (stored(KEY), {"keys": (5, 3, 5)}, [KEY_METRIC, "db-kek"]),
+        (stored(replace(KEY, references=("0x1", "0x2"))), {"keys": (5, 3, 5)}, ["db-kek"]),
+        (stored(replace(KEY, cause="different")), {"keys": (5, 4, 5)}, [KEY_METRIC, "db-kek"]),
+        (stored(KEY), {"keys": (5, 5)}, ["db-kek", KEY_METRIC]),
+        (stored(USER, "users"), {"free": (999, 1_000, 999)}, ["bob"]),
+        (stored(replace(USER, says="locked"), "users"), {"free": (999, 1_000, 999)}, [USER_METRIC, "bob"]),
+    ],
+)
+def test_counts_are_a_symptom_only_as_far_as_known_problems_explain_them(known, counts, listed):
+    assert subjects(known, coverage=Ok(report(**counts))) == listed
+
+
+def test_a_stored_problem_ends_after_a_day_or_when_its_subject_is_seen():
+    day = timedelta(hours=24)
+    assert subjects(stored(KEY), at=NOW + day) == ["db-kek"]
+    assert subjects(stored(KEY), at=NOW + day + SECOND) == []
+    assert subjects(stored(USER, "users"), coverage=Ok(report(users=(), connected=3))) == []
+
+
+def test_of_two_stored_results_about_one_key_the_newer_counts():
+    newer = stored(replace(KEY, cause="different"), "keys of bob", NOW + SECOND)
+    assert [each.cause for each in problems(stored(KEY), newer)] == [Cause.DIFFERS]
+
+
+def test_stored_sentences_stay_apart_and_name_their_check():
+    known = [
+        KnownProblem(subject, NOW, says) for subject, says in (("client a", "x"), ("client a", "y"), ("users", "z"))
+    ]
+    check_client = f"hsmctl client check a --cluster {CLUSTER}"
+    assert [str(each.fix) for each in problems(*known)] == [check_client, check_client, f"hsmctl sync check {CLUSTER}"]
+
+
+def test_the_step_that_sets_a_hold_is_skipped_only_under_a_known_hold():
+    hold = Hold(cluster_id=CLUSTER, reason="r", set_at=NOW, set_by="ops")
+    for outcome, step in (
+        (Ok(hold), "Check again"),
+        (Ok(None), "Block deletions"),
+        (Failed(Denied("x")), "Block deletions"),
+    ):
+        assert problems(stored(KEY), hold=outcome)[0].fix.title == step
+
+
+def test_a_failed_check_counts_unless_its_own_problems_were_stored():
+    assert subjects(KnownProblem(CHECK, NOW, ""), last_check=Ok(FAILED)) == []
+    assert subjects(KnownProblem(CHECK, NOW - SECOND, ""), last_check=Ok(FAILED)) == ["sync check"]
+
+
+def test_a_gap_is_listed_unless_its_cause_is():
+    sick = stored(CoverageFinding(EvidenceKind.HSM, HSMS[0], "x", EvidenceSeverity.UNSEEN, EvidenceLevel.CONTROL), GAP)
+    for value, listed in ((1, [HSMS[0]]), (0, ["sync check"])):
+        health = Ok({name: [Sample(NOW, value if name == HSMS[0] else 0)] for name in HSMS})
+        assert subjects(sick, last_check=Ok(INCOMPLETE), unhealthy=health) == listed
+    silent = report(keys=(5, 5))
+    gap = stored(silent.findings[0], GAP)
+    assert subjects(gap, last_check=Ok(INCOMPLETE), coverage=Ok(silent)) == [KEY_METRIC]
+    assert subjects(gap, last_check=Ok(INCOMPLETE), coverage=Ok(report())) == ["sync check"]
+
+
+@pytest.mark.parametrize(
+    ("change", "listed"),
+    [
+        ({}, [""]),
+        ({"at": None}, ["", KEY_METRIC, "sync check"]),
+        ({"at": NOW - SECOND}, ["", "sync check"]),
+        ({"saw_every_key": False}, ["", KEY_METRIC]),
+        ({"problems": ()}, [KEY_METRIC]),
+        ({"stores_problems": True}, [""]),
+    ],
+)
+def test_a_comparison_replaces_only_what_it_saw_better(change, listed):
+    comparison = replace(COMPARED, **change)
+    assert subjects(comparison=comparison, coverage=Ok(report((5, 4, 5))), last_check=Ok(FAILED)) == listed
+
+
+@pytest.mark.parametrize(("stores", "listed"), [(True, ["db-kek"]), (False, ["", "db-kek"])])
+def test_a_comparison_that_stored_its_problems_is_not_listed_twice(stores, listed):
+    comparison = replace(COMPARED, stores_problems=stores)
+    assert subjects(stored(KEY), KnownProblem(CHECK, NOW, ""), comparison=comparison) == listed
+
+
+def test_an_own_check_brings_newer_counts_and_all_that_was_not_recorded():
+    passed = Ok(replace(FAILED, well=True))
+    before = facts(coverage=Ok(report((5, 4, 5))), last_check=passed)
+    check = report(host="app1", connected=2, failures={EvidenceLevel.LOGIN: "refused"})
+    assert cluster_status(with_check(before, check, NOW)).problems == ()
+    assert with_check(before, check, NOW - SECOND) == before
+    assert with_check(before, report(counts={}), NOW) == before
+    for unrecorded in (Ok(None), Failed(Unreachable("history")), Ok(replace(FAILED, at=NOW - SECOND))):
+        assert with_check(replace(before, last_check=unrecorded), check, NOW).coverage == Ok(check)
+
+
+def test_unfinished_work_counts_for_the_exit_code_unless_nothing_was_read():
+    left = of_remains("cluster-t", "d", None, None).problem
+    unread = of_unread_work("operations", Denied("x")).problem
+    assert [exit_code([], [], [each]) for each in (left, unread)] == [ExitCode.NO, ExitCode.PARTIAL]
+    assert exit_code([], [Unreachable("x")], [left]) is ExitCode.UNKNOWN
+
+
+@pytest.mark.parametrize(
+    ("change", "own", "count"),
+    [
+        ({}, "other", 1),
+        ({}, "d", 0),
+        ({"tags": {}}, "other", 0),
+        ({"created": NOW - timedelta(hours=3)}, "other", 0),
+        ({"created": None}, "other", 0),
+        ({"source_backup_id": None}, "other", 0),
+        ({"state": ClusterState.DELETED}, "other", 0),
+    ],
+)
+def test_only_an_old_cluster_of_an_unknown_drill_is_left_behind(change, own, count):
+    temporary = replace(three_hsms(), tags={DRILL_TAG: "d"}, source_backup_id="b", created=NOW - timedelta(hours=4))
+    status = cluster_status(facts(cluster=replace(temporary, **change)))
+    assert len(list(beside([status], [of_remains("cluster-t", own, None, None)]))) == 1 + count
+
+
+def test_work_is_listed_once_but_each_region_says_what_it_could_not_read():
+    work = [of_remains("cluster-t", "d", None, None), of_unread_work("operations", Denied("x"))]
+    seen = set()
+    assert [len(once_each(work, seen)) for _ in range(2)] == [2, 1]
+
+
+def test_a_backup_of_a_drill_remains_until_it_is_known_to_be_deleted():
+    backups = [Backup(backup_id=state, state=state, cluster_id="t") for state in (*BackupState, BackupState("resting"))]
+    backups.append(Backup(backup_id="other", state=BackupState.READY, cluster_id="u"))
+    assert [each.backup_id for each in own_backups(backups, "t", "ready")] == ["create_in_progress", "resting"]
