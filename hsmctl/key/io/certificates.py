@@ -32,8 +32,8 @@ def alternative_names(hosts: Iterable[str]) -> x509.SubjectAlternativeName:
     Raises:
         UsageError: An item is neither.
     """
-    single = (re.sub("^(DNS|IP):", "", each.strip()) for host in hosts for each in host.split(","))
-    return x509.SubjectAlternativeName(dict.fromkeys(map(_host, single)))
+    names = (re.sub("^(DNS|IP):", "", name.strip()) for host in hosts for name in host.split(","))
+    return x509.SubjectAlternativeName(dict.fromkeys(map(_host, names)))
 
 
 def new_certificate(
@@ -62,17 +62,17 @@ def key_usage(*, ca: bool, encrypts: bool = False) -> x509.KeyUsage:
     )
 
 
-def extension(of: x509.Certificate | x509.CertificateSigningRequest, kind: type[E]) -> E | None:
+def extension(signed: x509.Certificate | x509.CertificateSigningRequest, kind: type[E]) -> E | None:
     """An extension, or None if it is missing or the extensions cannot be read."""
     try:
-        return of.extensions.get_extension_for_class(kind).value
+        return signed.extensions.get_extension_for_class(kind).value
     except (ValueError, x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
         return None
 
 
-def is_authority(of: x509.Certificate | x509.CertificateSigningRequest) -> bool:
+def is_authority(signed: x509.Certificate | x509.CertificateSigningRequest) -> bool:
     """Whether the basic constraints mark a CA."""
-    constraints = extension(of, x509.BasicConstraints)
+    constraints = extension(signed, x509.BasicConstraints)
     return constraints is not None and constraints.ca
 
 
@@ -102,18 +102,19 @@ def certificate_facts(der: bytes) -> CertificateFacts:
         UsageError: The data is not a certificate.
     """
     try:
-        read = x509.load_der_x509_certificate(der)
-        subject, issuer = read.subject.rfc4514_string(), read.issuer.rfc4514_string()
+        certificate = x509.load_der_x509_certificate(der)
+        subject = certificate.subject.rfc4514_string()
+        issuer = certificate.issuer.rfc4514_string()
     except (KeyError, TypeError, ValueError, x509.InvalidVersion) as error:
         raise UsageError("cannot read the certificate", str(error), "hsmctl key show") from error
     return CertificateFacts(
         subject=subject,
         issuer=issuer,
-        serial=f"{read.serial_number:x}",
-        not_before=read.not_valid_before_utc.isoformat(),
-        not_after=read.not_valid_after_utc.isoformat(),
-        authority=is_authority(read),
-        sha256=read.fingerprint(hashes.SHA256()).hex(),
+        serial=f"{certificate.serial_number:x}",
+        not_before=certificate.not_valid_before_utc.isoformat(),
+        not_after=certificate.not_valid_after_utc.isoformat(),
+        authority=is_authority(certificate),
+        sha256=certificate.fingerprint(hashes.SHA256()).hex(),
     )
 
 

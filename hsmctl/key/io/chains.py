@@ -25,17 +25,20 @@ class CertificateChain:
     def of(cls, first: x509.Certificate, others: Sequence[x509.Certificate], now: datetime) -> CertificateChain:
         """Of several certificates of one issuer it takes a valid one, cross-signed rather than self-signed."""
         path = [first]
-        left = [each for each in dict.fromkeys(others) if each != first]
-        while not is_root(path[-1]) and (issuers := [each for each in left if _signed_by(path[-1], each)]):
-            best = max(issuers, key=lambda one: (_is_valid(one, now), not is_root(one), one.not_valid_after_utc))
+        unused = [certificate for certificate in dict.fromkeys(others) if certificate != first]
+        while not is_root(path[-1]):
+            issuers = [candidate for candidate in unused if _signed_by(path[-1], candidate)]
+            if not issuers:
+                break
+            best = max(issuers, key=lambda issuer: _preference(issuer, now))
             path.append(best)
-            left.remove(best)
-        return cls(tuple(path), tuple(left))
+            unused.remove(best)
+        return cls(tuple(path), tuple(unused))
 
     @property
     def sent(self) -> tuple[x509.Certificate, ...]:
         """What a TLS server sends of the issuers: all except the root."""
-        return tuple(each for each in self.path[1:] if not is_root(each))
+        return tuple(issuer for issuer in self.path[1:] if not is_root(issuer))
 
     @property
     def missing(self) -> str:
@@ -47,21 +50,23 @@ class CertificateChain:
     def fault(self, now: datetime, new_levels: int = 0) -> str:
         """Why clients refuse it; `new_levels` is 1 if the first certificate issues one, and 2 if that is for a CA."""
         top = self.path[-1]
-        if self.missing and any(each.subject == top.issuer for each in self.unused):
+        if self.missing and any(certificate.subject == top.issuer for certificate in self.unused):
             return f"{_name(top)} was not signed by the key of the given {self.missing}"
-        for place, issuer in enumerate(self.path[1:]):
+        for index, issuer in enumerate(self.path[1:]):
             constraints = extension(issuer, x509.BasicConstraints)
             usage = extension(issuer, x509.KeyUsage)
             if not _is_valid(issuer, now):
                 span = f"from {issuer.not_valid_before_utc:%Y-%m-%d} to {issuer.not_valid_after_utc:%Y-%m-%d}"
                 return f"the issuer {_name(issuer)} is valid only {span}"
-            digest = self.path[place].signature_hash_algorithm
+            digest = self.path[index].signature_hash_algorithm
             if digest and digest.name in ("md5", "sha1"):
-                return f"{_name(self.path[place])} is signed with {digest.name}"
+                return f"{_name(self.path[index])} is signed with {digest.name}"
             old_root = issuer.version is x509.Version.v1 and is_root(issuer)
-            if not (is_authority(issuer) or old_root) or (usage and not usage.key_cert_sign):
+            is_ca = is_authority(issuer) or old_root
+            if not is_ca or (usage and not usage.key_cert_sign):
                 return f"the issuer {_name(issuer)} is not a CA certificate"
-            below = new_levels + sum(each.subject != each.issuer for each in self.path[1 : place + 1])
+            # Self-issued certificates do not count towards a path length.
+            below = new_levels + sum(ca.subject != ca.issuer for ca in self.path[1 : index + 1])
             if constraints and constraints.path_length is not None and below > constraints.path_length:
                 return (
                     f"the issuer {_name(issuer)} permits {constraints.path_length} levels of CAs below it, not {below}"
@@ -92,6 +97,10 @@ def _signed_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
     except (InvalidSignature, ValueError, TypeError, UnsupportedAlgorithm):
         return False
     return True
+
+
+def _preference(issuer: x509.Certificate, now: datetime) -> tuple[bool, bool, datetime]:
+    return _is_valid(issuer, now), not is_root(issuer), issuer.not_valid_after_utc
 
 
 def _is_valid(certificate: x509.Certificate, now: datetime) -> bool:

@@ -25,10 +25,10 @@ def claim(folder: Path, key_id: bytes) -> Iterator[bool]:
             path.touch(0o600)
             fcntl.flock(stack.enter_context(path.open("ab")), fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            ours = False
+            claimed = False
         except OSError as error:
             raise Conflict(f"{path} cannot be locked", str(error.strerror), "hsmctl doctor") from error
         else:
-            ours = True
+            claimed = True
             stack.callback(path.unlink, missing_ok=True)
-        yield ours
+        yield claimed

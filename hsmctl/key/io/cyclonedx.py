@@ -95,35 +95,36 @@ def _material(key: Key, uri: str, index: int, algorithm: Component) -> Component
 
 def _primitive(key: Key) -> str:
     """CycloneDX's name for the key's use. Some tokens list X25519 keys as Edwards keys, but they cannot sign."""
+    if key.key_type == "GENERIC" or key.key_type.endswith("HMAC"):
+        return "mac"
     if key.curve == "X25519":
         return "key-agree"
     return _PRIMITIVES.get(key.key_type, "unknown")
 
 
-def _algorithm(key: Key, known: dict[str, Component]) -> Component:
+def _algorithm(key: Key, algorithms: dict[str, Component]) -> Component:
     """The algorithm component, shared by all keys with the same type, size and uses."""
     functions = sorted({_FUNCTIONS[use] for use in key.attributes if use in _FUNCTIONS})
     name = key.algorithm or "unknown"
     reference = f"algorithm:{name}:{'+'.join(functions)}"
-    if reference not in known:
-        mac = key.key_type == "GENERIC" or key.key_type.endswith("HMAC")
+    if reference not in algorithms:
+        size = str(key.bits) if key.bits else None
         properties = AlgorithmProperties(
-            primitive=CryptoPrimitive("mac" if mac else _primitive(key)),
-            parameter_set_identifier=str(key.bits) if key.bits else None,
+            primitive=CryptoPrimitive(_primitive(key)),
+            parameter_set_identifier=size,
             curve=key.curve,
-            crypto_functions=[CryptoFunction(each) for each in functions],
+            crypto_functions=[CryptoFunction(function) for function in functions],
         )
-        known[reference] = Component(
+        algorithms[reference] = Component(
             type=ComponentType.CRYPTOGRAPHIC_ASSET,
             name=name,
             bom_ref=reference,
             crypto_properties=CryptoProperties(asset_type=CryptoAssetType.ALGORITHM, algorithm_properties=properties),
         )
-    return known[reference]
+    return algorithms[reference]
 
 
 def _certificate(key: Key, uri: str, index: int) -> Component:
-
     return Component(
         type=ComponentType.CRYPTOGRAPHIC_ASSET,
         name=text(key.identity.label) or "(no label)",

@@ -97,32 +97,37 @@ def file_parts(data: bytes) -> list[FilePart]:
     """
     text = text_of(data).strip()
     _refuse_other_formats(data, text)
-    if '"kty"' in text or (re.match(r'[{\[\s]+["\u201c]\w+.\s*:', text) and "-----BEGIN" not in text):
+    is_json = re.match(r'[{\[\s]+["\u201c]\w+.\s*:', text) and "-----BEGIN" not in text
+    if '"kty"' in text or is_json:
         return [FilePart(Content.JSON, text.encode())]
     if text.startswith(_BASE64_PEM):
         data = binary_of(data)
     lines = (line for line in text.splitlines() if not line.lstrip().startswith("#"))
-    ssh = dict.fromkeys(" ".join(found) for line in lines for found in _SSH_KEY.findall(line))
+    ssh_keys = dict.fromkeys(" ".join(words) for line in lines for words in _SSH_KEY.findall(line))
     parts = [part for block in dict.fromkeys(pem_blocks(data)) for part in _pem_parts(block)]
-    return [*parts, *(FilePart(Content.PUBLIC, key.encode()) for key in ssh)] or _der_parts(binary_of(data))
+    parts += [FilePart(Content.PUBLIC, key.encode()) for key in ssh_keys]
+    return parts or _der_parts(binary_of(data))
 
 
 def wrong_content(what: str, parts: Sequence[FilePart], hint: str) -> UsageError:
     """The error for a file that holds something else than a command needs."""
-    held = ", ".join(counted(count, kind) for kind, count in Counter(part.content for part in parts).items())
-    return UsageError(what, f"the file holds {held}" if parts else "the file is not PEM or complete DER", hint)
+    if not parts:
+        return UsageError(what, "the file is not PEM or complete DER", hint)
+    contents = ", ".join(counted(count, kind) for kind, count in Counter(part.content for part in parts).items())
+    return UsageError(what, f"the file holds {contents}", hint)
 
 
 def _refuse_other_formats(data: bytes, text: str) -> None:
     """Name the formats that are not read, with the command that converts them."""
-    found = [(name, fix) for start, name, fix in _OTHER_FILES if data.startswith(start)]
-    found += [(name, fix) for words, name, fix in _OTHER_TEXTS if words in text]
+    formats = [(name, fix) for start, name, fix in _OTHER_FILES if data.startswith(start)]
+    formats += [(name, fix) for words, name, fix in _OTHER_TEXTS if words in text]
     if not data:
-        found.append(("empty", "check the command that wrote it"))
-    if "BEGIN " in text and "-----BEGIN " not in text and (odd := lookalike(text)):
-        found.append((f"PEM altered by a word processor ({odd})", "copy it again as plain text"))
-    if found:
-        raise UsageError("cannot read the file", f"it is {found[0][0]}", found[0][1])
+        formats.append(("empty", "check the command that wrote it"))
+    if "BEGIN " in text and "-----BEGIN " not in text and (character := lookalike(text)):
+        formats.append((f"PEM altered by a word processor ({character})", "copy it again as plain text"))
+    if formats:
+        name, fix = formats[0]
+        raise UsageError("cannot read the file", f"it is {name}", fix)
 
 
 def _pem_parts(block: PemBlock) -> list[FilePart]:
@@ -156,14 +161,22 @@ def _der_object(der: bytes) -> list[FilePart]:
     if shape == (_OID, 0):
         with warnings.catch_warnings(action="ignore"):  # about BER, which Java and Windows write
             certificates = pkcs7.load_der_pkcs7_certificates(der)
-        return [FilePart(Content.CERTIFICATE, each.public_bytes(Encoding.DER)) for each in certificates]
+        return [FilePart(Content.CERTIFICATE, certificate.public_bytes(Encoding.DER)) for certificate in certificates]
     if shape == (_SEQUENCE, _SEQUENCE, _BITS):
-        signed = [tag for tag, _ in _members(members[0][1])]
-        content = Content.REQUEST if len(signed) <= 4 else Content.CERTIFICATE
-        return [FilePart(content if _TIMES.isdisjoint(signed) else Content.REVOCATIONS, der)]
+        return [FilePart(_signed_content(members[0][1]), der)]
     if shape in _SHAPES:
         return [FilePart(_SHAPES[shape], der)]
     return []
+
+
+def _signed_content(signed_part: bytes) -> Content:
+    """Only a revocation list has a time among its own members, and a request has at most four members."""
+    tags = [tag for tag, _ in _members(signed_part)]
+    if not _TIMES.isdisjoint(tags):
+        return Content.REVOCATIONS
+    if len(tags) <= 4:
+        return Content.REQUEST
+    return Content.CERTIFICATE
 
 
 def _members(der: bytes) -> Iterator[tuple[int, bytes]]:

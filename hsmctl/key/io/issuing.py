@@ -60,10 +60,11 @@ class CheckedRequest:
         Raises:
             Conflict: The CA's certificate does not permit it.
         """
-        issuer, *others = (x509.load_der_x509_certificate(each) for each in chain)
+        issuer, *others = (x509.load_der_x509_certificate(der) for der in chain)
         authorities = CertificateChain.of(issuer, others, now)
         _check_issuer(issuer, self._order, now)
-        if fault := authorities.fault(now, 2 if self._order.profile is CertificateProfile.CA else 1):
+        new_levels = 2 if self._order.profile is CertificateProfile.CA else 1
+        if fault := authorities.fault(now, new_levels):
             raise Conflict(
                 "the CA's certificate chain is not valid", fault, "give its current chain with --ca-cert FILE"
             )
@@ -71,18 +72,21 @@ class CheckedRequest:
         end = self._order.expiry(now, issuer.not_valid_after_utc)
         builder = new_certificate(self._subject, self._request.public_key(), now, end).issuer_name(issuer.subject)
         # Verifiers compare this identifier with the one in the CA's certificate, however that was computed.
-        known = extension(issuer, x509.SubjectKeyIdentifier) or x509.SubjectKeyIdentifier.from_public_key(
+        issuer_key_id = extension(issuer, x509.SubjectKeyIdentifier) or x509.SubjectKeyIdentifier.from_public_key(
             key.public_key()
         )
-        builder = builder.add_extension(x509.AuthorityKeyIdentifier(known.digest, None, None), critical=False)
+        builder = builder.add_extension(x509.AuthorityKeyIdentifier(issuer_key_id.digest, None, None), critical=False)
         for value, critical in self._extensions():
             builder = builder.add_extension(value, critical)
-        made = builder.sign(key, signature_hash(key, self._order.hash))
-        sent = [made, *(() if is_root(issuer) else (issuer,)), *authorities.sent]
+        certificate = builder.sign(key, signature_hash(key, self._order.hash))
+        sent = [certificate]
+        if not is_root(issuer):
+            sent.append(issuer)
+        sent += authorities.sent
         return IssuedCertificate(
-            pem=made.public_bytes(Encoding.PEM),
-            chain=b"".join(each.public_bytes(Encoding.PEM) for each in sent),
-            facts=certificate_facts(made.public_bytes(Encoding.DER)),
+            pem=certificate.public_bytes(Encoding.PEM),
+            chain=b"".join(member.public_bytes(Encoding.PEM) for member in sent),
+            facts=certificate_facts(certificate.public_bytes(Encoding.DER)),
             names=tuple(str(name.value) for name in self._names or ()),
             warnings=tuple(self._warnings(issuer, end)),
             missing_issuer=authorities.missing,
@@ -95,9 +99,9 @@ class CheckedRequest:
         names = extension(self._request, x509.SubjectAlternativeName)
         if names or self._order.profile is not CertificateProfile.SERVER:
             return names
-        common = [str(each.value) for each in self._subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
+        common_names = [str(attribute.value) for attribute in self._subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
         try:
-            return alternative_names(common or [""])
+            return alternative_names(common_names or [""])
         except UsageError:
             hint = "--host www.example.com; or --for client, or --for ca"
             raise UsageError("cannot issue a server certificate", "the request names no host", hint) from None
@@ -107,7 +111,8 @@ class CheckedRequest:
         profile = self._order.profile
         ca = profile is CertificateProfile.CA
         encrypts = profile is CertificateProfile.SERVER and isinstance(self._request.public_key(), rsa.RSAPublicKey)
-        yield x509.BasicConstraints(ca=ca, path_length=self._order.path_length if ca else None), True
+        path_length = self._order.path_length if ca else None
+        yield x509.BasicConstraints(ca=ca, path_length=path_length), True
         yield key_usage(ca=ca, encrypts=encrypts), True
         if not ca:
             yield x509.ExtendedKeyUsage([_PURPOSES[profile]]), False

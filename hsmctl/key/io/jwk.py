@@ -42,30 +42,34 @@ def parse_jwk(data: bytes, kid: str = "", kind: str = "auto") -> Imported:
     hint = "check it against RFC 7517"
     try:
         raw = _chosen(json_document(data), kid)
-        lost = "tokens cannot keep the key's restriction to PSS" if str(raw.get("alg")).startswith("PS") else ""
-        return replace(_key(raw, kind), purpose=_purpose(raw), warning=lost)
+        warning = ""
+        if str(raw.get("alg")).startswith("PS"):
+            warning = "tokens cannot keep the key's restriction to PSS"
+        return replace(_key(raw, kind), purpose=_purpose(raw), warning=warning)
     except (ArithmeticError, AttributeError, KeyError, TypeError, ValueError) as error:
-        odd = lookalike(data.decode(errors="replace"))
-        raise UsageError(what, reading_fault(error) + f"; it contains {odd}" * bool(odd), hint) from error
+        why = reading_fault(error)
+        if character := lookalike(data.decode(errors="replace")):
+            why += f"; it contains {character}"
+        raise UsageError(what, why, hint) from error
 
 
 def _chosen(document: Any, kid: str) -> Mapping[str, Any]:  # noqa: ANN401 - JSON
     keys = document if isinstance(document, list) else document.get("keys", [document])
     chosen: list[Mapping[str, Any]] = [key for key in keys if not kid or key.get("kid") == kid]
     if len(chosen) != 1:
-        named = ", ".join(shell_word(key["kid"]) for key in keys if "kid" in key)
-        why = f"the file is a JWK set with {len(chosen)} keys" + (f" whose kid is {kid}" if kid else "")
-        raise UsageError(
-            "which key?", why, f"choose one with --kid: {named}" if named else "save each key in its own file"
-        )
+        kids = ", ".join(shell_word(key["kid"]) for key in keys if "kid" in key)
+        why = f"the file is a JWK set with {len(chosen)} keys"
+        if kid:
+            why += f" whose kid is {kid}"
+        fix = f"choose one with --kid: {kids}" if kids else "save each key in its own file"
+        raise UsageError("which key?", why, fix)
     return chosen[0]
 
 
 def _key(raw: Mapping[str, Any], kind: str) -> Imported:
     key_type = raw["kty"]
     if key_type == "oct":
-        usual = "aes" if re.fullmatch(r"A\d+(GCM|KW|GCMKW|CBC|CTR)", str(raw.get("alg"))) else "generic"
-        return parse_secret(_base64(raw["k"]), kind if kind in ("aes", "generic") else usual)
+        return parse_secret(_base64(raw["k"]), _secret_kind(raw, kind))
     if key_type == "RSA":
         return _rsa_jwk(raw)
     if key_type == "EC" and raw["crv"] in EC_CURVES:
@@ -74,6 +78,15 @@ def _key(raw: Mapping[str, Any], kind: str) -> Imported:
         return _okp_jwk(raw)
     why = f"its type is {key_type!r} {raw.get('crv', '')}".strip()
     raise UsageError("unsupported JSON Web Key", why, "use oct, RSA, EC, or OKP with Ed25519 or X25519")
+
+
+def _secret_kind(raw: Mapping[str, Any], kind: str) -> str:
+    """The type of a secret key: the one that was asked for, or else the one that `alg` implies."""
+    if kind in ("aes", "generic"):
+        return kind
+    if re.fullmatch(r"A\d+(GCM|KW|GCMKW|CBC|CTR)", str(raw.get("alg"))):
+        return "aes"
+    return "generic"
 
 
 def _purpose(raw: Mapping[str, Any]) -> Purpose | None:
@@ -87,7 +100,9 @@ def _purpose(raw: Mapping[str, Any]) -> Purpose | None:
         return None
     if raw["kty"] == "EC":
         return Purpose.AGREE
-    return Purpose.KEK if operations and operations <= {"wrapKey", "unwrapKey"} else Purpose.DATA
+    if operations and operations <= {"wrapKey", "unwrapKey"}:
+        return Purpose.KEK
+    return Purpose.DATA
 
 
 def _okp_jwk(raw: Mapping[str, Any]) -> Imported:
@@ -127,9 +142,11 @@ def _rsa_jwk(raw: Mapping[str, Any]) -> Imported:
     if "d" not in raw:
         return import_public(public.public_key())
     d = _integer(raw["d"])
-    p, q = (
-        (_integer(raw[name]) for name in "pq") if "p" in raw else rsa.rsa_recover_prime_factors(public.n, public.e, d)
-    )
+    if "p" in raw:
+        p = _integer(raw["p"])
+        q = _integer(raw["q"])
+    else:
+        p, q = rsa.rsa_recover_prime_factors(public.n, public.e, d)
     numbers = rsa.RSAPrivateNumbers(
         p, q, d, rsa.rsa_crt_dmp1(d, p), rsa.rsa_crt_dmq1(d, q), rsa.rsa_crt_iqmp(p, q), public
     )
@@ -145,10 +162,10 @@ def _ec_jwk(raw: Mapping[str, Any]) -> Imported:
 
 
 def _base64(text: str) -> bytes:
-    found = from_base64(text)
-    if not found:
+    data = from_base64(text)
+    if not data:
         raise ValueError("a value is not base64url")
-    return found
+    return data
 
 
 def _integer(text: str) -> int:

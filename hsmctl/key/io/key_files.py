@@ -67,7 +67,9 @@ class KeyFormats:
             if kind in ("aes", "generic"):
                 return parse_secret(value, kind)
             return parse_raw_private(value, kind)
-        part = _only_part(_opened(parts, passphrase) if kind in _CONTENTS else parts, kind)
+        if kind in _CONTENTS:
+            parts = _opened(parts, passphrase)
+        part = _only_part(parts, kind)
         if part.content is Content.CERTIFICATE:
             return _of_kind(parse_certificate(part.data), kind)
         if part.content is Content.PUBLIC:
@@ -80,11 +82,13 @@ class KeyFormats:
         Raises:
             UsageError: There is none, or one is damaged.
         """
-        parts = _opened(file_parts(data), passphrase) if passphrase else file_parts(data)
-        found = [parse_certificate(part.data) for part in parts if part.content is Content.CERTIFICATE]
-        if not found:
+        parts = file_parts(data)
+        if passphrase:
+            parts = _opened(parts, passphrase)
+        certificates = [parse_certificate(part.data) for part in parts if part.content is Content.CERTIFICATE]
+        if not certificates:
             raise wrong_content("cannot read a certificate", parts, "give a certificate; for keys: hsmctl key import")
-        return found
+        return certificates
 
     def public(self, key: Key, values: Mapping[str, bytes], encoding: str) -> bytes:
         """A token's public key or certificate in a file format.
@@ -149,15 +153,20 @@ class KeyFormats:
         """Wrap data under a new AES-256 key (RFC 5649), and that key under RSA-OAEP."""
         public = rsa.RSAPublicNumbers(int.from_bytes(exponent), int.from_bytes(modulus)).public_key()
         digest: hashes.HashAlgorithm = hashes.SHA1() if hash_name == "sha1" else hashes.SHA256()  # noqa: S303 - OAEP
-        between = os.urandom(32)
+        aes_key = os.urandom(32)
         oaep = padding.OAEP(padding.MGF1(digest), digest, None)
-        return public.encrypt(between, oaep), keywrap.aes_key_wrap_with_padding(between, data)
+        return public.encrypt(aes_key, oaep), keywrap.aes_key_wrap_with_padding(aes_key, data)
 
 
 def _opened(parts: list[FilePart], passphrase: Callable[[], Secret]) -> list[FilePart]:
     """The parts, with the content of a keystore in its place."""
-    inside = (open_pkcs12(part.data, passphrase) if part.content is Content.PKCS12 else [part] for part in parts)
-    return [part for each in inside for part in each]
+    contents = []
+    for part in parts:
+        if part.content is Content.PKCS12:
+            contents += open_pkcs12(part.data, passphrase)
+        else:
+            contents.append(part)
+    return contents
 
 
 def _only_part(parts: list[FilePart], kind: str) -> FilePart:
@@ -180,15 +189,17 @@ def _way_to_import(contents: list[str]) -> str:
         return "import the certificate that a CA issues for it: hsmctl key issue"
     if Content.CERTIFICATE in contents and Content.PRIVATE not in contents:
         return "store the certificate of one key: hsmctl key cert import FILE --key KEY"
-    return "save each key in its own file" if len(contents) > 1 else "check the file and --kind"
+    if len(contents) > 1:
+        return "save each key in its own file"
+    return "check the file and --kind"
 
 
-def _of_kind(found: Imported, kind: str) -> Imported:
+def _of_kind(imported: Imported, kind: str) -> Imported:
     """The object, if it is what `--kind` says."""
-    algorithm = "" if found.object_class is ObjectClass.CERTIFICATE else found.says.lower()
-    if kind != "auto" and not found.object_class.startswith(kind) and not algorithm.startswith(kind):
-        raise UsageError(f"--kind {kind}", f"the file holds a {found.object_class}, {found.says}", "omit it")
-    return found
+    algorithm = "" if imported.object_class is ObjectClass.CERTIFICATE else imported.says.lower()
+    if kind != "auto" and not imported.object_class.startswith(kind) and not algorithm.startswith(kind):
+        raise UsageError(f"--kind {kind}", f"the file holds a {imported.object_class}, {imported.says}", "omit it")
+    return imported
 
 
 def _peer_key(parts: list[FilePart]) -> PublicKey:
@@ -198,8 +209,10 @@ def _peer_key(parts: list[FilePart]) -> PublicKey:
             return load_public_key(data)
         case [FilePart(Content.CERTIFICATE, data)]:
             return load_public_key(certified_key(data))
-        case [FilePart(Content.JSON, data)] if (found := parse_jwk(data)).object_class is ObjectClass.PUBLIC:
-            return load_public_key(found.public_key)
+        case [FilePart(Content.JSON, data)]:
+            jwk = parse_jwk(data)
+            if jwk.object_class is ObjectClass.PUBLIC:
+                return load_public_key(jwk.public_key)
     raise wrong_content("cannot read the other party's public key", parts, "--peer their-public.pem")
 
 
@@ -208,7 +221,8 @@ def _encoded_key(public: PublicKey, encoding: str) -> bytes:
         return json.dumps(write_jwk(public)).encode() + b"\n"
     if encoding == "ssh":
         return _ssh(public)
-    return public.public_bytes(Encoding.PEM if encoding == "pem" else Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    file_encoding = Encoding.PEM if encoding == "pem" else Encoding.DER
+    return public.public_bytes(file_encoding, PublicFormat.SubjectPublicKeyInfo)
 
 
 def _ssh(public: PublicKey) -> bytes:

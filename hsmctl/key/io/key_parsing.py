@@ -42,8 +42,13 @@ def parse_secret(data: bytes, kind: str) -> Imported:
         raise UsageError(
             f"invalid secret of {len(data)} bytes", f"a secret has 1 to {_GENERIC_MOST} bytes", "check the file"
         )
-    number, name = (_AES, "AES") if kind == "aes" else (_GENERIC, "GENERIC")
-    template: Values = {"class": 4, "key_type": number, "value": data}
+    if kind == "aes":
+        key_type = _AES
+        name = "AES"
+    else:
+        key_type = _GENERIC
+        name = "GENERIC"
+    template: Values = {"class": 4, "key_type": key_type, "value": data}
     return Imported(
         object_class=ObjectClass.SECRET, says=f"{name}-{8 * len(data)}", template=template, wrapped_form=data
     )
@@ -61,8 +66,8 @@ def parse_raw_private(data: bytes, kind: str) -> Imported:
             f"a raw key has {CURVE25519_BYTES} bytes",
             "check the file",
         )
-    load = x25519.X25519PrivateKey if kind == "x25519" else ed25519.Ed25519PrivateKey
-    return import_private(load.from_private_bytes(data))
+    key_class = x25519.X25519PrivateKey if kind == "x25519" else ed25519.Ed25519PrivateKey
+    return import_private(key_class.from_private_bytes(data))
 
 
 def parse_certificate(der: bytes) -> Imported:
@@ -77,20 +82,20 @@ def parse_certificate(der: bytes) -> Imported:
         raise UsageError("cannot read the certificate", "it is damaged", "check it: openssl x509 -in FILE") from error
 
 
-def _certificate(read: x509.Certificate) -> Imported:
+def _certificate(certificate: x509.Certificate) -> Imported:
     template: Values = {
         "class": 1,
         "certificate_type": 0,
-        "value": read.public_bytes(Encoding.DER),
-        "subject": read.subject.public_bytes(),
-        "issuer": read.issuer.public_bytes(),
-        "serial_number": _der_integer(read.serial_number),
+        "value": certificate.public_bytes(Encoding.DER),
+        "subject": certificate.subject.public_bytes(),
+        "issuer": certificate.issuer.public_bytes(),
+        "serial_number": _der_integer(certificate.serial_number),
     }
     return Imported(
         object_class=ObjectClass.CERTIFICATE,
-        says=read.subject.rfc4514_string(),
+        says=certificate.subject.rfc4514_string(),
         template=template,
-        public_key=certified_key(read.public_bytes(Encoding.DER)),
+        public_key=certified_key(certificate.public_bytes(Encoding.DER)),
     )
 
 
@@ -114,9 +119,9 @@ def import_public(public: PublicKey) -> Imported:
     Raises:
         UsageError: Tokens do not support its curve.
     """
-    values, says = public_values(public)
+    values, algorithm = public_values(public)
     return Imported(
-        object_class=ObjectClass.PUBLIC, says=says, template={"class": 2, **values}, public_key=_der(public)
+        object_class=ObjectClass.PUBLIC, says=algorithm, template={"class": 2, **values}, public_key=_der(public)
     )
 
 
@@ -126,7 +131,7 @@ def import_private(private: PrivateKey) -> Imported:
     Raises:
         UsageError: Tokens do not support its curve.
     """
-    values, says = public_values(private.public_key())
+    values, algorithm = public_values(private.public_key())
     values.pop("ec_point", None)
     values.pop("modulus_bits", None)
     if isinstance(private, rsa.RSAPrivateKey):
@@ -145,13 +150,17 @@ def import_private(private: PrivateKey) -> Imported:
     else:
         values["value"] = private.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption())
     pkcs8 = private.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
+    # An RSA private key holds its public values itself; the others need a public key beside them.
+    public = None
+    if not isinstance(private, rsa.RSAPrivateKey):
+        public = import_public(private.public_key())
     return Imported(
         object_class=ObjectClass.PRIVATE,
-        says=says,
+        says=algorithm,
         template={"class": 3, **values},
         wrapped_form=pkcs8,
         public_key=_der(private.public_key()),
-        public=None if isinstance(private, rsa.RSAPrivateKey) else import_public(private.public_key()),
+        public=public,
     )
 
 

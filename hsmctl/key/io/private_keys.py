@@ -52,11 +52,12 @@ def open_pkcs12(data: bytes, passphrase: Callable[[], Secret]) -> list[FilePart]
     store = _load_pkcs12(data, passphrase)
     if store.cert and store.cert.certificate.public_key_algorithm_oid == PublicKeyAlgorithmOID.RSASSA_PSS:
         raise pss_only_error()
-    if (keys := data.count(_KEY_BAG)) > 1:
+    key_count = data.count(_KEY_BAG)
+    if key_count > 1:
         hint = "copy one: keytool -importkeystore -srckeystore FILE -srcalias NAME -destkeystore new.p12"
-        raise UsageError("cannot read the PKCS#12 keystore", f"it holds {keys} keys", hint)
-    certificates = filter(None, (store.cert, *store.additional_certs))
-    parts = [FilePart(Content.CERTIFICATE, each.certificate.public_bytes(Encoding.DER)) for each in certificates]
+        raise UsageError("cannot read the PKCS#12 keystore", f"it holds {key_count} keys", hint)
+    bags = filter(None, (store.cert, *store.additional_certs))
+    parts = [FilePart(Content.CERTIFICATE, bag.certificate.public_bytes(Encoding.DER)) for bag in bags]
     if store.key:
         parts.append(
             FilePart(Content.PRIVATE, store.key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption()))
@@ -80,8 +81,9 @@ def _load(data: bytes, password: bytes | None) -> object:
     try:
         if data.startswith(b"-----BEGIN OPENSSH"):
             return serialization.load_ssh_private_key(data, password)
-        load = serialization.load_pem_private_key if data.startswith(b"-----") else serialization.load_der_private_key
-        return load(data, password)
+        if data.startswith(b"-----"):
+            return serialization.load_pem_private_key(data, password)
+        return serialization.load_der_private_key(data, password)
     except UnsupportedAlgorithm as error:
         raise UsageError("unsupported private key", str(error), "use RSA, EC, Ed25519 or X25519") from error
     except InternalError as error:  # OpenSSL refuses the value, such as one of the wrong length
@@ -110,11 +112,11 @@ def _decrypted_pkcs8(der: bytes, password: bytes) -> bytes:
 
     try:
         sealed = EncryptedPrivateKeyInfo.load(der)
-        how = sealed["encryption_algorithm"]
-        if how.kdf != "pbkdf2":
+        scheme = sealed["encryption_algorithm"]
+        if scheme.kdf != "pbkdf2":
             return b""
-        key = hashlib.pbkdf2_hmac(how.kdf_hmac, password, how.kdf_salt, how.kdf_iterations, how.key_length)
-        cipher = algorithms.AES(key) if how.encryption_cipher == "aes" else TripleDES(key)
-        return Cipher(cipher, modes.CBC(how.encryption_iv)).decryptor().update(sealed["encrypted_data"].native)
+        key = hashlib.pbkdf2_hmac(scheme.kdf_hmac, password, scheme.kdf_salt, scheme.kdf_iterations, scheme.key_length)
+        cipher = algorithms.AES(key) if scheme.encryption_cipher == "aes" else TripleDES(key)
+        return Cipher(cipher, modes.CBC(scheme.encryption_iv)).decryptor().update(sealed["encrypted_data"].native)
     except (KeyError, TypeError, ValueError):
         return b""

@@ -59,7 +59,9 @@ def public_key(key: Key, values: Mapping[str, bytes]) -> PublicKey:
         curve = EC_CURVES[CURVES[values["ec_params"].hex()]]
         size = (curve.key_size + 7) // 8
         point = values["ec_point"]
-        length = 1 + (2 * size if len(point) > 2 * size else size)  # a short point is compressed
+        is_compressed = len(point) <= 2 * size
+        coordinates = 1 if is_compressed else 2
+        length = 1 + coordinates * size
         return ec.EllipticCurvePublicKey.from_encoded_point(curve, point[-length:])
     except (KeyError, ValueError, UnsupportedAlgorithm) as error:
         why = f"the {key.identity.object_class} does not expose all of its public values"
@@ -131,8 +133,9 @@ def public_values(public: PublicKey) -> tuple[Values, str]:
 
 def _octet_string(data: bytes) -> bytes:
     """Encode a DER OCTET STRING, the form of CKA_EC_POINT."""
-    length = bytes([len(data)]) if len(data) < 0x80 else bytes([0x81, len(data)])
-    return b"\x04" + length + data
+    if len(data) < 0x80:
+        return bytes([0x04, len(data)]) + data
+    return bytes([0x04, 0x81, len(data)]) + data
 
 
 def number_bytes(value: int) -> bytes:
@@ -157,7 +160,8 @@ def ml_dsa_public_key(value: bytes) -> bytes:
 
 
 HASH_CLASSES: Mapping[str, Callable[[], hashes.HashAlgorithm]] = {
-    each.name: each for each in (hashes.SHA1, hashes.SHA224, hashes.SHA256, hashes.SHA384, hashes.SHA512)
+    hash_class.name: hash_class
+    for hash_class in (hashes.SHA1, hashes.SHA224, hashes.SHA256, hashes.SHA384, hashes.SHA512)
 }
 
 
@@ -177,17 +181,17 @@ def signed_by(public: object, data: bytes, signature: bytes, hash_name: str) -> 
     return True
 
 
-def verified(public_der: bytes, how: Signing, given: bytes, signature: bytes) -> bool:
+def verified(public_der: bytes, signing: Signing, signed_input: bytes, signature: bytes) -> bool:
     """Whether a signature is valid; its input and its format are those that a token takes."""
     public = load_public_key(public_der)
     if not isinstance(public, rsa.RSAPublicKey | ec.EllipticCurvePublicKey):
-        return signed_by(public, given, signature, "")
-    digest = given.removeprefix(how.prefix)
-    prehashed = Prehashed(HASH_CLASSES[how.hash]())
+        return signed_by(public, signed_input, signature, "")
+    digest = signed_input.removeprefix(signing.prefix)
+    prehashed = Prehashed(HASH_CLASSES[signing.hash]())
     half = len(signature) // 2
     try:
         if isinstance(public, rsa.RSAPublicKey):
-            public.verify(signature, digest, _padding(how.mechanism), prehashed)
+            public.verify(signature, digest, _padding(signing.mechanism), prehashed)
         else:
             der = encode_dss_signature(int.from_bytes(signature[:half]), int.from_bytes(signature[half:]))
             public.verify(der, digest, ec.ECDSA(prehashed))
@@ -196,16 +200,16 @@ def verified(public_der: bytes, how: Signing, given: bytes, signature: bytes) ->
     return True
 
 
-def rsa_encrypted(values: Mapping[str, bytes], how: Mechanism, data: bytes) -> bytes:
+def rsa_encrypted(values: Mapping[str, bytes], mechanism: Mechanism, data: bytes) -> bytes:
     """Encrypt with the public values of an RSA key."""
     numbers = rsa.RSAPublicNumbers(int.from_bytes(values["public_exponent"]), int.from_bytes(values["modulus"]))
-    return numbers.public_key().encrypt(data, _padding(how))
+    return numbers.public_key().encrypt(data, _padding(mechanism))
 
 
-def _padding(how: Mechanism) -> padding.AsymmetricPadding:
-    if how.name == "RSA_PKCS":
+def _padding(mechanism: Mechanism) -> padding.AsymmetricPadding:
+    if mechanism.name == "RSA_PKCS":
         return padding.PKCS1v15()
-    mask = padding.MGF1(HASH_CLASSES[how.mgf or how.hash]())
-    if how.name == "RSA_PKCS_PSS":
-        return padding.PSS(mask, how.salt)
-    return padding.OAEP(mask, HASH_CLASSES[how.hash](), how.label or None)
+    mask = padding.MGF1(HASH_CLASSES[mechanism.mgf or mechanism.hash]())
+    if mechanism.name == "RSA_PKCS_PSS":
+        return padding.PSS(mask, mechanism.salt)
+    return padding.OAEP(mask, HASH_CLASSES[mechanism.hash](), mechanism.label or None)

@@ -31,26 +31,30 @@ def secret_bytes(data: bytes, encoding: str, lengths: Sequence[int] = ()) -> byt
         if is_text:
             return _recognized(data, text, lengths)
         return data
-    found = from_hex(text) if encoding == "hex" else from_base64(text)
-    if not found:
+    secret = from_hex(text) if encoding == "hex" else from_base64(text)
+    if not secret:
         raise UsageError(f"--encoding {encoding}", f"the file is not {encoding} text", "check the file")
-    return found
+    return secret
 
 
 def _recognized(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
-    encoding, value = ("hex", from_hex(text)) if from_hex(text) else ("base64", from_base64(text))
+    encoding = "hex"
+    value = from_hex(text)
+    if not value:
+        encoding = "base64"
+        value = from_base64(text)
     is_bare = data == text.encode()
     is_clear = encoding == "hex" or text.endswith("=")
     if len(value) in lengths and (is_clear or len(text) not in lengths):
         return value
     if lengths and len(text) not in lengths:
-        why = (
-            f"the file is {encoding} text for {len(value)} bytes"
-            if value
-            else "the file is text, but not hex or base64"
-        )
+        if value:
+            why = f"the file is {encoding} text for {len(value)} bytes"
+        else:
+            why = "the file is text, but not hex or base64"
         raise UsageError("cannot read the key", why, f"such a key has {' or '.join(map(str, lengths))} bytes")
-    if len(value) in lengths or (len(value) >= _SHORTEST and (is_clear or not is_bare)):
+    looks_encoded = len(value) >= _SHORTEST and (is_clear or not is_bare)
+    if len(value) in lengths or looks_encoded:
         why = f"the file could be {encoding} for {len(value)} bytes, or a key of {len(text)} characters"
         raise UsageError("which encoding?", why, f"--encoding {encoding}, or --encoding text")
     if not is_bare:

@@ -54,8 +54,10 @@ def parse_subject(text: str) -> x509.Name:
     parts = [part for part in _parts(text, separator) if part]
     if text and not parts:
         raise _invalid(text, "none of its attributes has a value")
+    if separator == "/":
+        parts.reverse()  # OpenSSL's form has the opposite order
     try:
-        return x509.Name.from_rfc4514_string(",".join(reversed(parts) if separator == "/" else parts))
+        return x509.Name.from_rfc4514_string(",".join(parts))
     except ValueError as error:
         raise _invalid(text, str(error) or "a backslash or # begins an invalid escape (RFC 4514)") from error
 
@@ -67,17 +69,19 @@ def _parts(text: str, separator: str) -> Iterator[str]:
     rest = text
     joined = list[str]()
     while rest := rest.lstrip(f"{separator} \t\r\n"):
-        if not (found := attribute.match(rest)):
+        match = attribute.match(rest)
+        if not match:
             why = f"'{rest.partition(separator)[0].strip()}' is not NAME=VALUE"
             raise _invalid(text, f"{why}; put a value with '{separator}' in double quotes, or write \\{separator}")
-        name, quoted, plain, after = found.groups()
+        name, quoted, plain, after = match.groups()
         oid = _oid(text, name.strip())
-        value = _escaped(plain if quoted is None else quoted, separator)
-        joined += [f"{oid}={value}"] if value else []
+        typed_value = plain if quoted is None else quoted
+        if value := _escaped(typed_value, separator):
+            joined.append(f"{oid}={value}")
         if after != "+":
             yield "+".join(joined)
             joined = []
-        rest = rest[found.end() :]
+        rest = rest[match.end() :]
 
 
 def _oid(text: str, name: str) -> str:
@@ -85,19 +89,28 @@ def _oid(text: str, name: str) -> str:
     if re.fullmatch(r"[0-2](\.(0|[1-9][0-9]*))+", number):
         return number
     if name.upper() not in _OIDS:
-        known = ", ".join(names.split()[0] for names in _NAMES.values())
-        raise _invalid(text, f"the attribute '{name}' is unknown", f"give its OID, such as 2.5.4.41=VALUE, or: {known}")
+        known_names = ", ".join(names.split()[0] for names in _NAMES.values())
+        raise _invalid(
+            text, f"the attribute '{name}' is unknown", f"give its OID, such as 2.5.4.41=VALUE, or: {known_names}"
+        )
     return _OIDS[name.upper()]
 
 
 def _escaped(value: str, separator: str) -> str:
     """A value without surrounding blanks, with the escapes that RFC 4514 requires."""
     value = re.sub(r"(?<!\\)\s+\Z", "", value.lstrip())
-    value = re.sub(r'\\.|[,+;"<>]', lambda found: {"\\/": "/"}.get(found[0], found[0].rjust(2, "\\")), value)
+    value = re.sub(r'\\.|[,+;"<>]', _escape, value)
     is_der = separator == "," and re.fullmatch(r"#([0-9A-Fa-f]{2})+", value)
     if value.startswith("#") and not is_der:
         return f"\\{value}"
     return value
+
+
+def _escape(match: re.Match[str]) -> str:
+    """A special character with one backslash before it; a slash needs none in RFC 4514."""
+    if match[0] == "\\/":
+        return "/"
+    return match[0].rjust(2, "\\")
 
 
 def _invalid(text: str, why: str, fix: str = _EXAMPLE) -> UsageError:

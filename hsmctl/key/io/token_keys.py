@@ -116,7 +116,7 @@ def _matching_hash(key: SigningKeyOnToken) -> hashes.SHA256 | hashes.SHA384 | ha
     """The hash that fits the key's strength: tokens differ in how they treat a digest longer than the curve."""
     if isinstance(key, _EcKey) and key.key_size > 384:
         return hashes.SHA512()
-    weaker = 256 if isinstance(key, _EcKey) else 2048
-    if key.key_size <= weaker:
+    most_bits_for_sha256 = 256 if isinstance(key, _EcKey) else 2048
+    if key.key_size <= most_bits_for_sha256:
         return hashes.SHA256()
     return hashes.SHA384()

@@ -34,24 +34,26 @@ class SignatureOptions:
         Raises:
             UsageError: An option does not fit the key's algorithm.
         """
-        how = signing_method(key, self.algorithm, self.digest)
-        if self.der and how.algorithm != "ecdsa":
-            raise UsageError("--der", f"it is only for ECDSA signatures, and this key uses {how.algorithm}", "omit it")
-        if self.prehashed and how.token_hashes:
-            raise UsageError("--prehashed", f"{how.algorithm} needs the data, not its digest", "omit it")
-        only_for(("rsa-pss",), how.algorithm, {"--salt-length": self.salt, "--mgf-hash": self.mgf})
-        if how.algorithm != "rsa-pss":
-            return how
-        return replace(how, mechanism=replace(how.mechanism, salt=self._salt_length(key), mgf=self.mgf))
+        signing = signing_method(key, self.algorithm, self.digest)
+        if self.der and signing.algorithm != "ecdsa":
+            raise UsageError(
+                "--der", f"it is only for ECDSA signatures, and this key uses {signing.algorithm}", "omit it"
+            )
+        if self.prehashed and signing.token_hashes:
+            raise UsageError("--prehashed", f"{signing.algorithm} needs the data, not its digest", "omit it")
+        only_for(("rsa-pss",), signing.algorithm, {"--salt-length": self.salt, "--mgf-hash": self.mgf})
+        if signing.algorithm != "rsa-pss":
+            return signing
+        return replace(signing, mechanism=replace(signing.mechanism, salt=self._salt_length(key), mgf=self.mgf))
 
     def _salt_length(self, key: Key) -> int:
         if self.salt in ("", "digest", "auto"):
             return hash_size(self.digest)
-        most = longest_salt(key.bits or 0, self.digest)
+        longest = longest_salt(key.bits or 0, self.digest)
         if self.salt == "max":
-            return most
-        if self.salt not in map(str, range(most + 1)):
-            why = f"{key.algorithm} with {self.digest} takes 0 to {most} bytes"
+            return longest
+        if self.salt not in map(str, range(longest + 1)):
+            why = f"{key.algorithm} with {self.digest} takes 0 to {longest} bytes"
             raise UsageError(f"--salt-length {self.salt}", why, "give a number, digest or max")
         return int(self.salt)
 
@@ -77,17 +79,25 @@ class CipherOptions:
         only_for(("aes-gcm",), self.algorithm, gcm)
         only_for(("rsa-oaep",), self.algorithm, oaep)
         only_for(("aes-gcm", "aes-cbc", "aes-ctr"), self.algorithm, {"--iv": self.iv is not None})
-        any_length = self.algorithm == "aes-gcm" and not self.iv_length
-        if self.iv is not None and not (0 < len(self.iv) <= LONGEST_IV if any_length else len(self.iv) == self.iv_size):
-            needed = f"1 to {LONGEST_IV:,}" if any_length else self.iv_size
-            raise UsageError(
-                "--iv", f"it has {len(self.iv)} bytes instead of {needed}", "give two hex digits for each byte"
-            )
+        if self.iv is not None:
+            self._check_iv_length(len(self.iv))
+
+    def _check_iv_length(self, length: int) -> None:
+        if self.algorithm == "aes-gcm" and not self.iv_length:
+            fits = 0 < length <= LONGEST_IV
+            needed = f"1 to {LONGEST_IV:,}"
+        else:
+            fits = length == self.iv_size
+            needed = str(self.iv_size)
+        if not fits:
+            raise UsageError("--iv", f"it has {length} bytes instead of {needed}", "give two hex digits for each byte")
 
     @property
     def iv_size(self) -> int:
         """Bytes of an IV at the beginning of a file."""
-        return self.iv_length or (GCM_IV_BYTES if self.algorithm == "aes-gcm" else BLOCK)
+        if self.iv_length:
+            return self.iv_length
+        return GCM_IV_BYTES if self.algorithm == "aes-gcm" else BLOCK
 
     def gcm(self, iv: bytes) -> Mechanism:
         """The mechanism for AES-GCM."""

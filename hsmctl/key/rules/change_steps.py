@@ -69,7 +69,11 @@ class TokenInputs(Inputs):
 
     def stored_as(self, end: str) -> dict[str, str]:
         """The inputs of a step."""
-        return {end if name == "name" else f"{end}_{name}": value for name, value in self.stored().items()}
+        inputs = {}
+        for name, value in self.stored().items():
+            input_name = end if name == "name" else f"{end}_{name}"
+            inputs[input_name] = value
+        return inputs
 
     @classmethod
     def at(cls, stored: Mapping[str, str], end: str = "on") -> Self:
@@ -106,12 +110,14 @@ class _NewKeyInputs(Inputs):
 
 def key_inputs(key: Key) -> dict[str, str]:
     """The key as text, for a step's inputs."""
-    material = key.material
+    material = ""
+    if key.material:
+        material = f"{key.material.kind.value}:{key.material.digest.hex()}:{key.material.by}"
     return {
         "class": key.identity.object_class.value,
         "id": key.identity.key_id.hex(),
         "label": key.identity.label.hex(),
-        "material": f"{material.kind.value}:{material.digest.hex()}:{material.by}" if material else "",
+        "material": material,
     }
 
 
@@ -123,44 +129,54 @@ def key_of_inputs(inputs: Mapping[str, str]) -> Key:
     return Key(identity=identity, key_type="", material=material)
 
 
-def delete_step(key: Key, at: ChangedToken, uri: str) -> Step:
+def delete_step(key: Key, token: ChangedToken, uri: str) -> Step:
     """A step that destroys one object; only a backup can restore it."""
-    says = f"delete {key.identity.object_class} {uri} on {at.name}"
-    return Step(action=KeyAction.DELETE_KEY, says=says, effect=Effect.DESTROY, inputs={**key_inputs(key), **at.inputs})
+    says = f"delete {key.identity.object_class} {uri} on {token.name}"
+    return Step(
+        action=KeyAction.DELETE_KEY, says=says, effect=Effect.DESTROY, inputs={**key_inputs(key), **token.inputs}
+    )
 
 
-def change_step(key: Key, at: ChangedToken, wanted: Mapping[str, bool | bytes], says: str, why: str = "") -> Step:
+def change_step(key: Key, token: ChangedToken, wanted: Mapping[str, bool | bytes], says: str, why: str = "") -> Step:
     """A step that changes an object's attributes; `why` is `disable`, `enable` or empty."""
-    change = ChangeInputs(place=at.identity, why=why, uses=tuple(sorted(key.attributes & {*USES})))
-    inputs = {**key_inputs(key), **at.inputs, **change.stored()}
-    told = {f"set:{name}": value.hex() if isinstance(value, bytes) else str(value) for name, value in wanted.items()}
-    return Step(action=KeyAction.CHANGE_KEY, says=says, inputs={**inputs, **told})
+    change = ChangeInputs(place=token.identity, why=why, uses=tuple(sorted(key.attributes & {*USES})))
+    inputs = {**key_inputs(key), **token.inputs, **change.stored()}
+    for name, value in wanted.items():
+        inputs[f"set:{name}"] = value.hex() if isinstance(value, bytes) else str(value)
+    return Step(action=KeyAction.CHANGE_KEY, says=says, inputs=inputs)
 
 
 def attributes_of_half(half: Key, wanted: Mapping[str, bool | bytes]) -> dict[str, bool | bytes]:
     """Those of the wanted attributes that belong to this half of a pair."""
     is_public = half.identity.object_class is ObjectClass.PUBLIC
-    public = POSSIBLE_USES[ObjectClass.PUBLIC]
-    both = ("label", "modifiable", "copyable", "destroyable")
-    return {name: value for name, value in wanted.items() if name in both or (name in public) is is_public}
+    public_uses = POSSIBLE_USES[ObjectClass.PUBLIC]
+    of_both_halves = ("label", "modifiable", "copyable", "destroyable")
+    return {
+        name: value for name, value in wanted.items() if name in of_both_halves or (name in public_uses) is is_public
+    }
 
 
 def attributes_of_inputs(inputs: Mapping[str, str]) -> dict[str, bool | bytes]:
     """The attributes that a step sets."""
-    told = {name[4:]: value for name, value in inputs.items() if name.startswith("set:")}
-    return {
-        name: value == "True" if name not in ("label", "id") else bytes.fromhex(value) for name, value in told.items()
-    }
+    settings = {name.removeprefix("set:"): value for name, value in inputs.items() if name.startswith("set:")}
+    attributes: dict[str, bool | bytes] = {}
+    for name, value in settings.items():
+        if name in ("label", "id"):
+            attributes[name] = bytes.fromhex(value)
+        else:
+            attributes[name] = value == "True"
+    return attributes
 
 
 def identity_after(identity: Identity, wanted: Mapping[str, object]) -> Identity:
     """An object's identity after these attributes are set."""
     label = wanted.get("label")
     key_id = wanted.get("id")
-    return identity._replace(
-        label=label if isinstance(label, bytes) else identity.label,
-        key_id=key_id if isinstance(key_id, bytes) else identity.key_id,
-    )
+    if isinstance(label, bytes):
+        identity = identity._replace(label=label)
+    if isinstance(key_id, bytes):
+        identity = identity._replace(key_id=key_id)
+    return identity
 
 
 def rename_record(key: Key, wanted: Mapping[str, object]) -> dict[str, str]:
@@ -174,29 +190,36 @@ def disabled_keys(records: Iterable[Mapping[str, Any]], token: str) -> Callable[
 
     The oldest records have no token; they apply to every token.
     """
-    known: dict[tuple[Any, ...], Disabled] = {}
+    disabled: dict[tuple[Any, ...], Disabled] = {}
     names = ("class", "id", "label", "material")
-    for record in (each for each in records if each.get("place", token) == token):
-        called = tuple(record.get(name) for name in names)
+    for record in records:
+        if record.get("place", token) != token:
+            continue
+        name_before = tuple(record.get(name) for name in names)
         if record.get("kind") == "key-disabled":
             at = datetime.fromisoformat(str(record["at"]))
             uses = tuple(str(record["uses"]).split())
-            known[called] = Disabled(at=at, uses=uses)
+            disabled[name_before] = Disabled(at=at, uses=uses)
         elif record.get("kind") == "key-enabled":
-            known.pop(called, None)
+            disabled.pop(name_before, None)
         elif record.get("kind") == "key-renamed":
-            after = tuple(record.get(f"to_{name}") for name in names)
-            known.pop(after, None)
+            name_after = tuple(record.get(f"to_{name}") for name in names)
+            disabled.pop(name_after, None)
             # Keep the old name too: an interrupted change may not have been made.
-            if called in known:
-                known[after] = known[called]
-    return lambda key: known.get(tuple(map(key_inputs(key).get, names)))
+            if name_before in disabled:
+                disabled[name_after] = disabled[name_before]
+
+    def disabled_since(key: Key) -> Disabled | None:
+        inputs = key_inputs(key)
+        return disabled.get(tuple(inputs[name] for name in names))
+
+    return disabled_since
 
 
 def is_only_unwrapper(key: Key, keys: Sequence[Key]) -> bool:
     """Whether this is the only key that can unwrap; without it, everything that it wrapped is lost."""
-    able = [each for each in keys if "unwrap" in each.attributes]
-    return key in able and len(able) == 1
+    unwrappers = [candidate for candidate in keys if "unwrap" in candidate.attributes]
+    return key in unwrappers and len(unwrappers) == 1
 
 
 def create_step(spec: KeySpec, old: Key, token: Mapping[str, str]) -> Step:
@@ -230,4 +253,4 @@ def spec_of_inputs(inputs: Mapping[str, str]) -> KeySpec:
 def new_identities(spec: KeySpec) -> tuple[Identity, ...]:
     """The identities of the new objects."""
     classes = (ObjectClass.PRIVATE, ObjectClass.PUBLIC) if spec.kind in PAIRED else (ObjectClass.SECRET,)
-    return tuple(Identity(each, spec.key_id, spec.label) for each in classes)
+    return tuple(Identity(object_class, spec.key_id, spec.label) for object_class in classes)

@@ -23,7 +23,7 @@ from hsmctl.token.rules.replica import Inventory, Reading, Replica
 from hsmctl.token.rules.transport_name import is_software
 
 _TYPES = {name: number for number, name in KEY_TYPES.items()}
-_ANEW = "create a new key on the target: hsmctl key generate"
+_CREATE_NEW = "create a new key on the target: hsmctl key generate"
 _BY_HAND = "hsmctl key wrap --by KEY, with a key that an admin has marked as trusted"
 SECRET = (ObjectClass.PRIVATE, ObjectClass.SECRET)
 """Classes with a secret value."""
@@ -51,9 +51,12 @@ class TokenContent:
 
 def copy_step(key: Key, source: CopyEnd, target: CopyEnd, tokens: Mapping[str, str]) -> Step:
     """A step that copies one object; `tokens` are the inputs that identify both ends."""
-    here, there = (TokenInputs(name=end.replica.name, cluster=end.cluster_id or "") for end in (source, target))
-    way = here.stored_as("from") | there.stored_as("to")
-    says = f"copy {key.identity.object_class} {uri_of(key.identity)} from {here.name} to {there.name}"
+    source_inputs = TokenInputs(name=source.replica.name, cluster=source.cluster_id or "")
+    target_inputs = TokenInputs(name=target.replica.name, cluster=target.cluster_id or "")
+    way = source_inputs.stored_as("from") | target_inputs.stored_as("to")
+    says = (
+        f"copy {key.identity.object_class} {uri_of(key.identity)} from {source.replica.name} to {target.replica.name}"
+    )
     secret = key.identity.object_class in SECRET
     # A key that has left a token cannot be called back, so this step needs the same confirmation as a deletion.
     effect = Effect.DESTROY if secret else Effect.CHANGE
@@ -62,29 +65,32 @@ def copy_step(key: Key, source: CopyEnd, target: CopyEnd, tokens: Mapping[str, s
 
 def with_serials(step: Step, plan: Plan) -> Step:
     """A step of an earlier version, tied to the serial numbers that its plan showed (`check_direction`)."""
-    shown = re.findall(r", serial ([^)]*)\)", plan.preconditions[0].what) if plan.preconditions else []
-    serials = {
-        f"{end}_token": serial
-        for end, serial in zip(("from", "to"), shown if len(shown) == 2 else (), strict=False)
-        if serial.strip("0 ") and not TokenInputs.at(step.inputs, end).cluster
-    }
+    shown = []
+    if plan.preconditions:
+        shown = re.findall(r", serial ([^)]*)\)", plan.preconditions[0].what)
+    serials = {}
+    if len(shown) == 2:
+        for end, serial in zip(("from", "to"), shown, strict=True):
+            if serial.strip("0 ") and not TokenInputs.at(step.inputs, end).cluster:
+                serials[f"{end}_token"] = serial
     return replace(step, inputs={**serials, **step.inputs})
 
 
 def check_direction(
-    source: CopyEnd, target: CopyEnd, here: TokenContent, there: TokenContent
+    source: CopyEnd, target: CopyEnd, source_content: TokenContent, target_content: TokenContent
 ) -> tuple[Precondition, ...]:
     """Whether keys may be copied from this token to that one."""
-    facts = there.facts
-    soft = is_software(there.facts) or target.lab
-    guarded = not (is_software(here.facts) or source.lab)
+    facts = target_content.facts
+    to_software = is_software(target_content.facts) or target.lab
+    from_hsm = not (is_software(source_content.facts) or source.lab)
     pinned = target.cluster_id is not None or (target.serial and target.serial == facts.serial)
-    same = (here.facts.serial, source.replica.cluster_id) == (facts.serial, target.replica.cluster_id)
+    same = (source_content.facts.serial, source.replica.cluster_id) == (facts.serial, target.replica.cluster_id)
     if not facts.serial.strip("0 ") and not target.replica.cluster_id:  # NSS and TPMs have no serial number
         same = same and source.replica.address == target.replica.address
+    target_kind = "a lab" if target.lab else "a software token"
     return (
         Precondition(
-            what=f"from {_description(source, here.facts)} to {_description(target, facts)}",
+            what=f"from {_description(source, source_content.facts)} to {_description(target, facts)}",
             problem="the source and the target are the same",
             holds=not same,
             why="both names mean the same token" if same else "",
@@ -93,8 +99,8 @@ def check_direction(
         Precondition(
             what="HSM keys are not copied to a software token or a lab",
             problem="HSM keys cannot be copied to a software token or a lab",
-            holds=not (guarded and soft),
-            why=f"{target.replica.name} is {'a lab' if target.lab else 'a software token'}" if soft else "",
+            holds=not (from_hsm and to_software),
+            why=f"{target.replica.name} is {target_kind}" if to_software else "",
             fix="copy to another HSM; for test keys: hsmctl key generate",
         ),
         Precondition(
@@ -122,17 +128,19 @@ def _identified_by(target: CopyEnd, facts: TokenFacts) -> str:
         return f"by its cluster {target.cluster_id}"
     if not target.serial:
         return "no serial number is configured for it"
-    return f"serial {facts.serial}" + ("" if target.serial == facts.serial else f", not {target.serial}")
+    if target.serial == facts.serial:
+        return f"serial {facts.serial}"
+    return f"serial {facts.serial}, not {target.serial}"
 
 
-def check_keys(keys: Sequence[Key], there: Sequence[Key]) -> tuple[Precondition, ...]:
+def check_keys(keys: Sequence[Key], target_keys: Sequence[Key]) -> tuple[Precondition, ...]:
     """Whether each key's attributes allow the copy, and whether its identity is free on the target."""
-    taken = {key.identity for key in there}
-    found = []
+    taken = {key.identity for key in target_keys}
+    failures = []
     for key in keys:
         if key.identity in taken:
             why = "the target already has an object with this class, id and label"
-            found.append(
+            failures.append(
                 Precondition(
                     what=f"{uri_of(key.identity)} does not exist on the target",
                     problem=f"cannot copy {key.identity}",
@@ -144,7 +152,7 @@ def check_keys(keys: Sequence[Key], there: Sequence[Key]) -> tuple[Precondition,
             continue
         if "extractable" not in key.attributes:
             why = "it is not extractable"
-            fix = _ANEW
+            fix = _CREATE_NEW
         elif "wrap_with_trusted" in key.attributes:
             why = "only a trusted key may wrap it, and hsmctl cannot mark keys as trusted"
             fix = _BY_HAND
@@ -152,20 +160,20 @@ def check_keys(keys: Sequence[Key], there: Sequence[Key]) -> tuple[Precondition,
             continue
         what = f"{key.identity} can be copied"
         problem = f"cannot copy {key.identity}"
-        found.append(Precondition(what=what, problem=problem, holds=False, why=why, fix=fix))
-    return tuple(found)
+        failures.append(Precondition(what=what, problem=problem, holds=False, why=why, fix=fix))
+    return tuple(failures)
 
 
 def public_keys_of(chosen: Sequence[Key], keys: Sequence[Key]) -> tuple[Key, ...]:
     """The public keys of the chosen private keys that are not chosen themselves."""
-    known = {key.identity for key in chosen}
-    found = (public for group in group_pairs(keys) if group.key.identity in known for public in group.public)
-    return tuple(key for key in dict.fromkeys(found) if key.identity not in known)
+    identities = {key.identity for key in chosen}
+    public_keys = (public for group in group_pairs(keys) if group.key.identity in identities for public in group.public)
+    return tuple(key for key in dict.fromkeys(public_keys) if key.identity not in identities)
 
 
 def check_copyable(chosen: Sequence[Key], keys: Sequence[Key]) -> Iterator[Precondition]:
     """Whether hsmctl copies objects of their kinds, and whether their names are unique, as those of the copies are."""
-    named = Counter(key.identity for key in keys)
+    identity_counts = Counter(key.identity for key in keys)
     uri = exact_uris(keys)
     for key in chosen:
         what = f"{key.identity} can be copied"
@@ -174,7 +182,7 @@ def check_copyable(chosen: Sequence[Key], keys: Sequence[Key]) -> Iterator[Preco
             yield Precondition(
                 what=what, problem=f"cannot copy {key.identity}", holds=False, why=why, fix="use the token's own tool"
             )
-        elif named[key.identity] > 1:
+        elif identity_counts[key.identity] > 1:
             why = "another object has the same class, id and label"
             fix = f"hsmctl key rename {shell_word(uri(key))} NEW"
             yield Precondition(what=what, problem=f"cannot copy {key.identity}", holds=False, why=why, fix=fix)
@@ -195,44 +203,47 @@ def check_cloudhsm_takes(chosen: Sequence[Key], target: CloudHsm | None) -> Iter
                 )
 
 
-def copy_template(listed: Key, *, to_cloudhsm: bool = False) -> dict[str, bool | int | bytes]:
+def copy_template(original: Key, *, to_cloudhsm: bool = False) -> dict[str, bool | int | bytes]:
     """The attributes of the copy: exactly the uses and restrictions of the original; never CKA_TRUSTED."""
-    identity = listed.identity
+    identity = original.identity
     if identity.object_class is ObjectClass.CERTIFICATE:
         return {"class": 1, "certificate_type": 0, "label": identity.label, "id": identity.key_id}
-    uses = {use: use in listed.attributes for use in POSSIBLE_USES[identity.object_class]}
-    carried = restrictions_of(listed)
-    hidden: dict[str, bool | int | bytes] = {}
+    uses = {use: use in original.attributes for use in POSSIBLE_USES[identity.object_class]}
+    restrictions = restrictions_of(original)
+    protections: dict[str, bool | int | bytes] = {}
     if identity.object_class in SECRET:
         # Without these attributes in the template, the token would choose their values.
-        hidden = {"sensitive": True, "extractable": "extractable" in listed.attributes}
-    kind = {"class": CLASS_NUMBERS[identity.object_class], "key_type": _TYPES[listed.key_type]}
+        protections = {"sensitive": True, "extractable": "extractable" in original.attributes}
+    kind = {"class": CLASS_NUMBERS[identity.object_class], "key_type": _TYPES[original.key_type]}
     # CloudHSM has no keys that can be read without a login. It copies no objects, and refuses CKA_COPYABLE.
-    hidden["private"] = to_cloudhsm or identity.object_class in SECRET or "private" in listed.attributes
+    protections["private"] = to_cloudhsm or identity.object_class in SECRET or "private" in original.attributes
     if to_cloudhsm:
-        carried.pop("copyable", None)
+        restrictions.pop("copyable", None)
         # Other tokens report uses that the type cannot have, such as decrypt for an EC key.
-        uses = {use: on and use in possible_uses(listed.key_type, identity.object_class) for use, on in uses.items()}
-    return {**kind, "label": identity.label, "id": identity.key_id, **uses, **carried, **hidden}
+        uses = {
+            use: allowed and use in possible_uses(original.key_type, identity.object_class)
+            for use, allowed in uses.items()
+        }
+    return {**kind, "label": identity.label, "id": identity.key_id, **uses, **restrictions, **protections}
 
 
 def only_related(inventory: Inventory, listed: Key) -> Inventory:
     """The key, and the public keys that can verify its signature."""
-    same = [key for key in inventory.keys if key.identity == listed.identity]
-    return replace(inventory, keys=(*same, *public_keys_of(same, inventory.keys)), total=None)
+    namesakes = [key for key in inventory.keys if key.identity == listed.identity]
+    return replace(inventory, keys=(*namesakes, *public_keys_of(namesakes, inventory.keys)), total=None)
 
 
 def proof_in(reading: Reading, listed: Key) -> Proof:
     """The proof of the key on one token."""
     keys = reading.outcome.value.keys if isinstance(reading.outcome, Ok) else ()
-    found = (key.proof for key in keys if key.identity == listed.identity)
-    return next(found, None) or Proof(ProofKind.NONE, reason="the key was not listed")
+    proofs = (key.proof for key in keys if key.identity == listed.identity)
+    return next(proofs, None) or Proof(ProofKind.NONE, reason="the key was not listed")
 
 
-def same_fingerprint(one: Key, other: Key) -> bool | None:
+def same_fingerprint(key: Key, other: Key) -> bool | None:
     """Whether two objects have the same fingerprint; None if their fingerprints cannot be compared."""
-    mine = one.material
-    theirs = other.material
-    if mine is None or theirs is None or (mine.kind, mine.by) != (theirs.kind, theirs.by):
+    if key.material is None or other.material is None:
         return None
-    return mine.digest == theirs.digest
+    if (key.material.kind, key.material.by) != (other.material.kind, other.material.by):
+        return None
+    return key.material.digest == other.material.digest

@@ -47,15 +47,15 @@ def import_attributes(kind: KeyKind, object_class: ObjectClass, wanted: ImportOp
         UsageError: The requested attributes contradict each other, or such an object cannot have them.
     """
     half = HALVES[object_class]
-    told = attributes_for(kind, wanted.purpose, attributes_of_half(half, wanted.attributes or {})).get(half, {})
-    check_extractable(told, extractable=wanted.extractable)
+    requested = attributes_for(kind, wanted.purpose, attributes_of_half(half, wanted.attributes or {})).get(half, {})
+    check_extractable(requested, extractable=wanted.extractable)
     # Forbid uses that are not named: tokens have different defaults, and SoftHSM's permits all uses.
     uses: dict[str, bool | int | bytes] = dict.fromkeys(POSSIBLE_USES[object_class], False)
     if object_class is not ObjectClass.PUBLIC:
         uses |= {"private": True, "sensitive": True, "extractable": wanted.extractable}
     elif wanted.extractable:
         raise UsageError("--extractable", "a public key can always be exported", "omit it")
-    return {**uses, **told, "label": wanted.label, "id": wanted.key_id}
+    return {**uses, **requested, "label": wanted.label, "id": wanted.key_id}
 
 
 def public_template(public: Imported, wanted: ImportOptions) -> dict[str, bool | int | bytes]:
@@ -73,5 +73,5 @@ def import_template(imported: Imported, wanted: ImportOptions) -> dict[str, bool
                 "--for, --attr, --extractable", "they do not apply to certificates", "hsmctl key cert import"
             )
         return {**imported.template, "label": wanted.label, "id": wanted.key_id}
-    number = imported.template["key_type"]
-    return {**imported.template, **import_attributes(KINDS[int(number)], imported.object_class, wanted)}
+    key_type = imported.template["key_type"]
+    return {**imported.template, **import_attributes(KINDS[int(key_type)], imported.object_class, wanted)}

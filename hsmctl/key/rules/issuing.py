@@ -43,7 +43,8 @@ class CertificateOrder:
         Raises:
             Conflict: More days were asked for than the CA has left.
         """
-        end = now + timedelta(days=self.days or (1_825 if self.profile is CertificateProfile.CA else 365))
+        default_days = 1_825 if self.profile is CertificateProfile.CA else 365
+        end = now + timedelta(days=self.days or default_days)
         if self.days and end.date() > ca_expiry.date():
             why = f"the CA certificate expires on {ca_expiry:%Y-%m-%d}"
             raise Conflict(

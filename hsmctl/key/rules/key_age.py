@@ -18,8 +18,8 @@ from hsmctl.key.rules.attribute_checks import SECRET_CLASSES, RuleCheck, RuleChe
 from hsmctl.key.rules.lint_rules import Broken, Doubt
 from hsmctl.token.rules.key import PAIRED, Identity, Key, ObjectClass, text
 
-_SIGNS = timedelta(days=3 * 365)
-_REST = timedelta(days=2 * 365)
+_SIGNING_PERIOD = timedelta(days=3 * 365)
+_OTHER_PERIOD = timedelta(days=2 * 365)
 """Maximum cryptoperiods (NIST SP 800-57 part 1, 5.3.6): private signature keys, and all other keys."""
 _UNKNOWN = Doubt(
     "the key's age is unknown (tokens store no creation date, and this machine has no record)",
@@ -62,20 +62,20 @@ def parse_periods(words: Iterable[str]) -> tuple[Period, ...]:
     Raises:
         UsageError: The value has another form.
     """
-    found = []
+    periods = []
     for word in words:
         pattern, _, days = word.rpartition("=")
         if not days.isdecimal() or not 1 <= int(days) <= 99_999:
             raise UsageError(f"--max-age {word}", "it is not a number of days", "--max-age 365, or 'root-*=7300'")
-        found.append(Period(pattern=pattern or "*", longest=timedelta(days=int(days))))
-    return tuple(found)
+        periods.append(Period(pattern=pattern or "*", longest=timedelta(days=int(days))))
+    return tuple(periods)
 
 
 def journal_origins(
     records: Iterable[Mapping[str, Any]], cluster_id: str, replica_names: Sequence[str]
 ) -> dict[Identity, KeyOrigin]:
     """Creation dates from the journal, for keys that hsmctl created or imported on these replicas."""
-    known: dict[Identity, KeyOrigin] = {}
+    origins: dict[Identity, KeyOrigin] = {}
     begun: dict[object, tuple[Identity, datetime]] = {}
     for record in records:
         kind = record.get("kind")
@@ -85,19 +85,19 @@ def journal_origins(
             begun[spec["label"]] = _created_identity(spec), datetime.fromisoformat(str(record["at"]))
         elif kind == "key-generated" and label in begun:
             identity, at = begun.pop(label)
-            known.setdefault(identity, KeyOrigin(at=at, made=True, source=f"created by hsmctl on {at:%Y-%m-%d}"))
+            origins.setdefault(identity, KeyOrigin(at=at, made=True, source=f"created by hsmctl on {at:%Y-%m-%d}"))
         elif kind == "key-import" and record.get("on") in replica_names:
             at = datetime.fromisoformat(str(record["at"]))
-            known.setdefault(
+            origins.setdefault(
                 _identity(record),
                 KeyOrigin(at=at, made=False, imported=True, source=f"imported by hsmctl on {at:%Y-%m-%d}"),
             )
         elif kind == "key-deleted" and record.get("on") in replica_names:
-            known.pop(_identity(record), None)
-        elif kind == "key-renamed" and _identity(record) in known:
+            origins.pop(_identity(record), None)
+        elif kind == "key-renamed" and _identity(record) in origins:
             after = {name: record.get(f"to_{name}") for name in ("class", "id", "label")}
-            known[_identity(after)] = known[_identity(record)]
-    return known
+            origins[_identity(after)] = origins[_identity(record)]
+    return origins
 
 
 def check_origins(sightings: Mapping[Identity, datetime]) -> dict[Identity, KeyOrigin]:
@@ -108,24 +108,26 @@ def check_origins(sightings: Mapping[Identity, datetime]) -> dict[Identity, KeyO
     }
 
 
-def age_check(known: KeyOrigins | Doubt, keys: Sequence[Key], periods: Sequence[Period], now: datetime) -> RuleCheck:
+def age_check(origins: KeyOrigins | Doubt, keys: Sequence[Key], periods: Sequence[Period], now: datetime) -> RuleCheck:
     """How to check KY-07."""
-    having = Counter(key.identity for key in keys)
+    identity_counts = Counter(key.identity for key in keys)
 
-    def see(key: Key) -> RuleCheckResult:
-        if isinstance(known, Doubt):
-            return known
-        birth = known.get(key.identity)
-        if birth is None or having[key.identity] > 1:
-            return _SHARED if birth else _UNKNOWN
+    def result_of(key: Key) -> RuleCheckResult:
+        if isinstance(origins, Doubt):
+            return origins
+        origin = origins.get(key.identity)
+        if origin is None:
+            return _UNKNOWN
+        if identity_counts[key.identity] > 1:
+            return _SHARED
         longest = _longest(key, periods)
-        age = now - birth.at
+        age = now - origin.at
         if age > longest:
-            least = "" if birth.made else "at least "
-            return Broken(f"is {least}{age.days:,} days old; the limit is {longest.days:,} ({birth.source})")
-        return None if birth.made else _TOO_SHORT
+            at_least = "" if origin.made else "at least "
+            return Broken(f"is {at_least}{age.days:,} days old; the limit is {longest.days:,} ({origin.source})")
+        return None if origin.made else _TOO_SHORT
 
-    return RuleCheck(classes=SECRET_CLASSES, see=see)
+    return RuleCheck(classes=SECRET_CLASSES, result_of=result_of)
 
 
 def _is_here(record: Mapping[str, Any], cluster_id: str, replica_names: Sequence[str]) -> bool:
@@ -150,5 +152,9 @@ def _identity(record: Mapping[str, Any]) -> Identity:
 def _longest(key: Key, periods: Sequence[Period]) -> timedelta:
     """The period of the first matching pattern, or NIST's period for the key's use."""
     label = text(key.identity.label)
-    usual = _SIGNS if key.identity.object_class is ObjectClass.PRIVATE and "sign" in key.attributes else _REST
-    return next((period.longest for period in periods if fnmatchcase(label, period.pattern)), usual)
+    for period in periods:
+        if fnmatchcase(label, period.pattern):
+            return period.longest
+    if key.identity.object_class is ObjectClass.PRIVATE and "sign" in key.attributes:
+        return _SIGNING_PERIOD
+    return _OTHER_PERIOD

@@ -19,8 +19,8 @@ from hsmctl.key.rules.sharing import FEW, Reports, sharing_check, with_reported_
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
 
-_LEAVING = ("KY-01", "KY-03")
-_Seen = tuple[Rule, Key, Broken | Doubt]
+_EXTRACTION_RULES = ("KY-01", "KY-03")
+_Outcome = tuple[Rule, Key, Broken | Doubt]
 _NOT_ASKED = Doubt("the rule was not selected", "hsmctl key lint")
 
 
@@ -87,23 +87,25 @@ def lint(keys: Sequence[Key]) -> tuple[Violation, ...]:
     return _violations(keys, list(_results(keys, {**RULE_CHECKS, "KY-08": label_check(keys)}, LintOptions())))
 
 
-def judge(keys: Sequence[Key], wanted: LintOptions, beside: KeyRecords) -> LintResult:
+def judge(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> LintResult:
     """Check the keys against the selected rules."""
-    whole = (
-        keys if isinstance(beside.reports, Doubt) else [with_reported_attributes(key, beside.reports) for key in keys]
-    )
-    looks = {rule: look for rule, look in _applicable_checks(whole, wanted, beside).items() if rule in wanted.rules}
-    seen = list(_results(whole, looks, wanted))
-    findings = _violations(whole, seen)
-    unjudged = tuple(_unjudged(seen))
-    classes = Counter(key.identity.object_class for key in whole)
+    if not isinstance(records.reports, Doubt):
+        keys = [with_reported_attributes(key, records.reports) for key in keys]
+    checks = {rule: check for rule, check in _applicable_checks(keys, wanted, records).items() if rule in wanted.rules}
+    outcomes = list(_results(keys, checks, wanted))
+    findings = _violations(keys, outcomes)
+    unjudged = tuple(_unjudged(outcomes))
+    class_counts = Counter(key.identity.object_class for key in keys)
+    key_counts = {
+        rule: sum(class_counts[object_class] for object_class in check.classes) for rule, check in checks.items()
+    }
     rules = (
         RuleResult(
             rule=RULES[rule],
-            keys=sum(classes[each] for each in looks[rule].classes) if rule in looks else 0,
+            keys=key_counts.get(rule, 0),
             broken=sum(finding.rule.rule_id == rule for finding in findings),
-            unjudged=sum(len(each.keys) for each in unjudged if each.rule.rule_id == rule),
-            beyond=beside.beyond.get(rule, ""),
+            unjudged=sum(len(group.keys) for group in unjudged if group.rule.rule_id == rule),
+            beyond=records.beyond.get(rule, ""),
         )
         for rule in RULES
         if rule in wanted.rules
@@ -111,60 +113,64 @@ def judge(keys: Sequence[Key], wanted: LintOptions, beside: KeyRecords) -> LintR
     return LintResult(findings=findings, unjudged=unjudged, rules=tuple(rules))
 
 
-def _applicable_checks(keys: Sequence[Key], wanted: LintOptions, beside: KeyRecords) -> dict[str, RuleCheck]:
+def _applicable_checks(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> dict[str, RuleCheck]:
     """How to check each rule that applies here."""
-    every = {
+    checks = {
         **RULE_CHECKS,
-        "KY-07": age_check(beside.births, keys, wanted.periods, beside.now),
+        "KY-07": age_check(records.births, keys, wanted.periods, records.now),
         "KY-08": label_check(keys),
-        "KY-09": sharing_check(beside.reports, wanted.few, wanted.guarded),
+        "KY-09": sharing_check(records.reports, wanted.few, wanted.guarded),
     }
-    return {rule: look for rule, look in every.items() if rule not in beside.beyond}
+    return {rule: check for rule, check in checks.items() if rule not in records.beyond}
 
 
-def _results(keys: Sequence[Key], looks: Mapping[str, RuleCheck], wanted: LintOptions) -> Iterator[_Seen]:
+def _results(keys: Sequence[Key], checks: Mapping[str, RuleCheck], wanted: LintOptions) -> Iterator[_Outcome]:
     for key in keys:
         label = text(key.identity.label)
         exempt = any(fnmatchcase(label, pattern) for pattern in wanted.allow)
-        for rule, look in looks.items():
-            if key.identity.object_class not in look.classes or (exempt and rule in _LEAVING):
+        for rule, check in checks.items():
+            if key.identity.object_class not in check.classes or (exempt and rule in _EXTRACTION_RULES):
                 continue
-            seen = look.see(key)
-            if seen is not None:
-                yield RULES[rule], key, seen
+            outcome = check.result_of(key)
+            if outcome is not None:
+                yield RULES[rule], key, outcome
 
 
-def _violations(keys: Sequence[Key], seen: Sequence[_Seen]) -> tuple[Violation, ...]:
+def _violations(keys: Sequence[Key], outcomes: Sequence[_Outcome]) -> tuple[Violation, ...]:
     """Violations, the most severe first. A public key is left out if its private key has the same violation.
 
     `keys` are all that were listed: they decide how exactly a key must be named.
     """
-    broken = [(rule, key, each) for rule, key, each in seen if isinstance(each, Broken)]
-    told = {(rule.rule_id, key.identity) for rule, key, _ in broken}
-    marks = fingerprints_for_uris(keys)
-    found = (
+    broken = [(rule, key, outcome) for rule, key, outcome in outcomes if isinstance(outcome, Broken)]
+    violated = {(rule.rule_id, key.identity) for rule, key, _ in broken}
+    fingerprints = fingerprints_for_uris(keys)
+    violations = (
         Violation(
             rule=rule,
             key=key,
-            saw=each.saw,
-            step=each.step,
-            fingerprint=marks.get((key.identity, key.material), ""),
+            saw=outcome.saw,
+            step=outcome.step,
+            fingerprint=fingerprints.get((key.identity, key.material), ""),
         )
-        for rule, key, each in broken
-        if (rule.rule_id, _private(key)) not in told
+        for rule, key, outcome in broken
+        if (rule.rule_id, _private(key)) not in violated
     )
-    order = {severity: index for index, severity in enumerate(Severity)}
-    return tuple(sorted(found, key=lambda each: (order[each.rule.severity], each.rule.rule_id, each.key.identity)))
+    return tuple(sorted(violations, key=_most_severe_first))
 
 
-def _unjudged(seen: Sequence[_Seen]) -> Iterator[Unjudged]:
+def _most_severe_first(violation: Violation) -> tuple[int, str, Identity]:
+    rule = violation.rule
+    return list(Severity).index(rule.severity), rule.rule_id, violation.key.identity
+
+
+def _unjudged(outcomes: Sequence[_Outcome]) -> Iterator[Unjudged]:
     """Keys that could not be checked, grouped by reason."""
-    same: dict[tuple[str, Doubt], list[Key]] = defaultdict(list)
-    for rule, key, doubt in seen:
+    keys_by_reason: dict[tuple[str, Doubt], list[Key]] = defaultdict(list)
+    for rule, key, doubt in outcomes:
         if isinstance(doubt, Doubt):
-            same[rule.rule_id, doubt].append(key)
-    for (rule_id, doubt), alike in sorted(same.items()):
-        yield Unjudged(rule=RULES[rule_id], doubt=doubt, keys=tuple(sorted(alike, key=lambda key: key.identity.key_id)))
+            keys_by_reason[rule.rule_id, doubt].append(key)
+    for (rule_id, doubt), keys in sorted(keys_by_reason.items()):
+        yield Unjudged(rule=RULES[rule_id], doubt=doubt, keys=tuple(sorted(keys, key=lambda key: key.identity.key_id)))
 
 
 def _private(key: Key) -> Identity | None:

@@ -40,23 +40,36 @@ class ClusterContent:
 
 def key_name(key: ReportedKey) -> str:
     """The label or the reference; a public key is marked, because it can have the label of its private key."""
-    return (printable(brief(key.label)) or key.reference) + (" (public)" if _is_public(key) else "")
+    name = printable(brief(key.label)) or key.reference
+    if _is_public(key):
+        return f"{name} (public)"
+    return name
 
 
 def chosen_keys(keys: Sequence[ReportedKey], choose: Callable[[Sequence[Key]], Sequence[Key]]) -> list[ReportedKey]:
     """The keys that names or a filter choose, with the public keys that belong to them."""
-    known = {key.reference: _as_key(identity, key) for identity, same in reports_of(keys).items() for key in same}
-    wanted = set(choose(list(known.values())))
-    chosen = [key for key in keys if known.get(key.reference) in wanted]
+    keys_by_reference = {
+        key.reference: _as_key(identity, key) for identity, reports in reports_of(keys).items() for key in reports
+    }
+    wanted = set(choose(list(keys_by_reference.values())))
+    chosen = [key for key in keys if keys_by_reference.get(key.reference) in wanted]
     pairs = {_pair(key) for key in chosen if key.object_class == ObjectClass.PRIVATE and key.check_value}
-    return [key for key in keys if known.get(key.reference) in wanted or (_is_public(key) and _pair(key) in pairs)]
+    return [
+        key
+        for key in keys
+        if keys_by_reference.get(key.reference) in wanted or (_is_public(key) and _pair(key) in pairs)
+    ]
 
 
 def _as_key(identity: Identity, key: ReportedKey) -> Key:
-    true = frozenset(name.replace("-", "_") for name, value in key.attributes.items() if value is True)
+    true_attributes = frozenset(name.replace("-", "_") for name, value in key.attributes.items() if value is True)
     length = key.attributes.get("key-length-bytes")
-    bits = 8 * length if isinstance(length, int) and identity.object_class is ObjectClass.SECRET else None
-    return Key(identity=identity, key_type=key.key_type.upper().removesuffix("-SECRET"), bits=bits, attributes=true)
+    bits = None
+    if isinstance(length, int) and identity.object_class is ObjectClass.SECRET:
+        bits = 8 * length
+    return Key(
+        identity=identity, key_type=key.key_type.upper().removesuffix("-SECRET"), bits=bits, attributes=true_attributes
+    )
 
 
 def _is_public(key: ReportedKey) -> bool:
@@ -83,29 +96,29 @@ def is_replicated(key: ReportedKey, clone: ClusterContent) -> bool:
 
 def obstacles(keys: Sequence[ReportedKey], source: ClusterContent, clone: ClusterContent) -> dict[str, Precondition]:
     """Why keys that are not replicated yet cannot be, by reference."""
-    own = {_name(key) for key in clone.keys.values() if key.reference not in source.keys and key.label}
-    found = {}
+    names_only_on_clone = {_name(key) for key in clone.keys.values() if key.reference not in source.keys and key.label}
+    failures = {}
     for key in keys:
         copy = clone.keys.get(key.reference)
         if key.differing or {key.coverage, *key.shared.values()} != {FULL}:
             why = f"it differs between the HSMs of {source.cluster_id}"
             fix = f"hsmctl sync check {source.cluster_id}"
-        elif copy and (other := differences(key, copy)):
-            why = f"{clone.cluster_id} has it with different {', '.join(other)}"
+        elif copy and (differing := differences(key, copy)):
+            why = f"{clone.cluster_id} has it with different {', '.join(differing)}"
             fix = "change it on one of the clusters; hsmctl never overwrites a key"
-        elif not copy and _name(key) in own:
+        elif not copy and _name(key) in names_only_on_clone:
             why = f"{clone.cluster_id} has another key with its class, id and label"
             fix = f"hsmctl key rename {shell_word(key.label)} NEW --cluster {source.cluster_id}"
         else:
             continue
-        found[key.reference] = Precondition(
+        failures[key.reference] = Precondition(
             what=f"{key_name(key)} can be replicated",
             problem=f"cannot replicate {key_name(key)}",
             holds=False,
             why=why,
             fix=fix,
         )
-    return found
+    return failures
 
 
 def _name(key: ReportedKey) -> tuple[object, ...]:
@@ -116,11 +129,12 @@ def check_clusters(source: ClusterContent, clone: ClusterContent) -> Iterator[Pr
     """Whether the clusters are clones, and the client host reaches all their HSMs."""
     certificate = source.cluster.certificates.cluster
     related = bool(certificate) and certificate == clone.cluster.certificates.cluster
+    certificates = "the same cluster certificate" if related else "different cluster certificates"
     yield Precondition(
         what=f"{clone.cluster_id} and {source.cluster_id} are clones",
         problem=f"{clone.cluster_id} is not a clone of {source.cluster_id}",
         holds=related,
-        why=f"they have {'the same cluster certificate' if related else 'different cluster certificates'}",
+        why=f"they have {certificates}",
         fix="between unrelated clusters, copy extractable keys without --replicate",
     )
     yield from map(check_reached, (source, clone))
@@ -131,12 +145,18 @@ def check_reached(content: ClusterContent) -> Precondition:
     cluster = content.cluster
     active = len(content.cluster.active_hsms)
     ready = cluster.state is ClusterState.ACTIVE
+    if ready:
+        why = connected_hsms(content.connected, active)
+        fix = f"hsmctl client check {shell_word(content.host)}"
+    else:
+        why = f"it is {cluster.state}"
+        fix = next_command(cluster)
     return Precondition(
         what=f"{content.host} reaches every HSM of {cluster.cluster_id}",
         problem=f"{content.host} does not reach every HSM of {cluster.cluster_id}",
         holds=ready and content.connected >= active,
-        why=connected_hsms(content.connected, active) if ready else f"it is {cluster.state}",
-        fix=f"hsmctl client check {shell_word(content.host)}" if ready else next_command(cluster),
+        why=why,
+        fix=fix,
     )
 
 
@@ -145,30 +165,39 @@ def check_users(needed: Sequence[str], source: ClusterContent, clone: ClusterCon
     for name in needed:
         holder = clone if name in clone.users else source
         user = holder.users.get(name)
-        if user is None or user.role != Role.CRYPTO_USER or user.coverage != FULL or (holder is source and _torn(user)):
-            yield Precondition(
-                what=f"{name} is a crypto user on every HSM of {holder.cluster_id}",
-                problem=f"{name} is not a crypto user on every HSM of {holder.cluster_id}",
-                holds=False,
-                why=(user.problems or f"its role is {user.role}") if user else "there is no such user",
-                fix=f"hsmctl {_in_region(holder, source)}user list {holder.cluster_id}",
-            )
+        if user is None:
+            why = "there is no such user"
+        elif user.role != Role.CRYPTO_USER or user.coverage != FULL or (holder is source and _is_inconsistent(user)):
+            why = user.problems or f"its role is {user.role}"
+        else:
+            continue
+        yield Precondition(
+            what=f"{name} is a crypto user on every HSM of {holder.cluster_id}",
+            problem=f"{name} is not a crypto user on every HSM of {holder.cluster_id}",
+            holds=False,
+            why=why,
+            fix=f"hsmctl {_in_region(holder, source)}user list {holder.cluster_id}",
+        )
     missing = [name for name in needed if name not in clone.users]
     older = clone.cluster.hsm_type == _FIRST_TYPE != source.cluster.hsm_type
     if missing and (older or clone.user_approvals != 0):
         create = f"hsmctl {_in_region(clone, source)}user create {shell_word(missing[0])} --cluster {clone.cluster_id}"
+        if older:
+            why = f"it is {_FIRST_TYPE}"
+            fix = create
+        else:
+            why = "user changes there require quorum approval, which user replicate does not support"
+            fix = f"{create} --bundle approve.json"
         yield Precondition(
             what=f"users can be replicated to {clone.cluster_id}",
             problem=f"cannot replicate users to {clone.cluster_id}",
             holds=False,
-            why=f"it is {_FIRST_TYPE}"
-            if older
-            else "user changes there require quorum approval, which user replicate does not support",
-            fix=create if older else f"{create} --bundle approve.json",
+            why=why,
+            fix=fix,
         )
 
 
-def _torn(user: HsmUser) -> bool:
+def _is_inconsistent(user: HsmUser) -> bool:
     return INCONSISTENT in (user.locked, user.mfa, user.quorum)
 
 
@@ -183,8 +212,12 @@ def check_admin(name: str, content: ClusterContent) -> Precondition:
     admin = content.users.get(name)
     if admin is None or admin.role != Role.ADMIN:
         why = "there is no such admin"
+    elif admin.problems:
+        why = admin.problems
+    elif admin.mfa:
+        why = "it uses MFA, which --replicate does not support"
     else:
-        why = admin.problems or ("it uses MFA, which --replicate does not support" if admin.mfa else "")
+        why = ""
     what = f"{name} can log in to {content.cluster_id}"
     return Precondition(
         what=what,

@@ -22,8 +22,9 @@ def backup_warnings(
         return
     taken = max(ready)
     name = f"{ready[taken].backup_id} of {taken:%Y-%m-%d %H:%M} UTC"
-    held = [(key, _is_in_backup(_origin(key, origins), taken)) for key in keys]
-    newer, unknown = ([key for key, answer in held if answer is wanted] for wanted in (False, None))
+    in_backup = [(key, _is_in_backup(_origin(key, origins), taken)) for key in keys]
+    newer = [key for key, answer in in_backup if answer is False]
+    unknown = [key for key, answer in in_backup if answer is None]
     if newer:
         yield f"no backup contains {_names(newer)}: the latest, {name}, predates it. AWS takes a backup every 24 hours"
     if len(newer) < len(keys):
@@ -37,10 +38,10 @@ def backup_warnings(
 
 def _origin(key: Key, origins: KeyOrigins) -> KeyOrigin | None:
     """The journal has a key pair under the name of its private key."""
-    is_public = key.identity.object_class is ObjectClass.PUBLIC
-    pair = origins.get(key.identity._replace(object_class=ObjectClass.PRIVATE)) if is_public else None
-    if pair and pair.made:
-        return pair
+    if key.identity.object_class is ObjectClass.PUBLIC:
+        pair = origins.get(key.identity._replace(object_class=ObjectClass.PRIVATE))
+        if pair and pair.made:
+            return pair
     return origins.get(key.identity)
 
 
@@ -49,7 +50,9 @@ def _is_in_backup(origin: KeyOrigin | None, taken: datetime) -> bool | None:
         return None
     if origin.at < taken:
         return True
-    return False if origin.made or origin.imported else None
+    if origin.made or origin.imported:
+        return False
+    return None  # first seen after the backup, but it may be older
 
 
 def _expiry(backup: Backup, taken: datetime, retention_days: int | None) -> str:
@@ -62,4 +65,7 @@ def _expiry(backup: Backup, taken: datetime, retention_days: int | None) -> str:
 
 def _names(keys: Sequence[Key]) -> str:
     names = list(dict.fromkeys(str(key.identity) for key in keys))
-    return ", ".join(names[:_NAMED]) + (f" and {len(names) - _NAMED:,} more" if len(names) > _NAMED else "")
+    first_names = ", ".join(names[:_NAMED])
+    if len(names) > _NAMED:
+        return f"{first_names} and {len(names) - _NAMED:,} more"
+    return first_names

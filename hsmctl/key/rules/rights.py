@@ -36,8 +36,8 @@ def excess_rights(key: Key, wanted: Mapping[str, object]) -> dict[str, bool]:
 
 def rights_of_spec(spec: KeySpec, object_class: ObjectClass) -> dict[str, bool]:
     """The attributes that one object of a generated key should have."""
-    hidden = {"private": True, "sensitive": True, "extractable": spec.extractable}
-    rights = {} if object_class is ObjectClass.PUBLIC else hidden
+    protections = {"private": True, "sensitive": True, "extractable": spec.extractable}
+    rights = {} if object_class is ObjectClass.PUBLIC else protections
     if spec.attributes is None:
         return rights
     return {

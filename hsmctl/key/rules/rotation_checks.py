@@ -44,12 +44,12 @@ def unmet_for_rotation(old: ReportedKey) -> Iterator[Precondition]:
         )
     elif approvals(old.manage_quorum) or approvals(old.use_quorum or 0):
         yield _quorum_lost(old, name)
-    if uneven := sorted(user for user, coverage in old.shared.items() if coverage != FULL):
+    if partly_shared := sorted(user for user, coverage in old.shared.items() if coverage != FULL):
         yield Precondition(
             what=f"every HSM shares {name} with the same users",
             problem=f"it is unclear who should get the key that replaces {name}",
             holds=False,
-            why=f"only some HSMs share it with {', '.join(uneven)}",
+            why=f"only some HSMs share it with {', '.join(partly_shared)}",
             fix="hsmctl sync check --via login",
         )
 
@@ -69,9 +69,12 @@ def still_same_users(planned: Precondition, old: ReportedKey, new: ReportedKey) 
 
 def _quorum_lost(old: ReportedKey, name: str) -> Precondition:
     """Quorum values are set when a key is generated, and only by cloudhsm-cli (key-quorum-auth-chsm-cli)."""
-    is_secret = old.object_class == "secret-key"
-    command = "generate-symmetric" if is_secret else "generate-asymmetric-pair"
-    kind = "key" if is_secret else "private-key"
+    if old.object_class == "secret-key":
+        command = "generate-symmetric"
+        kind = "key"
+    else:
+        command = "generate-asymmetric-pair"
+        kind = "private-key"
     options = f"--manage-{kind}-quorum-value {old.manage_quorum} --use-{kind}-quorum-value {old.use_quorum or 0}"
     if old.shared:
         options += f" --share-crypto-users {shlex.join(sorted(old.shared))}"

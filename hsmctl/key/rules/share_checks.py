@@ -114,15 +114,15 @@ def _quorum_checks(
     key: ReportedKey, name: str, wanted: SharingWanted, users: Sequence[HsmUser]
 ) -> Iterator[Precondition]:
     needed = approvals(key.manage_quorum or 0)
-    able = key_approvers(key, users)
-    most = max(needed, approvals(key.use_quorum or 0))
-    left = [each for each in able if each not in wanted.users]
+    approvers = key_approvers(key, users)
+    highest_quorum = max(needed, approvals(key.use_quorum or 0))
+    remaining = [approver for approver in approvers if approver not in wanted.users]
     register = "hsmctl quorum register USER --key FILE"
-    if len(able) < needed:
-        why = f"{name} needs {needed} approvals; its registered approvers: {', '.join(able) or 'none'}"
+    if len(approvers) < needed:
+        why = f"{name} needs {needed} approvals; its registered approvers: {', '.join(approvers) or 'none'}"
         yield _failed(f"{name} has enough approvers", "too few approvers", why, register)
-    elif not wanted.shared and len(left) < most:
-        why = f"it needs {most} approvals, and {counted(len(left), 'approver')} would remain"
+    elif not wanted.shared and len(remaining) < highest_quorum:
+        why = f"it needs {highest_quorum} approvals, and {counted(len(remaining), 'approver')} would remain"
         yield _failed(
             f"{name} keeps enough approvers",
             f"{name} would have too few approvers",

@@ -25,42 +25,45 @@ _QUORUM_STEP = "create a new key with cloudhsm-cli and --manage-key-quorum-value
 
 def reports_of(keys: Iterable[ReportedKey]) -> Reports:
     """cloudhsm-cli's reports by PKCS#11 identity."""
-    found: dict[Identity, list[ReportedKey]] = defaultdict(list)
+    reports: dict[Identity, list[ReportedKey]] = defaultdict(list)
     for key in keys:
         identity = reported_identity(key)
         if identity is not None:
-            found[identity].append(key)
-    return found
+            reports[identity].append(key)
+    return reports
 
 
 def with_reported_attributes(key: Key, reports: Reports) -> Key:
     """Add attributes that only cloudhsm-cli reports, if they are the same on every HSM."""
-    told = reports.get(key.identity, ())
-    if not key.unknown or len(told) != 1:
+    key_reports = reports.get(key.identity, ())
+    if not key.unknown or len(key_reports) != 1:
         return key
-    known = {name: told[0].attributes.get(name.replace("_", "-")) for name in key.unknown}
-    true = {name for name, value in known.items() if value is True}
-    false = {name for name, value in known.items() if value is False}
+    reported_values = {name: key_reports[0].attributes.get(name.replace("_", "-")) for name in key.unknown}
+    true = {name for name, value in reported_values.items() if value is True}
+    false = {name for name, value in reported_values.items() if value is False}
     return replace(key, attributes=key.attributes | true, unknown=key.unknown - true - false)
 
 
 def sharing_check(reports: Reports | Doubt, few: int, guarded: Sequence[str]) -> RuleCheck:
     """How to check KY-09; `guarded` are labels of keys that need approvals, with `*` and `?`."""
 
-    def see(key: Key) -> RuleCheckResult:
+    def result_of(key: Key) -> RuleCheckResult:
         if isinstance(reports, Doubt):
             return reports
-        told = reports.get(key.identity, ())
-        if len(told) != 1:
-            return _SHARED if told else _NOT_LISTED
-        users = sorted(told[0].shared)
+        key_reports = reports.get(key.identity, ())
+        if not key_reports:
+            return _NOT_LISTED
+        if len(key_reports) > 1:
+            return _SHARED
+        report = key_reports[0]
+        users = sorted(report.shared)
         if len(users) > few:
-            return Broken(f"is shared with {len(users)} users: {', '.join(users)}", _unshare(told[0]))
+            return Broken(f"is shared with {len(users)} users: {', '.join(users)}", _unshare(report))
         if _needs_approval(key, guarded):
-            return _check_approvals(told[0])
+            return _check_approvals(report)
         return None
 
-    return RuleCheck(classes=SECRET_CLASSES, see=see)
+    return RuleCheck(classes=SECRET_CLASSES, result_of=result_of)
 
 
 def _unshare(key: ReportedKey) -> str:
@@ -81,9 +84,8 @@ def _needs_approval(key: Key, guarded: Sequence[str]) -> bool:
     """Whether the key is a CA key, a trusted key, or in `guarded`."""
     label = text(key.identity.label)
     named = any(fnmatchcase(label, pattern) for pattern in guarded)
-    return (
-        named or "trusted" in key.attributes or (key.identity.object_class in SECRET_CLASSES and is_named_like_ca(key))
-    )
+    is_ca_key = key.identity.object_class in SECRET_CLASSES and is_named_like_ca(key)
+    return named or "trusted" in key.attributes or is_ca_key
 
 
 def reported_identity(key: ReportedKey) -> Identity | None:
