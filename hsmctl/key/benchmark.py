@@ -29,8 +29,8 @@ class KeyBenchmark(Service):
             Conflict: The token does not support one of them, or none at all.
         """
         check_session_keys(facts, "cannot run the benchmark")
-        chosen = [BENCHES[name] for name in names] or [each for each in BENCHES.values() if each.offered(facts)]
-        missing = next((each for each in chosen if not each.offered(facts)), None)
+        chosen = [BENCHES[name] for name in names] or [bench for bench in BENCHES.values() if bench.offered(facts)]
+        missing = next((bench for bench in chosen if not bench.offered(facts)), None)
         if missing or not chosen:
             what = f"{missing.name} with {missing.mechanism.name}" if missing else "any benchmark"
             raise Conflict("cannot run the benchmark", f"{facts.label} does not support {what}", "hsmctl token show")
@@ -44,34 +44,34 @@ class KeyBenchmark(Service):
         seconds: float,
         processes: int,
         threads: int,
-        patience: float,
+        setup_seconds: float,
     ) -> Iterator[tuple[Bench, Speed]]:
-        """Run each benchmark for `seconds`; `patience` is the time limit for everything else.
+        """Run each benchmark for `seconds`; `setup_seconds` is the time limit for everything else.
 
         Raises:
             Denied: The context does not allow changes; a benchmark slows an HSM down, so it counts as one.
             Conflict: The token is SoftHSM, which supports only one process for each folder.
             DeviceError: The token refused.
         """
-        asked = {"benches": [each.name for each in benches], "processes": processes, "threads": threads}
+        fields = {"benches": [bench.name for bench in benches], "processes": processes, "threads": threads}
+        break_glass = self.connection.check_may_write()
         self.journal.append(
-            "key-bench",
-            {**asked, "on": [each.name for each in replicas], "break_glass": self.connection.check_may_write()},
+            "key-bench", {**fields, "on": [replica.name for replica in replicas], "break_glass": break_glass}
         )
-        whole = patience + seconds * len(benches)
+        total_seconds = setup_seconds + seconds * len(benches)
         with ExitStack() as stack:
-            replica, first = stack.enter_context(self.connection.token_opener.opened(replicas, whole))
-            if processes > 1 and first.objects.describe().is_softhsm:
+            replica, first_token = stack.enter_context(self.connection.token_opener.opened(replicas, total_seconds))
+            if processes > 1 and first_token.objects.describe().is_softhsm:
                 raise Conflict(
                     "cannot run the benchmark", "SoftHSM supports only one process per token folder", "use --threads N"
                 )
-            opened = [
-                stack.enter_context(self.connection.token_opener.opened([replica], whole))[1]
+            other_tokens = [
+                stack.enter_context(self.connection.token_opener.opened([replica], total_seconds))[1]
                 for _ in range(processes - 1)
             ]
             pool = stack.enter_context(ThreadPoolExecutor(processes))
             for bench in benches:
-                yield bench, _measured(pool, [first, *opened], bench, seconds, threads)
+                yield bench, _measured(pool, [first_token, *other_tokens], bench, seconds, threads)
 
 
 def _measured(pool: ThreadPoolExecutor, tokens: Sequence[Token], bench: Bench, seconds: float, threads: int) -> Speed:

@@ -38,11 +38,15 @@ class CertificateIssuer(Service):
         """
         request = CheckedRequest(csr, order)
         certificates = self.use(KeyCertificates)
-        given = KeyFormats().certificates(ca_file) if ca_file else []
+        from_file = []
+        if ca_file:
+            from_file = KeyFormats().certificates(ca_file)
         with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
             key = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
-            own = certificates.own_certificate(token, key, given or certificates.stored_for(replica, token, key))
-            chain = [bytes(each.template["value"]) for each in (own, *given)]
+            ca_certificate = certificates.own_certificate(
+                token, key, from_file or certificates.stored_for(replica, token, key)
+            )
+            chain = [bytes(certificate.template["value"]) for certificate in (ca_certificate, *from_file)]
             issued = request.issue(chain, signer(token, key), self.clock.now())
         fields = {"on": replica.name, "key": uri_of(key.identity), "profile": order.profile, "names": issued.names}
         self.journal.append("certificate-issued", {**fields, "certificate": issued.facts})

@@ -146,7 +146,7 @@ class KeyCertificates(Service):
         Raises:
             Conflict: Every certificate belongs to another key.
         """
-        public = own_public_key(token, key, [each.public_key for each in certificates])
+        public = own_public_key(token, key, [certificate.public_key for certificate in certificates])
         if not public:
             why = f"its public key does not match {key.identity}"
             raise Conflict(
@@ -154,7 +154,9 @@ class KeyCertificates(Service):
                 why,
                 "specify the key that belongs to the certificate",
             )
-        return max((each for each in certificates if each.public_key == public), key=self._validity)
+        return max(
+            (certificate for certificate in certificates if certificate.public_key == public), key=self._validity
+        )
 
     def stored_for(self, replica: Replica, token: Token, key: Key) -> list[Imported]:
         """The certificates with the id or label of a key.
@@ -162,11 +164,16 @@ class KeyCertificates(Service):
         Raises:
             Conflict: There is none.
         """
-        found = [each for each in named_alike(token, key) if each.identity.object_class is ObjectClass.CERTIFICATE]
-        if not found:
+        certificates = [
+            other for other in named_alike(token, key) if other.identity.object_class is ObjectClass.CERTIFICATE
+        ]
+        if not certificates:
             why = f"{replica.name} has no certificate with the key's ID or label"
             raise Conflict(f"cannot find the certificate of {key.identity}", why, "--ca-cert FILE")
-        return [KeyFormats().certificates(token.objects.values(each).get("value", b""))[0] for each in found]
+        return [
+            KeyFormats().certificates(token.objects.values(certificate).get("value", b""))[0]
+            for certificate in certificates
+        ]
 
     def certificate_of_key(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> str:
         """The current certificate of a private key on its token, PEM.
@@ -177,8 +184,8 @@ class KeyCertificates(Service):
 
         def look(replica: Replica, token: Token) -> str:
             private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
-            found = self.own_certificate(token, private, self.stored_for(replica, token, private))
-            return PemBlock("CERTIFICATE", bytes(found.template["value"])).pem.decode()
+            certificate = self.own_certificate(token, private, self.stored_for(replica, token, private))
+            return PemBlock("CERTIFICATE", bytes(certificate.template["value"])).pem.decode()
 
         return self.connection.token_opener.look(replicas, seconds, look)
 
@@ -191,22 +198,23 @@ class KeyCertificates(Service):
         return self.connection.token_opener.look(replicas, seconds, look)
 
     def _validity(self, certificate: Imported) -> tuple[bool, str]:
-
+        """Orders certificates: those that have begun before those that have not, and then by their expiry."""
         facts = certificate_facts(bytes(certificate.template["value"]))
         return datetime.fromisoformat(facts.not_before) <= self.clock.now(), facts.not_after
 
 
 def _stored(token: Token, key: Key) -> StoredCertificate:
-
     der = token.objects.values(key).get("value", b"")
     key_id = key.identity.key_id
     try:
         facts = certificate_facts(der)
     except UsageError:
         return StoredCertificate(key=key, facts=_UNREADABLE, has_private=False)
-    privates = token.objects.find({"class": 3, "id": key_id}) if key_id else ()
-    agrees = any(known_public_key(token, each) in (b"", certified_key(der)) for each in privates)
-    return StoredCertificate(key=key, facts=facts, has_private=agrees)
+    private_keys: Sequence[Key] = ()
+    if key_id:
+        private_keys = token.objects.find({"class": 3, "id": key_id})
+    has_private = any(known_public_key(token, private) in (b"", certified_key(der)) for private in private_keys)
+    return StoredCertificate(key=key, facts=facts, has_private=has_private)
 
 
 def _pair(replica: Replica, token: Token, name: KeyName) -> tuple[Key, bytes]:

@@ -44,13 +44,14 @@ from hsmctl.key.rules.change_steps import (
     key_inputs,
     key_of_inputs,
     rename_record,
+    value_as_text,
 )
 from hsmctl.key.rules.kms_keys import check_no_backing_key, import_warnings
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.cloudhsm import CloudHsm
-from hsmctl.token.rules.key import Key, ObjectClass, text
+from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_pairs import group_pairs, other_halves
 from hsmctl.token.rules.key_purpose import HALVES, USES
 from hsmctl.token.rules.pkcs11_uri import exact_uris, fingerprints_for_uris, uri_of
@@ -85,7 +86,7 @@ class ChosenKeys(NamedTuple):
 
     replica: Replica
     """The replica that answered."""
-    at: ChangedToken
+    token: ChangedToken
     keys: tuple[Key, ...]
     """All objects on it."""
     chosen: tuple[Key, ...]
@@ -95,34 +96,36 @@ class ChosenKeys(NamedTuple):
 class KeyChange(Service):
     """Plans and runs changes to keys."""
 
-    def plan_delete(self, scope: ChangeScope, choose: ChooseKeys, *, now: str, seconds: float) -> Plan:
-        """Delete objects; `now` is the reason for deleting keys that were not disabled for a week.
+    def plan_delete(self, scope: ChangeScope, choose: ChooseKeys, *, waiver_reason: str, seconds: float) -> Plan:
+        """Delete objects; `waiver_reason` says why keys that were not disabled for a week are deleted.
 
         Raises:
             Conflict: No key was chosen, or one is the only key that can unwrap.
         """
-        replica, at, keys, chosen = self.chosen(scope, choose, seconds)
-        gone = set(chosen)
-        left = [each for each in keys if each not in gone and "unwrap" in each.attributes][:1]
+        replica, token, keys, chosen = self.chosen(scope, choose, seconds)
+        to_delete = set(chosen)
+        other_unwrappers = [key for key in keys if key not in to_delete and "unwrap" in key.attributes][:1]
         for key in chosen:
-            if is_only_unwrapper(key, [key, *left]):
+            if is_only_unwrapper(key, [key, *other_unwrappers]):
                 raise Conflict(
                     f"{key.identity} cannot be deleted",
                     "it is the only key here that can unwrap, so every key that it wrapped would be lost",
                     "first wrap those keys again with another key",
                 )
         uri = exact_uris(keys)
-        steps = tuple(delete_step(key, at, uri(key)) for key in chosen)
-        held = (self._not_on_hold(scope.cluster_id),) if scope.cluster_id else ()
+        steps = tuple(delete_step(key, token, uri(key)) for key in chosen)
+        preconditions = []
+        if scope.cluster_id:
+            preconditions.append(self._not_on_hold(scope.cluster_id))
         records = list(self.journal.records())
-        disabled = disabled_keys(records, at.identity)
-        must = (*held, *(self._disabled_long_enough(key, uri(key), disabled(key), now) for key in chosen))
+        disabled = disabled_keys(records, token.identity)
+        preconditions += [self._disabled_long_enough(key, uri(key), disabled(key), waiver_reason) for key in chosen]
         warnings = (
             *self._backup_warnings(scope, keys, chosen),
             *import_warnings(records, chosen),
             _unchanged_halves(other_halves(chosen, keys), "not deleted", lambda key: f"delete {shell_word(uri(key))}"),
         )
-        return self.make_plan(f"delete {_count_or_name(chosen)}", scope, replica, steps, must, warnings)
+        return self.make_plan(f"delete {_count_or_name(chosen)}", scope, replica, steps, tuple(preconditions), warnings)
 
     def plan_disable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
         """Remove all uses from keys, so that remaining users notice; the journal keeps the uses.
@@ -131,7 +134,7 @@ class KeyChange(Service):
             Conflict: No key was chosen, or none has any uses.
         """
         self._check_changeable(scope)
-        replica, at, keys, chosen = self.chosen(scope, choose, seconds)
+        replica, token, keys, chosen = self.chosen(scope, choose, seconds)
         usable = [key for key in chosen if key.attributes & {*USES}]
         if not usable:
             raise Conflict(f"cannot disable {_count_or_name(chosen)}", "no permitted uses are left", "hsmctl key show")
@@ -139,15 +142,15 @@ class KeyChange(Service):
         steps = tuple(
             change_step(
                 key,
-                at,
+                token,
                 dict.fromkeys((use for use in USES if use in key.attributes), False),
                 f"disable {key.identity.object_class} {uri(key)}",
                 "disable",
             )
             for key in usable
         )
-        left = [each for each in other_halves(chosen, keys) if each.attributes & {*USES}]
-        warning = _unchanged_halves(left, "not disabled", lambda key: f"disable {shell_word(uri(key))}")
+        usable_halves = [half for half in other_halves(chosen, keys) if half.attributes & {*USES}]
+        warning = _unchanged_halves(usable_halves, "not disabled", lambda key: f"disable {shell_word(uri(key))}")
         return self._attribute_plan(f"disable {_count_or_name(usable)}", scope, replica, steps, warning)
 
     def plan_enable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
@@ -157,27 +160,27 @@ class KeyChange(Service):
             Conflict: No key was chosen, or this machine's journal has no record of a key's uses.
         """
         self._check_changeable(scope)
-        replica, at, keys, chosen = self.chosen(scope, choose, seconds)
+        replica, token, keys, chosen = self.chosen(scope, choose, seconds)
         steps = []
         uri = exact_uris(keys)
-        disabled = disabled_keys(self.journal.records(), at.identity)
+        disabled = disabled_keys(self.journal.records(), token.identity)
         was_disabled = [key for key in chosen if disabled(key)]
         never_disabled = set(other_halves(was_disabled, keys))
         for key in chosen:
-            known = disabled(key)
-            if known is None and key in never_disabled:
+            record = disabled(key)
+            if record is None and key in never_disabled:
                 continue
-            if known is None:
+            if record is None:
                 why = "this machine's journal has no record that it was disabled"
                 raise Conflict(
                     f"cannot enable {key.identity}",
                     why,
                     "set its uses one by one, such as hsmctl key set KEY sign=true",
                 )
-            says = f"enable {key.identity.object_class} {uri(key)}: {', '.join(known.uses)}"
-            steps.append(change_step(key, at, dict.fromkeys(known.uses, True), says, "enable"))
-        left = [each for each in other_halves(chosen, keys) if disabled(each)]
-        warning = _unchanged_halves(left, "not enabled", lambda key: f"enable {shell_word(uri(key))}")
+            says = f"enable {key.identity.object_class} {uri(key)}: {', '.join(record.uses)}"
+            steps.append(change_step(key, token, dict.fromkeys(record.uses, True), says, "enable"))
+        disabled_halves = [half for half in other_halves(chosen, keys) if disabled(half)]
+        warning = _unchanged_halves(disabled_halves, "not enabled", lambda key: f"enable {shell_word(uri(key))}")
         return self._attribute_plan(f"enable {_count_or_name(was_disabled)}", scope, replica, tuple(steps), warning)
 
     def plan_set(
@@ -190,15 +193,20 @@ class KeyChange(Service):
         """
         if wanted.keys() != {"label"}:  # CloudHSM's library does rename certificates
             self._check_changeable(scope)
-        replica, at, keys, chosen = self.chosen(scope, choose, seconds)
+        replica, token, keys, chosen = self.chosen(scope, choose, seconds)
         if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in chosen):
             self._check_changeable(scope)
         uri = exact_uris(keys)
-        own = {key: attributes_of_half(key, wanted) if len(chosen) > 1 else wanted for key in chosen}
-        changed = [key for key in chosen if own[key]]
-        steps = tuple(change_step(key, at, own[key], f"set {_told(own[key])} of {uri(key)}") for key in changed)
-        left = [each for each in other_halves(chosen, keys) if attributes_of_half(each, wanted)]
-        warnings = _for_good(wanted), _unchanged_halves(left, "not changed")
+        if len(chosen) > 1:
+            settings = {key: attributes_of_half(key, wanted) for key in chosen}
+        else:
+            settings = {key: dict(wanted) for key in chosen}
+        changed = [key for key in chosen if settings[key]]
+        steps = tuple(
+            change_step(key, token, settings[key], f"set {_as_text(settings[key])} of {uri(key)}") for key in changed
+        )
+        unchanged_halves = [half for half in other_halves(chosen, keys) if attributes_of_half(half, wanted)]
+        warnings = _irreversible_warning(wanted), _unchanged_halves(unchanged_halves, "not changed")
         return self._attribute_plan(f"change {_count_or_name(changed)}", scope, replica, steps, *warnings)
 
     def make_plan(
@@ -244,14 +252,14 @@ class KeyChange(Service):
             keys = token.inventory().keys
             identity = permanent_identity(replica, token)
             inputs = self.use(PlannedTokens).inputs(replica, token)
-            at = ChangedToken(name=replica.name, identity=identity, inputs=inputs)
-            return ChosenKeys(replica, at, keys, tuple(choose(keys)))
+            changed_token = ChangedToken(name=replica.name, identity=identity, inputs=inputs)
+            return ChosenKeys(replica, changed_token, keys, tuple(choose(keys)))
 
-        found = self.connection.token_opener.look(scope.replicas, seconds, look)
-        if not found.chosen:
-            raise Conflict("no matching key", f"no key on {found.replica.name} matches", "hsmctl key list")
-        check_no_backing_key(found.chosen)
-        return found
+        keys = self.connection.token_opener.look(scope.replicas, seconds, look)
+        if not keys.chosen:
+            raise Conflict("no matching key", f"no key on {keys.replica.name} matches", "hsmctl key list")
+        check_no_backing_key(keys.chosen)
+        return keys
 
     def _check_changeable(self, scope: ChangeScope) -> None:
         self.use(CloudHsmLimits).check(scope.replicas, "change the attributes of keys", CloudHsm.changing)
@@ -259,9 +267,12 @@ class KeyChange(Service):
     def _backup_warnings(self, scope: ChangeScope, keys: Sequence[Key], chosen: Sequence[Key]) -> tuple[str, ...]:
         if scope.cluster_id is None:
             return ("hsmctl knows of no backup of this token",)
-        known = self.use(KeyLinter).origins(scope.replicas[0], [each.name for each in scope.replicas])
-        shared = {identity for identity, _ in fingerprints_for_uris(keys)}
-        origins = {} if isinstance(known, Doubt) else {name: known[name] for name in known.keys() - shared}
+        recorded = self.use(KeyLinter).origins(scope.replicas[0], [replica.name for replica in scope.replicas])
+        origins = {}
+        if not isinstance(recorded, Doubt):
+            # A record cannot be tied to one of several keys with the same name.
+            ambiguous = {identity for identity, _ in fingerprints_for_uris(keys)}
+            origins = {identity: origin for identity, origin in recorded.items() if identity not in ambiguous}
         return tuple(backup_warnings(scope.backups, scope.retention_days, chosen, origins))
 
     def _not_on_hold(self, cluster_id: str) -> Precondition:
@@ -273,22 +284,30 @@ class KeyChange(Service):
             hold = Failed(error)
         return replace(no_hold(cluster_id, hold), inputs=_HoldInputs(cluster_id=cluster_id).stored())
 
-    def _disabled_long_enough(self, key: Key, uri: str, known: Disabled | None, now: str) -> Precondition:
+    def _disabled_long_enough(self, key: Key, uri: str, disabled: Disabled | None, waiver_reason: str) -> Precondition:
         """Whether the key has been disabled for a week."""
         what = f"{uri} disabled for {QUARANTINE.days} days"
         if key.identity.object_class not in (ObjectClass.PRIVATE, ObjectClass.SECRET):
             return Precondition(what=f"{uri} has no secret value", holds=True)
-        if known and not key.attributes & {*USES} and self.clock.now() - known.at >= QUARANTINE:
-            return Precondition(what=what, holds=True, why=f"since {known.at:%Y-%m-%d %H:%M} UTC")
-        why = (
-            f"since {known.at:%Y-%m-%d %H:%M} UTC only" if known else "this machine has no record that it was disabled"
-        )
+        why = "this machine has no record that it was disabled"
+        problem = f"{uri} must be disabled for {QUARANTINE.days} days first"
+        if disabled:
+            since = f"since {disabled.at:%Y-%m-%d %H:%M} UTC"
+            still_disabled = not key.attributes & {*USES}
+            if still_disabled and self.clock.now() - disabled.at >= QUARANTINE:
+                return Precondition(what=what, holds=True, why=since)
+            why = f"{since} only"
+            problem += f" (disabled {since})"
         fix = "hsmctl key disable KEY, or --now REASON"
-        problem = f"{uri} must be disabled for {QUARANTINE.days} days first" + (
-            f" (disabled since {known.at:%Y-%m-%d %H:%M} UTC)" if known else ""
-        )
         return Precondition(
-            what=what, holds=False, grade=Grade.REPORTED, why=why, problem=problem, fix=fix, waiver="--now", waived=now
+            what=what,
+            holds=False,
+            grade=Grade.REPORTED,
+            why=why,
+            problem=problem,
+            fix=fix,
+            waiver="--now",
+            waived=waiver_reason,
         )
 
     def _attribute_plan(
@@ -296,8 +315,8 @@ class KeyChange(Service):
     ) -> Plan:
         """A plan that changes attributes: over PKCS#11, or for a cluster with cloudhsm-cli."""
         if replica.cluster_id:
-            steps, must = self.use(ClusterAttributes).add_references(replica, steps)
-            return self.make_plan(title, scope, replica, steps, must, warnings)
+            steps, preconditions = self.use(ClusterAttributes).add_references(replica, steps)
+            return self.make_plan(title, scope, replica, steps, preconditions, warnings)
         what = f"{replica.name} can change attributes over PKCS#11"
         offered = Precondition(what=what, holds=True, grade=Grade.INFERRED, why="it is not a CloudHSM")
         return self.make_plan(title, scope, replica, steps, (offered,), warnings)
@@ -311,13 +330,16 @@ class KeyChange(Service):
         return {}
 
     def _look_deleted(self, step: Step, results: StepResults) -> StepResults | None:
-        return None if self._find_same(step, results, key_of_inputs(step.inputs)) else {}
+        if self._find_same(step, results, key_of_inputs(step.inputs)):
+            return None
+        return {}
 
     def _change(self, step: Step, results: StepResults) -> Wait[StepResults]:
         key = key_of_inputs(step.inputs)
         wanted = attributes_of_inputs(step.inputs)
         yield f"setting {', '.join(wanted)}"
-        if (reference := ChangeInputs.of(step.inputs).reference) is not None:
+        reference = ChangeInputs.of(step.inputs).reference
+        if reference is not None:
             replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
             self._record_change(step)
             self.use(ClusterAttributes).set(replica, reference, key.identity, wanted)
@@ -331,13 +353,13 @@ class KeyChange(Service):
         key = key_of_inputs(step.inputs)
         wanted = attributes_of_inputs(step.inputs)
         change = ChangeInputs.of(step.inputs)
-        there = {} if change.place is None else {"place": change.place}
+        token_field = {} if change.place is None else {"place": change.place}
         if change.why:
             at = self.clock.now().isoformat()
             uses = " ".join(change.uses)
-            self.journal.append(f"key-{change.why}d", {**key_inputs(key), **there, "at": at, "uses": uses})
+            self.journal.append(f"key-{change.why}d", {**key_inputs(key), **token_field, "at": at, "uses": uses})
         if identity_after(key.identity, wanted) != key.identity:
-            self.journal.append("key-renamed", {**rename_record(key, wanted), **there})
+            self.journal.append("key-renamed", {**rename_record(key, wanted), **token_field})
 
     def _look_changed(self, step: Step, results: StepResults) -> StepResults | None:
         wanted = attributes_of_inputs(step.inputs)
@@ -345,26 +367,32 @@ class KeyChange(Service):
         identity = identity_after(key.identity, wanted)
         same = self._find_same(step, results, Key(identity=identity, key_type="", material=key.material))
         flags = {name: value for name, value in wanted.items() if isinstance(value, bool)}
-        done = same and all((name in same.attributes) is value for name, value in flags.items())
-        return {} if done else None
+        if same and all((name in same.attributes) is value for name, value in flags.items()):
+            return {}
+        return None
 
     def _find_same(self, step: Step, results: StepResults, key: Key) -> Key | None:
         """The object as the token lists it, or None."""
         identity = key.identity
         with self.use(PlannedTokens).opened_for(step, results) as (_, token):
             listed = token.objects.find({"label": identity.label, "id": identity.key_id})
-        return next((each for each in listed if (each.identity, each.material) == (identity, key.material)), None)
+        for candidate in listed:
+            if candidate.identity == identity and candidate.material == key.material:
+                return candidate
+        return None
 
 
-def _unchanged_halves(left: Sequence[Key], state: str, command: Callable[[Key], str] | None = None) -> str:
+def _unchanged_halves(halves: Sequence[Key], state: str, command: Callable[[Key], str] | None = None) -> str:
     """A warning about the halves of pairs that a plan leaves as they are."""
-    if len(left) != 1:
-        if left:
-            return f"the other halves of {len(left)} pairs are {state}; --pair includes them"
+    if not halves:
         return ""
-    half = left[0].identity
-    later = f", or run: hsmctl key {command(left[0])}" if command else ""
-    return f"the {HALVES[half.object_class]} key {half} of this pair is {state}; --pair includes it{later}"
+    if len(halves) > 1:
+        return f"the other halves of {len(halves)} pairs are {state}; --pair includes them"
+    half = halves[0].identity
+    warning = f"the {HALVES[half.object_class]} key {half} of this pair is {state}; --pair includes it"
+    if command:
+        warning += f", or run: hsmctl key {command(halves[0])}"
+    return warning
 
 
 _ONE_WAY = {
@@ -374,18 +402,16 @@ _ONE_WAY = {
 """Values after which PKCS#11 allows no way back."""
 
 
-def _for_good(wanted: Mapping[str, bool | bytes]) -> str:
+def _irreversible_warning(wanted: Mapping[str, bool | bytes]) -> str:
     """A warning about the changes that cannot be undone."""
     final = {name: value for name, value in wanted.items() if _ONE_WAY.get(name) is value}
     if final:
-        return f"setting {_told(final)} cannot be undone"
+        return f"setting {_as_text(final)} cannot be undone"
     return ""
 
 
-def _told(wanted: Mapping[str, bool | bytes]) -> str:
-    return ", ".join(
-        f"{name} {text(value) if isinstance(value, bytes) else str(value).lower()}" for name, value in wanted.items()
-    )
+def _as_text(wanted: Mapping[str, bool | bytes]) -> str:
+    return ", ".join(f"{name} {value_as_text(value)}" for name, value in wanted.items())
 
 
 def _count_or_name(keys: Sequence[Key]) -> str:

@@ -15,8 +15,11 @@ class CloudHsmLimits(Service):
 
     def check(self, replicas: Sequence[Replica], what: str, limit: Callable[[CloudHsm], Limit | None]) -> None:
         """Raise UsageError if the replicas are CloudHSM's and have this limit; `what` is the refused action."""
-        if replicas and (cloudhsm := self.for_replica(replicas[0])) and (found := limit(cloudhsm)):
-            raise UsageError(f"cannot {what}", *found)
+        if not replicas:
+            return
+        cloudhsm = self.for_replica(replicas[0])
+        if cloudhsm and (refusal := limit(cloudhsm)):
+            raise UsageError(f"cannot {what}", *refusal)
 
     def for_replica(self, replica: Replica) -> CloudHsm | None:
         """The limits of a replica; None if it is another token."""

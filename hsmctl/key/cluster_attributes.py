@@ -19,7 +19,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
 from hsmctl.key.cluster_keys import ClusterKeys, matching
 from hsmctl.key.planned_tokens import step_seconds
-from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs
+from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs, value_as_text
 from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.token.rules.key import Identity, Key, text
 from hsmctl.token.rules.key_data import Value
@@ -40,18 +40,19 @@ class ClusterAttributes(Service):
         keys = [key_of_inputs(step.inputs) for step in steps]
         try:
             with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (console, session):
-                found = [_key_of_step(session, step) for step in steps]
+                reports = [_key_of_step(session, step) for step in steps]
         except HsmctlError as error:
             return steps, (_cli_unavailable(replica, error, steps),)
-        told = Precondition(
+        available = Precondition(
             what=f"cloudhsm-cli can change attributes on {replica.cluster_id}", holds=True, why=f"on {console.host}"
         )
-        own = (_can_be_changed(key, each) for key, each in zip(keys, found, strict=True))
-        referred = (
-            replace(step, inputs={**step.inputs, "reference": each.reference})
-            for step, each in zip(steps, found, strict=True)
+        checks = [_can_be_changed(key, report) for key, report in zip(keys, reports, strict=True)]
+        failures = [check for check in checks if not check.holds]
+        with_references = tuple(
+            replace(step, inputs={**step.inputs, "reference": report.reference})
+            for step, report in zip(steps, reports, strict=True)
         )
-        return tuple(referred), (told, *(each for each in own if not each.holds))
+        return with_references, (available, *failures)
 
     def set(self, replica: Replica, reference: str, identity: Identity, wanted: Mapping[str, Value]) -> None:
         """Set attributes of one key on every HSM, and check the result.
@@ -63,11 +64,11 @@ class ClusterAttributes(Service):
         with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_, session):
             for name, value in wanted.items():
                 session.set_attribute(reference, name.replace("_", "-"), _cli_value(name, value))
-            now = [
-                each for each in reported_keys(session, identity_after(identity, wanted)) if each.reference == reference
-            ]
-            if not now or now[0].differing:
-                what = f"{', '.join(now[0].differing) if now else identity} of {reference}"
+            reports = reported_keys(session, identity_after(identity, wanted))
+            report = next((report for report in reports if report.reference == reference), None)
+            if report is None or report.differing:
+                differing = ", ".join(report.differing) if report else identity
+                what = f"{differing} of {reference}"
                 raise Partial(what, "the new value is not on every HSM", "hsmctl sync check --via login")
 
 
@@ -96,12 +97,12 @@ def _key_of_step(session: CliSession, step: Step) -> ReportedKey:
         Conflict: cloudhsm-cli lists none, or several.
     """
     key = key_of_inputs(step.inputs)
-    found = reported_keys(session, key.identity)
-    fitting = matching(key, {key.identity: found})
+    reports = reported_keys(session, key.identity)
+    fitting = matching(key, {key.identity: reports})
     if len(fitting) == 1 or (fitting and "label" in attributes_of_inputs(step.inputs)):
         return fitting[0]
     raise Conflict(
-        f"{key.identity}", f"cloudhsm-cli lists {len(found)} keys with its class, id and label", "hsmctl key list"
+        f"{key.identity}", f"cloudhsm-cli lists {len(reports)} keys with its class, id and label", "hsmctl key list"
     )
 
 
@@ -127,7 +128,9 @@ def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:
 
 def _cli_unavailable(replica: Replica, error: HsmctlError, steps: Sequence[Step]) -> Precondition:
     """The failed precondition if cloudhsm-cli cannot be used, with the commands to type instead."""
-    commands = [_command(step) for step in steps[:3]] + (["…"] if len(steps) > 3 else [])
+    commands = [_command(step) for step in steps[:3]]
+    if len(steps) > 3:
+        commands.append("…")
     return Precondition(
         what=f"cloudhsm-cli can change attributes on {replica.cluster_id}",
         problem=f"cannot change key attributes on {replica.cluster_id}",
@@ -141,9 +144,9 @@ def _command(step: Step) -> str:
     """The cloudhsm-cli commands for the same change."""
     key = key_of_inputs(step.inputs)
     wanted = attributes_of_inputs(step.inputs)
-    which = f"attr.label={shell_word(text(key.identity.label))} attr.class={key.identity.object_class}"
-    values = {name: text(value) if isinstance(value, bytes) else str(value).lower() for name, value in wanted.items()}
+    key_filter = f"attr.label={shell_word(text(key.identity.label))} attr.class={key.identity.object_class}"
+    command = f"cloudhsm-cli key set-attribute --filter {key_filter}"
     return "; ".join(
-        f"cloudhsm-cli key set-attribute --filter {which} --name {name.replace('_', '-')} --value {shell_word(value)}"
-        for name, value in values.items()
+        f"{command} --name {name.replace('_', '-')} --value {shell_word(value_as_text(value))}"
+        for name, value in wanted.items()
     )

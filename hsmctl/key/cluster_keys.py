@@ -51,10 +51,14 @@ class ClusterKeys(Service):
 
     def reports(self, replica: Replica, keys: Sequence[Key], seconds: float) -> list[ReportedKey | None]:
         """The report of each key; None if cloudhsm-cli lists none for it, or several."""
-        with self.session(replica, seconds) as (_, session):
-            listed = reported_keys(session, keys[0].identity) if len(keys) == 1 else session.keys()[0]
+        with self.session(replica, seconds) as (_console, session):
+            listed: Sequence[ReportedKey]
+            if len(keys) == 1:
+                listed = reported_keys(session, keys[0].identity)
+            else:
+                listed, _ = session.keys()
         reports = reports_of(listed)
-        return [found[0] if len(found := matching(key, reports)) == 1 else None for key in keys]
+        return [_only_match(key, reports) for key in keys]
 
     def resolved(self, replicas: Sequence[Replica], name: KeyName, seconds: float) -> KeyName:
         """The name by which PKCS#11 finds the key with a key-reference; a label that looks like one comes first.
@@ -66,7 +70,7 @@ class ClusterKeys(Service):
         if not name.reference or not replicas or not replicas[0].cluster_id:
             return name
         replica, keys = self.connection.token_opener.look(
-            replicas, seconds, lambda at, token: (at, token.inventory().keys)
+            replicas, seconds, lambda replica, token: (replica, token.inventory().keys)
         )
         if any(map(name.fits, keys)):
             return name
@@ -76,16 +80,20 @@ class ClusterKeys(Service):
         except HsmctlError as error:
             why = f"only cloudhsm-cli knows key-references: {error.what}: {error.why}"
             raise Conflict(f"cannot look up {name.text}", why, error.hint) from error
-        if not listed or (identity := reported_identity(listed[0])) is None:
+        identity = reported_identity(listed[0]) if listed else None
+        if identity is None:
             why = f"no key with this key-reference or label is visible to this user on {replica.cluster_id}"
             raise Conflict(f"no key {name.text}", why, "hsmctl key list -o wide")
-        alike = [key for key in keys if key.identity == identity]
-        own = [key for key in alike if len(alike) == 1 or _has_fingerprint(listed[0], key.material)]
-        if len(own) != 1:
-            why = f"it is {identity}, and {replica.name} has {len(own)} keys with its class, id, label and fingerprint"
+        namesakes = [key for key in keys if key.identity == identity]
+        matches = [key for key in namesakes if len(namesakes) == 1 or _has_fingerprint(listed[0], key.material)]
+        if len(matches) != 1:
+            count = len(matches)
+            why = f"it is {identity}, and {replica.name} has {count} keys with its class, id, label and fingerprint"
             raise Conflict(f"cannot find {name.text} over PKCS#11", why, "hsmctl key list -o wide")
-        mark = fingerprints_for_uris(alike).get((identity, own[0].material), "")
-        uri = Uri(label=identity.label, key_id=identity.key_id, object_class=identity.object_class, fingerprint=mark)
+        fingerprint = fingerprints_for_uris(namesakes).get((identity, matches[0].material), "")
+        uri = Uri(
+            label=identity.label, key_id=identity.key_id, object_class=identity.object_class, fingerprint=fingerprint
+        )
         return KeyName(text=name.text, uri=uri)
 
     def explain_quorum(self, replicas: Sequence[Replica], name: KeyName, error: DeviceError, seconds: float) -> None:
@@ -94,7 +102,7 @@ class ClusterKeys(Service):
             return
         try:
             replica, key = self.connection.token_opener.look(
-                replicas, seconds, lambda at, token: (at, find_one(token, name, _GUARDED))
+                replicas, seconds, lambda replica, token: (replica, find_one(token, name, _GUARDED))
             )
             (report,) = self.reports(replica, [key], seconds)
         except HsmctlError:
@@ -110,10 +118,17 @@ class ClusterKeys(Service):
 
 def matching(key: Key, reports: Reports) -> Sequence[ReportedKey]:
     """The reports that may be about a key."""
-    found = reports.get(key.identity, ())
-    if len(found) > 1:
-        return [each for each in found if _has_fingerprint(each, key.material)]
-    return found
+    candidates = reports.get(key.identity, ())
+    if len(candidates) > 1:
+        return [report for report in candidates if _has_fingerprint(report, key.material)]
+    return candidates
+
+
+def _only_match(key: Key, reports: Reports) -> ReportedKey | None:
+    candidates = matching(key, reports)
+    if len(candidates) == 1:
+        return candidates[0]
+    return None
 
 
 def _has_fingerprint(key: ReportedKey, material: Material | None) -> bool:

@@ -91,14 +91,15 @@ class KeyCopy(Service):
         Raises:
             Conflict: No key was chosen.
         """
-        (here, one) = self._seen(source, "from")
-        (there, other) = self._seen(target, "to")
-        chosen = tuple(choose(here.keys))
+        (source_content, source_inputs) = self._read_end(source, "from")
+        (target_content, target_inputs) = self._read_end(target, "to")
+        chosen = tuple(choose(source_content.keys))
         if not chosen:
             raise Conflict("no key to copy", f"no key on {source.replica.name} matches", "hsmctl key list")
-        whole = (*chosen, *public_keys_of(chosen, here.keys))
+        objects = (*chosen, *public_keys_of(chosen, source_content.keys))
+        noun = "objects" if len(objects) > 1 else "object"
         return Plan(
-            title=f"copy {len(whole)} object{'s' if len(whole) > 1 else ''} to {target.replica.name}",
+            title=f"copy {len(objects)} {noun} to {target.replica.name}",
             region="",
             account=account,
             made_at=self.clock.now(),
@@ -106,18 +107,18 @@ class KeyCopy(Service):
             subject="" if target.cluster_id else target.replica.name,
             noun="key",
             steps=(
-                *(copy_step(key, source, target, one | other) for key in whole),
-                *replication_check(whole, target.replica, target.cluster_id),
+                *(copy_step(key, source, target, source_inputs | target_inputs) for key in objects),
+                *replication_check(objects, target.replica, target.cluster_id),
             ),
             preconditions=(
-                *check_direction(source, target, here, there),
-                *check_copyable(whole, here.keys),
-                *check_cloudhsm_takes(whole, self.use(CloudHsmLimits).for_replica(target.replica)),
-                *check_keys(whole, there.keys),
+                *check_direction(source, target, source_content, target_content),
+                *check_copyable(objects, source_content.keys),
+                *check_cloudhsm_takes(objects, self.use(CloudHsmLimits).for_replica(target.replica)),
+                *check_keys(objects, target_content.keys),
             ),
             warnings=tuple(
                 f"the private key {key.identity} is not copied; to copy the whole pair, name it too"
-                for key in other_halves(whole, here.keys)
+                for key in other_halves(objects, source_content.keys)
             ),
         )
 
@@ -130,7 +131,7 @@ class KeyCopy(Service):
     def _transport(self) -> TransportKeys:
         return self.use(TransportKeys)
 
-    def _seen(self, end: CopyEnd, name: str) -> tuple[TokenContent, dict[str, str]]:
+    def _read_end(self, end: CopyEnd, name: str) -> tuple[TokenContent, dict[str, str]]:
         """The content of a token, and the inputs that identify it."""
 
         def look(replica: Replica, token: Token) -> tuple[TokenContent, dict[str, str]]:
@@ -170,8 +171,9 @@ class KeyCopy(Service):
         with self._opened(step, "from") as (source, token):
             listed = _find_unchanged(token, key, source)
         same = same_fingerprint(listed, arrived)
-        secret = key.identity.object_class in SECRET
-        proved = self._prove_equal(step, listed) if secret else None
+        proved = None
+        if key.identity.object_class in SECRET:
+            proved = self._prove_equal(step, listed)
         if same is False or proved == "":
             why = f"{target.name} has an object with the same class, id and label, but another value"
             raise Conflict(f"cannot copy {key.identity}", why, "hsmctl key show")
@@ -190,13 +192,21 @@ class KeyCopy(Service):
             try:
                 yield f"{target.name} generates a temporary key pair"
                 with self._opened(step, "to") as (target, token):
-                    numbers, there = self._transport.create_key_pair(token, name), token.objects.describe()
-                for forced in ("", _LAST_HASH):
+                    public_numbers = self._transport.create_key_pair(token, name)
+                    target_facts = token.objects.describe()
+                for forced_hash in ("", _LAST_HASH):
                     yield f"{TokenInputs.at(step.inputs, 'from').name} wraps {uri_of(key.identity)}"
                     with self._opened(step, "from") as (source, token):
-                        here = token.objects.describe()
-                        _check_earlier_plan(step, here, there)
-                        wrapped = self._wrap(source, token, key, numbers, there, forced or oaep_hash(here, there))
+                        source_facts = token.objects.describe()
+                        _check_earlier_plan(step, source_facts, target_facts)
+                        wrapped = self._wrap(
+                            source,
+                            token,
+                            key,
+                            public_numbers,
+                            target_facts,
+                            forced_hash or oaep_hash(source_facts, target_facts),
+                        )
                     yield f"{target.name} unwraps it"
                     with self._opened(step, "to") as (target, token):
                         if self._unwrap(target, token, name, wrapped):
@@ -208,19 +218,27 @@ class KeyCopy(Service):
         return wrapped.listed
 
     def _wrap(
-        self, source: Replica, token: Token, key: Key, numbers: dict[str, bytes], there: TokenFacts, hash_name: str
+        self,
+        source: Replica,
+        token: Token,
+        key: Key,
+        public_numbers: dict[str, bytes],
+        target_facts: TokenFacts,
+        hash_name: str,
     ) -> _WrappedKey:
         """Wrap the key with a new AES key, and that key with the target's public key; delete both afterwards."""
         self._transport.delete_leftovers(source, token)
-        here = token.objects.describe()
+        source_facts = token.objects.describe()
         listed = _find_unchanged(token, key, source)
-        point = _point_for_nss(token, listed) if there.is_nss else {}
+        point = {}
+        if target_facts.is_nss:
+            point = _point_for_nss(token, listed)
         with self._transport.temporary(source, token) as name:
-            between = self._transport.create_aes_key(token, name)
+            aes_key = self._transport.create_aes_key(token, name)
             public: dict[str, Value] = {"class": 2, "key_type": 0, "label": name.label, "id": name.key_id, "wrap": True}
-            sealing = token.objects.create({**public, **numbers, "encrypt": False, "verify": False})
-            sealed = token.uses.wrap(sealing, between, Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)).data
-            data = token.uses.wrap(between, listed, aes_key_wrap(here)).data
+            rsa_key = token.objects.create({**public, **public_numbers, "encrypt": False, "verify": False})
+            sealed = token.uses.wrap(rsa_key, aes_key, Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)).data
+            data = token.uses.wrap(aes_key, listed, aes_key_wrap(source_facts)).data
             return _WrappedKey(sealed, data, listed, hash_name, point)
 
     def _unwrap(self, target: Replica, token: Token, name: TransportName, wrapped: _WrappedKey) -> bool:
@@ -229,18 +247,18 @@ class KeyCopy(Service):
         listed = wrapped.listed
         _check_free(token, listed, target)
         try:
-            between = self._transport.unwrap_aes_key(token, wrapped.sealed, wrapped.hash_name, name)
+            aes_key = self._transport.unwrap_aes_key(token, wrapped.sealed, wrapped.hash_name, name)
         except DeviceError:
             if wrapped.hash_name == _LAST_HASH:
                 raise
             return False
         try:
             template = {**_template(token, listed), **wrapped.public}
-            copy = token.uses.unwrap(between, wrapped.data, aes_key_wrap(facts), template)
+            copy = token.uses.unwrap(aes_key, wrapped.data, aes_key_wrap(facts), template)
         except DeviceError as error:
-            if not (kept := restrictions_of(listed)):
+            if not (restrictions := restrictions_of(listed)):
                 raise
-            why = f"{error.why}; the copy must have {as_words(kept)}, which not every token supports"
+            why = f"{error.why}; the copy must have {as_words(restrictions)}, which not every token supports"
             raise DeviceError(error.what, why, error.hint, ckr=error.ckr) from error
         _check_copy(token, listed, copy)
         return True
@@ -257,7 +275,7 @@ class KeyCopy(Service):
             _check_copy(token, listed, token.objects.create({**_template(token, listed), **values}))
 
     def _prove_equal(self, step: Step, listed: Key) -> str:
-        """Give both keys one challenge. The result is a text, also if a key cannot answer; empty if they differ."""
+        """Give both keys one challenge. Return `_PROVED`, or why nothing was proved; empty if they differ."""
         from hsmctl.token.io.ecdsa import SignatureVerifier
 
         nonce = secrets.token_bytes(NONCE_BYTES)
@@ -266,12 +284,12 @@ class KeyCopy(Service):
             with self._opened(step, end) as (replica, token):
                 readings.append(Reading(replica, Ok(only_related(token.prove(nonce, {listed.identity}), listed))))
         verifier = SignatureVerifier()
-        here, there = (
+        source, target = (
             proof_in(reading, listed) for reading in verify_signatures(readings, nonce, verifier.fits, verifier.certify)
         )
-        if ProofKind.DIGEST not in (here.kind, there.kind) or here.how != there.how:
-            return f"not proved: {here.reason or there.reason or 'the tokens use different mechanisms'}"
-        return _PROVED if here.value == there.value else ""
+        if ProofKind.DIGEST not in (source.kind, target.kind) or source.how != target.how:
+            return f"not proved: {source.reason or target.reason or 'the tokens use different mechanisms'}"
+        return _PROVED if source.value == target.value else ""
 
     def _opened(self, step: Step, end: str) -> AbstractContextManager[tuple[Replica, Token]]:
         return self.use(PlannedTokens).opened(step.inputs, TokenInputs.at(step.inputs, end).cluster, _SECONDS, end)
@@ -286,19 +304,19 @@ def _with_proof(results: StepResults, key: Key, proved: str) -> StepResults:
     return {"proved": proved}
 
 
-def _check_earlier_plan(step: Step, here: TokenFacts, there: TokenFacts) -> None:
+def _check_earlier_plan(step: Step, source_facts: TokenFacts, target_facts: TokenFacts) -> None:
     """Plans of earlier versions cannot identify a token without a serial number, so check the direction again."""
     source = TokenInputs.at(step.inputs, "from")
     target = TokenInputs.at(step.inputs, "to")
-    if None in (source.token, target.token) and is_software(there) and not is_software(here):
+    if None in (source.token, target.token) and is_software(target_facts) and not is_software(source_facts):
         why = f"{target.name} is a software token"
         raise Conflict("keys of an HSM are not copied to software tokens", why, "abandon the operation")
 
 
 def _point_for_nss(token: Token, listed: Key) -> dict[str, Value]:
     """The point of an EC key, which NSS needs to unwrap it; it is the end of the SubjectPublicKeyInfo."""
-    size = ORDER_BYTES.get(listed.curve or "") if listed.key_type == "EC" else None
-    if size:
+    size = ORDER_BYTES.get(listed.curve or "")
+    if listed.key_type == "EC" and size:
         return {"nss_db": public_key_of(token, listed)[-1 - 2 * size :]}
     return {}
 
@@ -316,7 +334,7 @@ def _check_copy(token: Token, listed: Key, copy: Key, *, delete: bool = True) ->
     narrowed(token, copy, _template(token, listed), delete=delete)
 
 
-def _find_unchanged(token: Token, key: Key, where: Replica) -> Key:
+def _find_unchanged(token: Token, key: Key, replica: Replica) -> Key:
     """The object as its token lists it, checked to be the one that was shown.
 
     Raises:
@@ -324,17 +342,17 @@ def _find_unchanged(token: Token, key: Key, where: Replica) -> Key:
     """
     present = _find_one(token, key)
     if key.material is not None and present.material != key.material:
-        why = f"the key on {where.name} was replaced after the plan was made"
+        why = f"the key on {replica.name} was replaced after the plan was made"
         raise Conflict(f"cannot copy {key.identity}", why, "run the command again")
     return present
 
 
 def _find_one(token: Token, key: Key) -> Key:
     identity = key.identity
-    found = token.objects.find(_search_attributes(key))
-    if len(found) != 1:
-        raise Conflict(f"cannot find {identity}", f"{len(found)} objects match instead of one", "hsmctl key list")
-    return found[0]
+    matches = token.objects.find(_search_attributes(key))
+    if len(matches) != 1:
+        raise Conflict(f"cannot find {identity}", f"{len(matches)} objects match instead of one", "hsmctl key list")
+    return matches[0]
 
 
 def _check_free(token: Token, key: Key, target: Replica) -> None:

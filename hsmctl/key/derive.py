@@ -14,7 +14,7 @@ from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.new_keys import check_name_is_free, narrowed
 from hsmctl.key.refusals import explained_use
-from hsmctl.key.rules.import_templates import KINDS, ImportOptions, import_attributes
+from hsmctl.key.rules.import_templates import KEY_TYPE_NUMBERS, ImportOptions, import_attributes
 from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, KeyKind, ObjectClass
@@ -24,7 +24,7 @@ from hsmctl.token.rules.mechanism import DERIVES, Mechanism, explain_missing
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import explain_unsupported, find_one
 
-_KEPT = frozenset({"CKR_KEY_FUNCTION_NOT_PERMITTED", "CKR_ATTRIBUTE_SENSITIVE", "CKR_TEMPLATE_INCONSISTENT"})
+_NOT_REVEALED = frozenset({"CKR_KEY_FUNCTION_NOT_PERMITTED", "CKR_ATTRIBUTE_SENSITIVE", "CKR_TEMPLATE_INCONSISTENT"})
 """Return values of tokens that do not reveal a derived secret."""
 _WRAPPING_KEY = {"class": 4, "key_type": 0x1F, "private": True, "sensitive": True, "extractable": False, "wrap": True}
 
@@ -46,46 +46,51 @@ class KeyDerive(Service):
                 raise UsageError(
                     f"--peer on {peer.curve}", f"{key.identity} is on {key.curve}", "both keys must use the same curve"
                 )
-            how = Mechanism(name="ECDH1_DERIVE", public=peer.point)
-            with explained_use(token, "derive", key, how):
+            mechanism = Mechanism(name="ECDH1_DERIVE", public=peer.point)
+            with explained_use(token, "derive", key, mechanism):
                 if token.objects.describe().is_cloudhsm:
-                    return self._through_wrapping(replica, token, key, how, peer.size)
-                return token.uses.agree(key, how, peer.size)
+                    return self._through_wrapping(replica, token, key, mechanism, peer.size)
+                return token.uses.agree(key, mechanism, peer.size)
 
         return self.connection.token_opener.change(replicas, seconds, work)
 
-    def _through_wrapping(self, replica: Replica, token: Token, key: Key, how: Mechanism, size: int) -> bytes:
+    def _through_wrapping(self, replica: Replica, token: Token, key: Key, mechanism: Mechanism, size: int) -> bytes:
         """On CloudHSM a derived key is always sensitive, so it is wrapped with a transport key of a known value."""
         self.connection.check_may_write()
         transport = self.use(TransportKeys)
-        known = secrets.token_bytes(32)
+        wrapping_value = secrets.token_bytes(32)
         transport.delete_leftovers(replica, token)
         with transport.temporary(replica, token) as name:
             names: dict[str, Value] = {"label": name.label, "id": name.key_id}
-            secret = token.uses.derive(key, how, {**names, "key_type": 0x10, "bits": 8 * size, "extractable": True})
-            by = token.objects.create({**names, **_WRAPPING_KEY, "value": known})
-            wrapped = token.uses.wrap(by, secret, aes_key_wrap(token.objects.describe())).data
-        return KeyFormats().unwrapped(known, wrapped)[:size]
+            secret = token.uses.derive(
+                key, mechanism, {**names, "key_type": 0x10, "bits": 8 * size, "extractable": True}
+            )
+            wrapping_key = token.objects.create({**names, **_WRAPPING_KEY, "value": wrapping_value})
+            wrapped = token.uses.wrap(wrapping_key, secret, aes_key_wrap(token.objects.describe())).data
+        return KeyFormats().unwrapped(wrapping_value, wrapped)[:size]
 
-    def expand(self, replicas: Sequence[Replica], name: KeyName, how: Mechanism, size: int, *, seconds: float) -> bytes:
+    def expand(
+        self, replicas: Sequence[Replica], name: KeyName, mechanism: Mechanism, size: int, *, seconds: float
+    ) -> bytes:
         """Derive `size` bytes from a secret key by HKDF, as a value.
 
         Raises:
             DeviceError: The token does not support HKDF, or refused.
         """
-        self.use(CloudHsmLimits).check(replicas, "derive the secret", lambda hsm: hsm.using(how))
+        self.use(CloudHsmLimits).check(replicas, "derive the secret", lambda hsm: hsm.using(mechanism))
 
         def work(replica: Replica, token: Token) -> bytes:
             key = find_one(token, name, (ObjectClass.SECRET,), replica.name)
             try:
-                with explain_unsupported(token, f"{replica.name} does not support HKDF", [how.name], DERIVES):
-                    return token.uses.agree(key, how, size)
+                with explain_unsupported(token, f"{replica.name} does not support HKDF", [mechanism.name], DERIVES):
+                    return token.uses.agree(key, mechanism, size)
             except DeviceError as error:
-                if error.ckr not in _KEPT or "sensitive" not in key.attributes:
+                if error.ckr not in _NOT_REVEALED or "sensitive" not in key.attributes:
                     raise
-                if not (facts := token.objects.describe()).offers(how.name):
+                facts = token.objects.describe()
+                if not facts.offers(mechanism.name):
                     what = f"{replica.name} does not support HKDF"
-                    why = explain_missing(facts, [how.name], DERIVES)
+                    why = explain_missing(facts, [mechanism.name], DERIVES)
                     raise DeviceError(what, why, "hsmctl token show", ckr=error.ckr) from error
                 if "derive" not in key.attributes:
                     why = f"the key has no permission to derive ({error.ckr})"
@@ -105,7 +110,7 @@ class KeyDerive(Service):
         self,
         replicas: Sequence[Replica],
         name: KeyName,
-        how: Mechanism,
+        mechanism: Mechanism,
         kind: KeyKind,
         bits: int,
         wanted: ImportOptions,
@@ -118,17 +123,20 @@ class KeyDerive(Service):
             Conflict: The label or id is already in use.
             DeviceError: The token does not support HKDF, or refused.
         """
-        self.use(CloudHsmLimits).check(replicas, "derive the key", lambda hsm: hsm.using(how))
-        number = next(number for number, each in KINDS.items() if each is kind)
-        template = {"key_type": number, "bits": bits, **import_attributes(kind, ObjectClass.SECRET, wanted)}
+        self.use(CloudHsmLimits).check(replicas, "derive the key", lambda hsm: hsm.using(mechanism))
+        template = {
+            "key_type": KEY_TYPE_NUMBERS[kind],
+            "bits": bits,
+            **import_attributes(kind, ObjectClass.SECRET, wanted),
+        }
         break_glass = self.connection.check_may_write()
 
         def work(replica: Replica, token: Token) -> Key:
             check_name_is_free(token, replica, wanted, ObjectClass.SECRET)
             key = find_one(token, name, (ObjectClass.SECRET,), replica.name)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(key.identity)}
-            self.journal.append("key-derive", {**fields, "mechanism": how.name, "break_glass": break_glass})
-            with explain_unsupported(token, f"{replica.name} does not support HKDF", [how.name], DERIVES):
-                return narrowed(token, token.uses.derive(key, how, template), template)
+            self.journal.append("key-derive", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
+            with explain_unsupported(token, f"{replica.name} does not support HKDF", [mechanism.name], DERIVES):
+                return narrowed(token, token.uses.derive(key, mechanism, template), template)
 
         return self.connection.token_opener.change(replicas, seconds, work)

@@ -16,11 +16,19 @@ from hsmctl.key.key_pairs import public_key_of, shown_public_key
 from hsmctl.key.new_keys import check_name_is_free, narrowed
 from hsmctl.key.refusals import explain_unsupported_type, explained_storage, explained_use, missing_attributes_error
 from hsmctl.key.rules.algorithm_options import check_key_type
-from hsmctl.key.rules.import_templates import KINDS, ImportOptions, import_attributes, import_template, public_template
+from hsmctl.key.rules.import_templates import (
+    KEY_TYPE_NUMBERS,
+    KINDS,
+    ImportOptions,
+    import_attributes,
+    import_template,
+    public_template,
+)
 from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap, by_token_name, parse_wrapped_file, wrapped_file
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import GCM_IV_BYTES, new_iv
-from hsmctl.token.rules.key import Key, KeyKind, ObjectClass
+from hsmctl.token.rules.cloudhsm import CloudHsm, Limit
+from hsmctl.token.rules.key import CLASS_NUMBERS, Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_data import Imported, Value
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.mechanism import Mechanism
@@ -76,9 +84,9 @@ class KeyImportExport(Service):
                 explained_storage(replica, token, imported.object_class),
                 self._public_half(replica, token, imported, wanted),
             ):
-                made = self._created(replica, token, imported, template)
+                key = self._created(replica, token, imported, template)
             self.journal.append("key-imported", {"on": replica.name, "label": wanted.label, "id": wanted.key_id})
-            return made
+            return key
 
         return self.connection.token_opener.change(replicas, seconds, work)
 
@@ -120,11 +128,12 @@ class KeyImportExport(Service):
             _warn_about_zeros(token, key, mechanism)
             fields = {"on": replica.name, "key": str(key.identity), "by": str(wrapping.identity)}
             self.journal.append("key-wrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
-            how = by_token_name(token.objects.describe(), mechanism)
-            # Every key needs a new IV; for GCM with the caller's IV, 96 random bits (NIST SP 800-38D, 8.2.2).
-            how = replace(how, iv=new_iv("aes-gcm")[:GCM_IV_BYTES]) if how.name == "AES_GCM" else how
-            with explained_use(token, "wrap", wrapping, how):
-                return wrapped_file(how, token.uses.wrap(wrapping, key, how))
+            token_mechanism = by_token_name(token.objects.describe(), mechanism)
+            if token_mechanism.name == "AES_GCM":
+                # Every key needs a new IV; for GCM with the caller's IV, 96 random bits (NIST SP 800-38D, 8.2.2).
+                token_mechanism = replace(token_mechanism, iv=new_iv("aes-gcm")[:GCM_IV_BYTES])
+            with explained_use(token, "wrap", wrapping, token_mechanism):
+                return wrapped_file(token_mechanism, token.uses.wrap(wrapping, key, token_mechanism))
 
         return self.connection.token_opener.change(replicas, seconds, work)
 
@@ -145,13 +154,18 @@ class KeyImportExport(Service):
             Conflict: The label or id is already in use, or the token gives the key more rights (`narrowed`).
             DeviceError: The token cannot unwrap the data.
         """
-        number = next(number for number, each in KINDS.items() if each is kind)
         secret = kind in (KeyKind.AES, KeyKind.GENERIC)
         object_class = ObjectClass.SECRET if secret else ObjectClass.PRIVATE
-        template = {"class": 4 if secret else 3, "key_type": number, **import_attributes(kind, object_class, wanted)}
-        self.use(CloudHsmLimits).check(
-            replicas, "unwrap the key", lambda hsm: hsm.using(mechanism) or hsm.storing(template)
-        )
+        template = {
+            "class": CLASS_NUMBERS[object_class],
+            "key_type": KEY_TYPE_NUMBERS[kind],
+            **import_attributes(kind, object_class, wanted),
+        }
+
+        def limit(hsm: CloudHsm) -> Limit | None:
+            return hsm.using(mechanism) or hsm.storing(template)
+
+        self.use(CloudHsmLimits).check(replicas, "unwrap the key", limit)
         break_glass = self.connection.check_may_write()
 
         def work(replica: Replica, token: Token) -> Key:
@@ -160,30 +174,34 @@ class KeyImportExport(Service):
             check_key_type(unwrapping, mechanism.name)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(unwrapping.identity)}
             self.journal.append("key-unwrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
-            how, wrapped = parse_wrapped_file(by_token_name(token.objects.describe(), mechanism), binary_of(data))
+            token_mechanism, wrapped = parse_wrapped_file(
+                by_token_name(token.objects.describe(), mechanism), binary_of(data)
+            )
             try:
-                with explained_use(token, "unwrap", unwrapping, how):
-                    made = token.uses.unwrap(unwrapping, wrapped, how, template)
+                with explained_use(token, "unwrap", unwrapping, token_mechanism):
+                    key = token.uses.unwrap(unwrapping, wrapped, token_mechanism, template)
             except DeviceError as error:
                 if error.ckr != "CKR_TEMPLATE_INCOMPLETE":
                     raise
                 raise missing_attributes_error(replica, kind, error) from error
-            return narrowed(token, made, template)
+            return narrowed(token, key, template)
 
         return self.connection.token_opener.change(replicas, seconds, work)
 
     @contextmanager
     def _public_half(self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> Iterator[None]:
         """Create the public key of a private one that does not show it, and delete it if the private one is refused."""
-        beside = token.objects.find({"class": 2, "id": wanted.key_id}) if imported.public else ()
-        if imported.public is None or any(shown_public_key(token, key) == imported.public_key for key in beside):
+        public_keys: Sequence[Key] = ()
+        if imported.public:
+            public_keys = token.objects.find({"class": 2, "id": wanted.key_id})
+        if imported.public is None or any(shown_public_key(token, key) == imported.public_key for key in public_keys):
             yield
             return
-        made = self._created(replica, token, imported.public, public_template(imported.public, wanted))
+        public_key = self._created(replica, token, imported.public, public_template(imported.public, wanted))
         try:
             yield
         except (Conflict, DeviceError):
-            token.objects.destroy(made)
+            token.objects.destroy(public_key)
             raise
 
     def _created(self, replica: Replica, token: Token, imported: Imported, template: Mapping[str, Value]) -> Key:
@@ -194,7 +212,7 @@ class KeyImportExport(Service):
             explain_unsupported_type(replica, token, KINDS.get(int(imported.template.get("key_type", -1))), error)
             if not imported.wrapped_form or error.ckr not in _NO_PLAINTEXT:
                 raise
-            if not any("unwrap" in each.uses for each in token.objects.describe().mechanisms):
+            if not any("unwrap" in mechanism.uses for mechanism in token.objects.describe().mechanisms):
                 why = f"it rejects plaintext keys ({error.why}) and has no unwrap mechanism"
                 fix = "import it with the token's own tool, or create a new key: hsmctl key generate"
                 raise DeviceError(f"{replica.name} cannot import the key", why, fix, ckr=error.ckr) from error
@@ -206,14 +224,14 @@ class KeyImportExport(Service):
         transport = self.use(TransportKeys)
         wrap = aes_key_wrap(facts)
         hash_name = oaep_hash(facts)
-        kept = {name: value for name, value in template.items() if name not in imported.template or name in _KIND}
+        attributes = {name: value for name, value in template.items() if name not in imported.template or name in _KIND}
         with transport.temporary(replica, token) as name:
             values = transport.create_key_pair(token, name)
             sealed, data = KeyFormats().seal(
                 values["modulus"], values["public_exponent"], hash_name, imported.wrapped_form
             )
-            between = transport.unwrap_aes_key(token, sealed, hash_name, name)
-            return narrowed(token, token.uses.unwrap(between, data, wrap, kept), kept)
+            aes_key = transport.unwrap_aes_key(token, sealed, hash_name, name)
+            return narrowed(token, token.uses.unwrap(aes_key, data, wrap, attributes), attributes)
 
 
 def _check_same_pair(replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> None:

@@ -27,15 +27,17 @@ from hsmctl.token.rules.key_pairs import JoinedBy, group_of, group_pairs, may_be
 
 def known_public_key(token: Token, key: Key) -> bytes:
     """The public key of an object as far as it is known without using a key; else empty."""
-    if own := shown_public_key(token, key):
-        return own
-    beside = token.objects.find({"id": key.identity.key_id}) if key.identity.key_id else ()
-    if sum(each.identity.object_class is ObjectClass.PRIVATE for each in beside) != 1:
+    if public_key := shown_public_key(token, key):
+        return public_key
+    if not key.identity.key_id:
         return b""
-    halves = [each for each in beside if each.identity.object_class is ObjectClass.PUBLIC]
-    found = _all_shown(token, halves or beside)
-    if len(found) == 1:
-        return found[0]
+    same_id = token.objects.find({"id": key.identity.key_id})
+    if sum(other.identity.object_class is ObjectClass.PRIVATE for other in same_id) != 1:
+        return b""
+    halves = [other for other in same_id if other.identity.object_class is ObjectClass.PUBLIC]
+    public_keys = _all_shown(token, halves or same_id)
+    if len(public_keys) == 1:
+        return public_keys[0]
     return b""
 
 
@@ -45,10 +47,10 @@ def public_key_of(token: Token, key: Key) -> bytes:
     Raises:
         Conflict: It is not on the token.
     """
-    if known := known_public_key(token, key):
-        return known
+    if public_key := known_public_key(token, key):
+        return public_key
     if "sign" in key.attributes:
-        candidates = (shown_public_key(token, each) for each in _possible_halves(token, key))
+        candidates = (shown_public_key(token, half) for half in _possible_halves(token, key))
         if proved := _proved(token, key, candidates):
             return proved
     elif reported := _reported_public_key(token, key):
@@ -62,11 +64,12 @@ def own_public_key(token: Token, key: Key, candidates: Sequence[bytes]) -> bytes
     Raises:
         Conflict: The object's public key is not on the token, and it may not sign.
     """
-    if known := known_public_key(token, key):
-        return known if known in candidates else b""
-    if "sign" in key.attributes:
+    public_key = known_public_key(token, key)
+    if not public_key and "sign" in key.attributes:
         return _proved(token, key, candidates)
-    return known if (known := public_key_of(token, key)) in candidates else b""
+    if not public_key:
+        public_key = public_key_of(token, key)
+    return public_key if public_key in candidates else b""
 
 
 def shown_public_key(token: Token, key: Key) -> bytes:
@@ -84,29 +87,32 @@ def signer(token: Token, private: Key) -> Sign:
     """The function that signs with a key, in the format for X.509."""
 
     def sign(data: bytes, algorithm: str, digest: str) -> bytes:
-        how = signing_method(private, algorithm, digest or "sha256")
-        given = data if how.token_hashes else signature_input(how, [data], prehashed=False)
-        with explained_use(token, "sign", private, how.mechanism):
-            made = token.uses.use("sign", private, how.mechanism, given).data
-        if how.algorithm == "ecdsa":
-            return KeyFormats().der_signature(made)
-        return made
+        signing = signing_method(private, algorithm, digest or "sha256")
+        if signing.token_hashes:
+            token_input = data
+        else:
+            token_input = signature_input(signing, [data], prehashed=False)
+        with explained_use(token, "sign", private, signing.mechanism):
+            signature = token.uses.use("sign", private, signing.mechanism, token_input).data
+        if signing.algorithm == "ecdsa":
+            return KeyFormats().der_signature(signature)
+        return signature
 
     return sign
 
 
 def _all_shown(token: Token, keys: Sequence[Key]) -> list[bytes]:
-    return list(dict.fromkeys(filter(None, (shown_public_key(token, each) for each in keys))))
+    return list(dict.fromkeys(filter(None, (shown_public_key(token, key) for key in keys))))
 
 
 def _possible_halves(token: Token, key: Key) -> Iterator[Key]:
     """The objects that may hold a private key's public key, the likely ones first."""
     yield from named_alike(token, key)
     groups = group_pairs(token.inventory().keys)
-    yield from (public for each in groups if each.key == key for public in each.public)
-    alone = (each.key for each in groups if each.key.identity.object_class is ObjectClass.PUBLIC)
-    unproved = (public for each in groups if each.joined_by is JoinedBy.LABEL for public in each.public)
-    yield from (each for each in chain(alone, unproved) if may_be_pair(key, each))
+    yield from (public for group in groups if group.key == key for public in group.public)
+    alone = (group.key for group in groups if group.key.identity.object_class is ObjectClass.PUBLIC)
+    unproved = (public for group in groups if group.joined_by is JoinedBy.LABEL for public in group.public)
+    yield from (public for public in chain(alone, unproved) if may_be_pair(key, public))
 
 
 def _reported_public_key(token: Token, key: Key) -> bytes:
@@ -126,15 +132,21 @@ def _proved(token: Token, private: Key, candidates: Iterable[bytes]) -> bytes:
     candidates = chain([first], candidates)
     data = b"hsmctl key pair test " + secrets.token_bytes(32)
     signature = signer(token, private)(data, "", "sha256")
-    fitting = (each for each in candidates if signed_by(load_der_public_key(each), data, signature, "sha256"))
-    return next(fitting, b"")
+    for candidate in candidates:
+        if signed_by(load_der_public_key(candidate), data, signature, "sha256"):
+            return candidate
+    return b""
 
 
 def named_alike(token: Token, key: Key) -> list[Key]:
     """The public keys and certificates with the id or the label of a key."""
     names = {"id": key.identity.key_id, "label": key.identity.label}
-    found = dict.fromkeys(each for name, value in names.items() if value for each in token.objects.find({name: value}))
-    return [each for each in found if each.identity.object_class in (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE)]
+    objects: list[Key] = []
+    for name, value in names.items():
+        if value:
+            objects += token.objects.find({name: value})
+    classes = (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE)
+    return [other for other in dict.fromkeys(objects) if other.identity.object_class in classes]
 
 
 def _missing(key: Key) -> Conflict:

@@ -70,7 +70,9 @@ class Keys(Service):
             try:
                 return opener.look([replica], share, lambda at, token: Listing(replica=at, inventory=token.inventory()))
             except (Conflict, DeviceError, Unreachable) as failed:
-                error = Unreachable(replica.name, replica.absent, "hsmctl hsm list") if replica.absent else failed
+                error = failed
+                if replica.absent:
+                    error = Unreachable(replica.name, replica.absent, "hsmctl hsm list")
         raise error
 
     def generate(
@@ -95,9 +97,9 @@ class Keys(Service):
         where = {"on": replicas[0].name, "cluster_id": replicas[0].cluster_id or None}
         self.journal.append("key-generate", {"spec": spec, **where, "break_glass": break_glass})
         keys = self._make(replicas[0], login, spec, deadline)
-        made = self.seen(keys, replicas, seconds=deadline - self.clock.monotonic())
-        self.journal.append("key-generated", {"label": spec.label, "seen_on": made.seen_on})
-        return made
+        created = self.seen(keys, replicas, seconds=deadline - self.clock.monotonic())
+        self.journal.append("key-generated", {"label": spec.label, "seen_on": created.seen_on})
+        return created
 
     def _readings(self, replicas: Sequence[Replica], seconds: float) -> Iterable[Reading]:
         from hsmctl.sync.replica_check import ReplicaChecks  # it loads the comparison, which a listing does not need
@@ -106,13 +108,13 @@ class Keys(Service):
 
     def _make(self, replica: Replica, login: Login, spec: KeySpec, deadline: float) -> tuple[Key, ...]:
         """Create the objects, and record in the journal whether they exist or whether that is unknown."""
-        asked = False
+        request_sent = False
         try:
             with self.connection.tokens.open(replica, login, deadline) as token:
-                asked = True
+                request_sent = True
                 return narrowed_to_spec(token, generate_or_explain(replica, token, spec), spec)
         except HsmctlError as error:
-            unknown = asked and isinstance(error, Unreachable)
+            unknown = request_sent and isinstance(error, Unreachable)
             kind = "key-generate-unknown" if unknown else "key-not-generated"
             self.journal.append(kind, {"label": spec.label, "error": str(error)})
             if unknown:
@@ -129,22 +131,24 @@ class Keys(Service):
         deadline = self.clock.monotonic() + seconds
         wanted = {(key.identity, key.material) for key in keys}
         while True:
-            left = max(0.5, deadline - self.clock.monotonic())
-            readings = [*self._readings(replicas, left)]
-            seen = {
+            seconds_left = max(0.5, deadline - self.clock.monotonic())
+            readings = [*self._readings(replicas, seconds_left)]
+            seen_on = {
                 reading.replica.name
                 for reading in readings
                 if isinstance(reading.outcome, Ok)
                 and wanted <= {(key.identity, key.material) for key in reading.outcome.value.keys}
             }
-            if len(seen) == len(replicas) or self.clock.monotonic() >= deadline:
+            if len(seen_on) == len(replicas) or self.clock.monotonic() >= deadline:
                 names = [replica.name for replica in replicas]
-                listed = next((each.outcome.value.keys for each in readings if isinstance(each.outcome, Ok)), ())
+                listed = next(
+                    (reading.outcome.value.keys for reading in readings if isinstance(reading.outcome, Ok)), ()
+                )
                 return CreatedKeys(
                     keys=keys,
                     made_on=replicas[0].name,
-                    seen_on=tuple(name for name in names if name in seen),
-                    missing_on=tuple(name for name in names if name not in seen),
+                    seen_on=tuple(name for name in names if name in seen_on),
+                    missing_on=tuple(name for name in names if name not in seen_on),
                     fingerprints=fingerprints_for_uris(listed),
                     coverage=self.use(KeyCoverage).wait(replicas, [key.identity for key in keys], deadline),
                 )
@@ -154,8 +158,12 @@ class Keys(Service):
 def _check_name_is_free(spec: KeySpec, inventory: Inventory, replica: Replica) -> None:
     """Reject a label or id that is in use: PKCS#11 would create a second key that cannot be told apart."""
     for key in inventory.keys:
-        if key.identity.label == spec.label or key.identity.key_id == spec.key_id:
-            taken = f"label {text(spec.label)!r}" if key.identity.label == spec.label else f"id {spec.key_id.hex()}"
-            raise Conflict(
-                f"{taken} is already in use", f"{replica.name} has {key.algorithm} {key.identity}", "choose another"
-            )
+        if key.identity.label == spec.label:
+            name = f"label {text(spec.label)!r}"
+        elif key.identity.key_id == spec.key_id:
+            name = f"id {spec.key_id.hex()}"
+        else:
+            continue
+        raise Conflict(
+            f"{name} is already in use", f"{replica.name} has {key.algorithm} {key.identity}", "choose another"
+        )

@@ -28,19 +28,21 @@ class KeyLinter(Service):
         """Check the keys in a listing; `replicas` are those on which they may have been created."""
         replica = listing.replica
         keys = listing.inventory.keys
-        born = self.origins(replica, [each.name for each in replicas])
-        beside = KeyRecords(now=self.clock.now(), births=born, beyond={} if replica.cluster_id else _NO_CLUSTER)
-        alone = judge(keys, wanted, beside)
-        open_ = {each.rule.rule_id for each in alone.unjudged} - {"KY-07"}
-        if not replica.cluster_id or not open_:
-            return alone
-        return judge(keys, wanted, replace(beside, reports=self._reports(replica)))
+        origins = self.origins(replica, [other.name for other in replicas])
+        inapplicable = {} if replica.cluster_id else _NO_CLUSTER
+        records = KeyRecords(now=self.clock.now(), births=origins, beyond=inapplicable)
+        without_reports = judge(keys, wanted, records)
+        # cloudhsm-cli is asked only if it can help, and it does not know a key's age.
+        undecided_rules = {group.rule.rule_id for group in without_reports.unjudged} - {"KY-07"}
+        if not replica.cluster_id or not undecided_rules:
+            return without_reports
+        return judge(keys, wanted, replace(records, reports=self._reports(replica)))
 
     def origins(self, replica: Replica, replica_names: Sequence[str]) -> KeyOrigins | Doubt:
         """The keys' ages from this machine's records; the journal's are more precise than those of checks."""
         try:
-            seen = check_origins(self.connection.history.sighted(replica.cluster_id or replica.name))
-            return {**seen, **journal_origins(self.journal.records(), replica.cluster_id, replica_names)}
+            first_sightings = check_origins(self.connection.history.sighted(replica.cluster_id or replica.name))
+            return {**first_sightings, **journal_origins(self.journal.records(), replica.cluster_id, replica_names)}
         except HsmctlError as error:
             return _doubt("cannot read this machine's records", error)
 

@@ -37,17 +37,19 @@ def narrowed(token: Token, key: Key, wanted: Mapping[str, object], *, delete: bo
 
 def narrowed_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec, *, delete: bool = True) -> tuple[Key, ...]:
     """As `narrowed`, for a generated key; if one half of a pair keeps a right, both are deleted."""
-    done = list(keys)
+    narrowed_keys = list(keys)
     for index, key in enumerate(keys):
         try:
-            done[index] = narrowed(token, key, rights_of_spec(spec, key.identity.object_class), delete=delete)
+            narrowed_keys[index] = narrowed(token, key, rights_of_spec(spec, key.identity.object_class), delete=delete)
         except Conflict as error:
-            left = [other for other in done if delete and other is not key and not _deleted(token, other)]
-            if left:
-                why = f"{error.why}; the {left[0].identity.object_class} of the pair is still on the token"
+            if not delete:
+                raise
+            undeleted = [other for other in narrowed_keys if other is not key and not _deleted(token, other)]
+            if undeleted:
+                why = f"{error.why}; the {undeleted[0].identity.object_class} of the pair is still on the token"
                 raise Conflict(error.what, why, _REMOVE) from error
             raise
-    return tuple(done)
+    return tuple(narrowed_keys)
 
 
 def rejected(token: Token, key: Key, what: str, why: str, hint: str = "", *, delete: bool = True) -> Conflict:
@@ -76,7 +78,9 @@ def check_name_is_free(token: Token, replica: Replica, wanted: ImportOptions, ob
     # A renewed certificate has the id of its key, as the old one does.
     unique_id = b"" if object_class is ObjectClass.CERTIFICATE else wanted.key_id
     for attribute, value in (("label", wanted.label), ("id", unique_id)):
-        for key in token.objects.find({attribute: value}) if value else ():
+        if not value:
+            continue
+        for key in token.objects.find({attribute: value}):
             if key.identity.object_class is object_class:
                 shown = value.hex() if attribute == "id" else str(key.identity)
                 raise Conflict(

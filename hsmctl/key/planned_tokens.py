@@ -65,8 +65,11 @@ class PlannedTokens(Service):
             exact = TokenInputs.at(inputs, end).token
             permanent = inputs.get("place")
             for planned, identity in ((exact, exact_identity), (permanent, permanent_identity)):
-                if planned is not None and (now := identity(replica, token)) != planned:
-                    why = f"the plan was made for {planned}, but it is now {now}"
+                if planned is None:
+                    continue
+                current = identity(replica, token)
+                if current != planned:
+                    why = f"the plan was made for {planned}, but it is now {current}"
                     raise Conflict(f"{replica.name} now refers to a different token", why, _FIX)
             yield replica, token
 

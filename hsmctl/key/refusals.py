@@ -43,9 +43,8 @@ def explained_use(token: Token, use: str, key: Key, mechanism: Mechanism) -> Ite
         cause = _cause(token, use, key, mechanism, error.ckr)
         if cause is None:
             raise
-        raise DeviceError(
-            f"cannot {use} with {key.identity}", f"{cause[0]} ({error.ckr})", cause[1], ckr=error.ckr
-        ) from error
+        why, fix = cause
+        raise DeviceError(f"cannot {use} with {key.identity}", f"{why} ({error.ckr})", fix, ckr=error.ckr) from error
 
 
 def wrong_input(mechanism: Mechanism) -> _Cause:
@@ -68,7 +67,7 @@ def _check_label(token: Token, mechanism: Mechanism) -> None:
 
 def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> _Cause | None:
     if ckr == "CKR_KEY_FUNCTION_NOT_PERMITTED" and use not in key.attributes:
-        uses = ", ".join(each for each in USES if each in key.attributes)
+        uses = ", ".join(name for name in USES if name in key.attributes)
         if not uses:
             return (
                 f"the key has no permission to {use}, or for any other use",
@@ -100,21 +99,26 @@ def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> 
 def _refused_parameters(facts: TokenFacts, use: str, mechanism: Mechanism) -> _Cause | None:
     name = mechanism.name
     other_mask = mechanism.mgf not in ("", mechanism.hash)
-    local = "; or keep the options and add --local-padding" if use.endswith("crypt") else ""
+    local_padding = "; or keep the options and add --local-padding" if use.endswith("crypt") else ""
     if not facts.offers(name) and not facts.offers(f"CLOUDHSM_{name}"):
         return f"the token does not support the mechanism {name}", "list the supported mechanisms: hsmctl token show"
     if name in _OAEP and facts.is_softhsm:
-        return "SoftHSM supports OAEP only with sha1 and without a label", f"--hash sha1{local}"
+        return "SoftHSM supports OAEP only with sha1 and without a label", f"--hash sha1{local_padding}"
     if other_mask:
-        return "the token needs the same hash for the mask (MGF1)", f"omit --mgf-hash{local}"
+        return "the token needs the same hash for the mask (MGF1)", f"omit --mgf-hash{local_padding}"
     if mechanism.label and facts.is_cloudhsm:
-        return "CloudHSM supports OAEP only without a label", f"omit --oaep-label{local}"
+        return "CloudHSM supports OAEP only without a label", f"omit --oaep-label{local_padding}"
     if name in _OAEP:
-        asked = mechanism.hash + " and a label" * bool(mechanism.label)
-        return f"the token does not support OAEP with {asked}", f"hsmctl token doctor shows which --hash works{local}"
+        parameters = mechanism.hash
+        if mechanism.label:
+            parameters += " and a label"
+        return (
+            f"the token does not support OAEP with {parameters}",
+            f"hsmctl token doctor shows which --hash works{local_padding}",
+        )
     if name == "AES_GCM":
-        asked = f"an IV of {len(mechanism.iv) or 12} bytes with a tag of {mechanism.tag_bits} bits"
-        return f"the token does not support {asked}", "the usual lengths are 12 bytes and 128 bits"
+        parameters = f"an IV of {len(mechanism.iv) or 12} bytes with a tag of {mechanism.tag_bits} bits"
+        return f"the token does not support {parameters}", "the usual lengths are 12 bytes and 128 bits"
     if facts.is_cloudhsm and use != "sign":
         return _cloudhsm_setting(name)
     return None
@@ -142,7 +146,8 @@ def generate_or_explain(replica: Replica, token: Token, spec: KeySpec) -> tuple[
     Raises:
         DeviceError: The token refused; the error says what it lacks.
     """
-    what = f"{replica.name} cannot create {'a' if spec.kind is KeyKind.GENERIC else 'an'} {spec.kind} key"
+    article = "a" if spec.kind is KeyKind.GENERIC else "an"
+    what = f"{replica.name} cannot create {article} {spec.kind} key"
     try:
         with explain_unsupported(token, what, MAKES[spec.kind], GENERATES):
             return token.generate(spec)

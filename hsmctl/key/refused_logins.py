@@ -20,17 +20,19 @@ class RefusedLogins(Service):
         Raises:
             Conflict: No PIN of this user was refused.
         """
-        known = self.connection.breaker.refused()
-        found = tuple(each for each in known if user in (None, each.user))
-        if user is not None and not found:
-            users = ", ".join(sorted({each.user for each in known}))
+        refused = self.connection.breaker.refused()
+        to_reset = tuple(login for login in refused if user in (None, login.user))
+        if user is not None and not to_reset:
+            users = ", ".join(sorted({login.user for login in refused}))
             raise Conflict(
                 f"user {user}",
                 f"this user has no failed login; users with failed logins: {users or 'none'}",
                 "hsmctl login status",
             )
-        if found:
-            logins = [{"realm": each.cluster_or_token, "user": each.user, "refused_by": each.replica} for each in found]
+        if to_reset:
+            logins = [
+                {"realm": login.cluster_or_token, "user": login.user, "refused_by": login.replica} for login in to_reset
+            ]
             self.journal.append("login-reset", {"logins": logins})
-            self.connection.breaker.reset(found)
-        return found
+            self.connection.breaker.reset(to_reset)
+        return to_reset

@@ -19,7 +19,7 @@ from hsmctl.base.text_format import counted, shell_word, some
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
@@ -64,51 +64,54 @@ class Replication(Inputs):
 class KeyReplication(Service):
     """Plans and runs replications to a clone."""
 
-    def plan(self, way: Replication, choose: Callable[[Sequence[Key]], Sequence[Key]] | None) -> Plan:
+    def plan(self, route: Replication, choose: Callable[[Sequence[Key]], Sequence[Key]] | None) -> Plan:
         """Plan to replicate the chosen keys. Without a choice: all that the clone lacks and that can be replicated.
 
         Raises:
             UsageError: Both clusters are one.
             Conflict: No key matches, or the client host is not configured for both clusters.
         """
-        if way.source == way.clone:
-            raise UsageError("cannot replicate", f"--from and --to both mean {way.source}", "hsmctl cluster list")
-        source = self._content(way, way.source)
-        clone = self._content(way, way.clone)
-        user = self._login(way, way.source).user.lower()
+        if route.source == route.clone:
+            raise UsageError("cannot replicate", f"--from and --to both mean {route.source}", "hsmctl cluster list")
+        source = self._content(route, route.source)
+        clone = self._content(route, route.clone)
+        user = self._login(route, route.source).user.lower()
         visible = list(source.keys.values())
-        chosen = rules.chosen_keys(visible, choose) if choose else visible
+        chosen = visible
+        if choose:
+            chosen = rules.chosen_keys(visible, choose)
         if choose and not chosen:
-            raise Conflict("no key to copy", f"no key on {way.source} matches", "hsmctl key list")
+            raise Conflict("no key to copy", f"no key on {route.source} matches", "hsmctl key list")
         lacking = [key for key in chosen if not rules.is_replicated(key, clone)]
         blocked = rules.obstacles(lacking, source, clone)
         keys = [key for key in lacking if key.reference not in blocked]
         needed = sorted({name for key in keys for name in (user, *key.owners, *key.shared)})
         users = [name for name in needed if name not in clone.users]
-        foreign = [key for key in keys if user not in key.owners]
-        own = [key for key in keys if user in key.owners]
-        warnings = [
-            f"{LEFT_OUT} {key_name(source.keys[name])}: {each.why}; {each.fix}" for name, each in blocked.items()
-        ]
-        if others := sorted({name for name, each in source.users.items() if each.role == Role.CRYPTO_USER} - {user}):
-            warnings.append(f"private and secret keys of {some(others)} are not visible unless shared with {user}")
+        foreign_keys = [key for key in keys if user not in key.owners]
+        own_keys = [key for key in keys if user in key.owners]
+        preconditions = list(rules.check_clusters(source, clone))
+        warnings = []
+        if choose:
+            preconditions += blocked.values()
+        else:
+            warnings = _left_out(blocked, source, user)
+        preconditions += rules.check_users(needed, source, clone)
+        if users or foreign_keys:
+            preconditions += [rules.check_admin(route.admin, content) for content in (source, clone)]
+        if lacking:
+            title = f"replicate {counted(len(keys), 'key')} to {route.clone}"
+        else:
+            title = f"nothing to replicate: {route.clone} already has {counted(len(chosen), 'key')} of {route.source}"
         return Plan(
-            title=f"replicate {counted(len(keys), 'key')} to {way.clone}"
-            if lacking
-            else f"nothing to replicate: {way.clone} already has {counted(len(chosen), 'key')} of {way.source}",
+            title=title,
             region=self.account.region,
             account=self.account.caller().account,
             made_at=self.clock.now(),
-            cluster_id=way.clone,
+            cluster_id=route.clone,
             noun="key",
-            steps=tuple(_steps(way, users, own, foreign)),
-            preconditions=(
-                *rules.check_clusters(source, clone),
-                *(blocked.values() if choose else ()),
-                *rules.check_users(needed, source, clone),
-                *(rules.check_admin(way.admin, each) for each in (source, clone) if users or foreign),
-            ),
-            warnings=() if choose else tuple(warnings),
+            steps=tuple(_steps(route, users, own_keys, foreign_keys)),
+            preconditions=tuple(preconditions),
+            warnings=tuple(warnings),
         )
 
     @property
@@ -122,33 +125,33 @@ class KeyReplication(Service):
         return {action: Runner(run=run, look=lambda _, __: None, uses=self._uses) for action, run in runs.items()}
 
     def _uses(self, step: Step, _: StepResults) -> Uses:
-        way = Replication.of(step.inputs)
-        tokens = tuple(entry.name for entry in self.context.tokens if entry.cluster in (way.source, way.clone))
-        return Uses(clients=(way.host,), tokens=tokens, settings=("user",))
+        route = Replication.of(step.inputs)
+        tokens = tuple(entry.name for entry in self.context.tokens if entry.cluster in (route.source, route.clone))
+        return Uses(clients=(route.host,), tokens=tokens, settings=("user",))
 
     def _replicate_users(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        way = Replication.of(step.inputs)
-        with self._console(way, way.clone) as console:
-            there = {user.name for user in console.users() if user.coverage == FULL}
-        if missing := [name for name in way.items if name not in there]:
-            with self._both(way) as session:
+        route = Replication.of(step.inputs)
+        with self._console(route, route.clone) as console:
+            on_clone = {user.name for user in console.users() if user.coverage == FULL}
+        if missing := [name for name in route.items if name not in on_clone]:
+            with self._both(route) as session:
                 for name in missing:
                     yield f"replicating {name}"
-                    session.replicate_user(name, way.source, way.clone)
-        return {"users": ", ".join(way.items)}
+                    session.replicate_user(name, route.source, route.clone)
+        return {"users": ", ".join(route.items)}
 
     def _replicate_keys(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        way = Replication.of(step.inputs)
+        route = Replication.of(step.inputs)
         with (
-            self._console(way, way.clone) as console,
-            console.login(self._login(way, way.clone), Role.CRYPTO_USER) as session,
+            self._console(route, route.clone) as console,
+            console.login(self._login(route, route.clone), Role.CRYPTO_USER) as session,
         ):
-            there = {key.reference: key for name in way.items for key in session.keys({"key-reference": name})[0]}
-        if missing := [name for name in way.items if name not in there or there[name].coverage != FULL]:
-            with self._both(way) as session:
+            on_clone = {key.reference: key for name in route.items for key in session.keys({"key-reference": name})[0]}
+        if missing := [name for name in route.items if name not in on_clone or on_clone[name].coverage != FULL]:
+            with self._both(route) as session:
                 for reference in missing:
                     yield f"replicating {reference}"
-                    session.replicate_key(reference, way.source, way.clone)
+                    session.replicate_key(reference, route.source, route.clone)
         return {}
 
     def _compare(self, step: Step, _: StepResults) -> Wait[StepResults]:
@@ -157,31 +160,35 @@ class KeyReplication(Service):
         Raises:
             Partial: A key is not on every HSM of the clone as it is on the source.
         """
-        way = Replication.of(step.inputs)
+        route = Replication.of(step.inputs)
         yield "listing the keys of both clusters"
-        source = self._content(way, way.source)
-        clone = self._content(way, way.clone)
+        source = self._content(route, route.source)
+        clone = self._content(route, route.clone)
         rules.check_reached(clone).check()
-        keys = [source.keys[name] for name in way.items if name in source.keys]
+        keys = [source.keys[name] for name in route.items if name in source.keys]
         if wrong := [key_name(key) for key in keys if not rules.is_replicated(key, clone)]:
             why = f"missing on an HSM or different: {some(wrong)}"
-            raise Partial(f"{way.clone} is not in sync", why, "abandon this operation and run key copy again")
+            raise Partial(f"{route.clone} is not in sync", why, "abandon this operation and run key copy again")
         checked = sum(bool(key.check_value and clone.keys[key.reference].check_value) for key in keys)
+        hsms = counted(clone.connected, "HSM")
         results = {
-            "replicated": f"{counted(len(keys), 'key')} on {counted(clone.connected, 'HSM')} of {way.clone} (reported)",
+            "replicated": f"{counted(len(keys), 'key')} on {hsms} of {route.clone} (reported)",
             "compared": f"references, attributes and sharing of all keys; check values of {checked:,}",
         }
-        readable = self.connection.in_lab or {way.source, way.clone} <= {each.cluster for each in self.context.tokens}
-        compare = f"hsmctl sync diff {shell_word(way.source)} {shell_word(way.clone)}"
-        return results | ({"next": compare} if readable else {})
+        readable = self.connection.in_lab or {route.source, route.clone} <= {
+            entry.cluster for entry in self.context.tokens
+        }
+        if readable:
+            results["next"] = f"hsmctl sync diff {shell_word(route.source)} {shell_word(route.clone)}"
+        return results
 
-    def _content(self, way: Replication, cluster_id: str) -> ClusterContent:
+    def _content(self, route: Replication, cluster_id: str) -> ClusterContent:
         cluster = self.account.anywhere(cluster_id)
-        login = self._login(way, cluster_id)
-        with self._console(way, cluster_id) as console:
+        login = self._login(route, cluster_id)
+        with self._console(route, cluster_id) as console:
             users = {user.name: user for user in console.users()}
             keys: Sequence[ReportedKey] = ()
-            if cluster_id == way.source or login.user.lower() in users:
+            if cluster_id == route.source or login.user.lower() in users:
                 with console.login(login, Role.CRYPTO_USER) as session:
                     keys, total = session.keys()
                 if total is not None and total > len(keys):
@@ -199,71 +206,87 @@ class KeyReplication(Service):
                 keys={key.reference: key for key in keys if key.token},
             )
 
-    def _console(self, way: Replication, cluster_id: str) -> AbstractContextManager[CliConsole]:
-        return self.connection.console.open(cluster_id, way.host)
+    def _console(self, route: Replication, cluster_id: str) -> AbstractContextManager[CliConsole]:
+        return self.connection.console.open(cluster_id, route.host)
 
     @contextmanager
-    def _both(self, way: Replication) -> Iterator[CliSession]:
+    def _both(self, route: Replication) -> Iterator[CliSession]:
         """A session that is logged in to both clusters. The passwords can differ."""
-        role = Role.ADMIN if way.admin else Role.CRYPTO_USER
-        clusters = (way.source, way.clone)
-        if way.admin:
-            here, there = (self._admin_login(way, name) for name in clusters)
-        else:
-            here, there = (self._login(way, name) for name in clusters)
+        role = Role.ADMIN if route.admin else Role.CRYPTO_USER
+        login_to = self._admin_login if route.admin else self._login
+        source_login = login_to(route, route.source)
+        clone_login = login_to(route, route.clone)
         with (
-            self._console(way, way.source) as source,
-            self._console(way, way.clone) as clone,
-            source.login(here, role) as session,
+            self._console(route, route.source) as source,
+            self._console(route, route.clone) as clone,
+            source.login(source_login, role) as session,
         ):
-            clone.join(session, there, role)
+            clone.join(session, clone_login, role)
             yield session
 
-    def _admin_login(self, way: Replication, cluster_id: str) -> Login:
+    def _admin_login(self, route: Replication, cluster_id: str) -> Login:
         """The admin's password is typed, unless the context keeps one for each of the two clusters."""
-        sources = {self.connection.context_of(name).password_source(way.admin) for name in (way.source, way.clone)}
-        owner = way.admin if len(sources) > 1 else f"{way.admin} on {cluster_id}"
-        return Login(way.admin, self.connection.asked(Prompt(PromptKind.PASSWORD, owner), cluster_id))
+        sources = {
+            self.connection.context_of(name).password_source(route.admin) for name in (route.source, route.clone)
+        }
+        owner = route.admin if len(sources) > 1 else f"{route.admin} on {cluster_id}"
+        return Login(route.admin, self.connection.asked(Prompt(PromptKind.PASSWORD, owner), cluster_id))
 
-    def _login(self, way: Replication, cluster_id: str) -> Login:
+    def _login(self, route: Replication, cluster_id: str) -> Login:
         """The source's crypto user. On the clone it has the password that the clone's token or settings name.
 
         Raises:
             UsageError: The context names no crypto user.
         """
         tokens = {entry.cluster: entry for entry in reversed(self.context.tokens) if entry.user}
-        owner = tokens.get(way.source)
-        user = owner.user if owner else self.connection.context_of(way.source).user
+        owner = tokens.get(route.source)
+        if owner:
+            user = owner.user
+        else:
+            user = self.connection.context_of(route.source).user
         if not user:
             raise UsageError(
                 "cannot list keys", "the context has no crypto user", "set user and password in the context"
             )
         if cluster_id in tokens and tokens[cluster_id].user == user:
             owner = tokens[cluster_id]
-        elif self._has_own_password(way, cluster_id, user):
+        elif self._has_own_password(route, cluster_id, user):
             owner = None
         if owner:
             return self.connection.login(Replica(name=owner.name, cluster_id=owner.cluster))
         return self.connection.login(Replica(name=cluster_id, cluster_id=cluster_id))
 
-    def _has_own_password(self, way: Replication, cluster_id: str, user: str) -> bool:
-        own = self.connection.context_of(cluster_id)
-        return own.user == user and own.password != self.connection.context_of(way.source).password
+    def _has_own_password(self, route: Replication, cluster_id: str, user: str) -> bool:
+        context = self.connection.context_of(cluster_id)
+        return context.user == user and context.password != self.connection.context_of(route.source).password
+
+
+def _left_out(blocked: Mapping[str, Precondition], source: ClusterContent, user: str) -> list[str]:
+    """Warnings about the keys that a replication of all keys does not bring to the clone."""
+    warnings = [
+        f"{LEFT_OUT} {key_name(source.keys[reference])}: {obstacle.why}; {obstacle.fix}"
+        for reference, obstacle in blocked.items()
+    ]
+    crypto_users = {name for name, account in source.users.items() if account.role == Role.CRYPTO_USER}
+    if others := sorted(crypto_users - {user}):
+        warnings.append(f"private and secret keys of {some(others)} are not visible unless shared with {user}")
+    return warnings
 
 
 def _steps(
-    way: Replication, users: Sequence[str], own: Sequence[ReportedKey], foreign: Sequence[ReportedKey]
+    route: Replication, users: Sequence[str], own_keys: Sequence[ReportedKey], foreign_keys: Sequence[ReportedKey]
 ) -> Iterator[Step]:
     """Users, the crypto user's own keys, the keys of others, and the comparison."""
     if users:
-        says = f"replicate {counted(len(users), 'user')} as {way.admin}: {', '.join(users)}"
-        yield Step(action=CloneAction.REPLICATE_USERS, says=says, inputs=replace(way, items=tuple(users)).stored())
-    for keys, admin in ((own, ""), (foreign, way.admin)):
+        says = f"replicate {counted(len(users), 'user')} as {route.admin}: {', '.join(users)}"
+        yield Step(action=CloneAction.REPLICATE_USERS, says=says, inputs=replace(route, items=tuple(users)).stored())
+    for keys, admin in ((own_keys, ""), (foreign_keys, route.admin)):
         for batch in (keys[start : start + _BATCH] for start in range(0, len(keys), _BATCH)):
-            says = f"replicate {counted(len(batch), 'key')}{admin and f' as {admin}'}: "
-            inputs = replace(way, admin=admin, items=tuple(key.reference for key in batch)).stored()
+            as_admin = f" as {admin}" if admin else ""
+            says = f"replicate {counted(len(batch), 'key')}{as_admin}: "
+            inputs = replace(route, admin=admin, items=tuple(key.reference for key in batch)).stored()
             yield Step(action=CloneAction.REPLICATE_KEYS, says=says + ", ".join(map(key_name, batch)), inputs=inputs)
-    if references := tuple(key.reference for key in (*own, *foreign)):
-        says = f"compare them with every HSM of {way.clone}"
-        inputs = replace(way, items=references).stored()
+    if references := tuple(key.reference for key in (*own_keys, *foreign_keys)):
+        says = f"compare them with every HSM of {route.clone}"
+        inputs = replace(route, items=references).stored()
         yield Step(action=CloneAction.COMPARE_CLONE, says=says, effect=Effect.WAIT, inputs=inputs)

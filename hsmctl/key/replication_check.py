@@ -35,8 +35,10 @@ class _CheckInputs(Inputs):
 
     @property
     def identities(self) -> list[Identity]:
-        parts = (each.split(":") for each in self.keys)
-        return [Identity(ObjectClass(kind), bytes.fromhex(own), bytes.fromhex(label)) for kind, own, label in parts]
+        parts = (name.split(":") for name in self.keys)
+        return [
+            Identity(ObjectClass(kind), bytes.fromhex(key_id), bytes.fromhex(label)) for kind, key_id, label in parts
+        ]
 
 
 def replication_check(
@@ -46,9 +48,12 @@ def replication_check(
     if cluster_id is None:
         return ()
     identities = (key.identity for key in keys)
-    names = tuple(f"{each.object_class.value}:{each.key_id.hex()}:{each.label.hex()}" for each in identities)
+    names = tuple(
+        f"{identity.object_class.value}:{identity.key_id.hex()}:{identity.label.hex()}" for identity in identities
+    )
     inputs = _CheckInputs(keys=names, to=target.name, to_cluster=cluster_id, needed_for=needed_for)
-    says = f"check that every HSM of {cluster_id} lists {'the key' if len(keys) == 1 else 'the keys'}"
+    noun = "key" if len(keys) == 1 else "keys"
+    says = f"check that every HSM of {cluster_id} lists the {noun}"
     return (Step(action=KeyAction.WAIT_KEYS, says=says, effect=Effect.WAIT, inputs=inputs.stored()),)
 
 
@@ -72,29 +77,33 @@ class ReplicationCheck(Service):
         cluster_id = inputs.to_cluster
         first = self.connection.replica(inputs.to, cluster_id)
         replicas = self.connection.replicas(self.account.cluster(cluster_id))
-        others = [each for each in replicas if each.cluster_id == cluster_id and each != first]
-        yield f"checking {', '.join(each.name for each in (first, *others))}"
+        others = [replica for replica in replicas if replica.cluster_id == cluster_id and replica != first]
+        yield f"checking {', '.join(replica.name for replica in (first, *others))}"
         keys = _find_keys(inputs.identities, service.list([first], seconds=_SECONDS).inventory.keys, first)
-        seen = service.seen(keys, (first, *others), seconds=_SECONDS)
-        if seen.missing_on:
+        created = service.seen(keys, (first, *others), seconds=_SECONDS)
+        if created.missing_on:
             what = f"not every HSM of {cluster_id} lists the copied keys"
-            why = f"present on {', '.join(seen.seen_on) or 'none'}; timed out waiting for {', '.join(seen.missing_on)}"
+            present_on = ", ".join(created.seen_on) or "none"
+            why = f"present on {present_on}; timed out waiting for {', '.join(created.missing_on)}"
             raise Partial(what, why, f"hsmctl sync check {cluster_id}")
         # Being listed is a report by the HSM, not a proof.
-        results = {"seen_on": f"{', '.join(seen.seen_on)} (reported)"}
-        coverage = seen.coverage
+        results = {"seen_on": f"{', '.join(created.seen_on)} (reported)"}
+        coverage = created.coverage
         if coverage is None:
             return results
-        if seen.late or (inputs.needed_for and not coverage.everywhere):
-            what = f"cannot {inputs.needed_for} yet" if inputs.needed_for else f"new keys of {cluster_id}"
+        if created.late or (inputs.needed_for and not coverage.everywhere):
+            if inputs.needed_for:
+                what = f"cannot {inputs.needed_for} yet"
+            else:
+                what = f"new keys of {cluster_id}"
             raise Partial(what, coverage.says, coverage.fix)
         return {**results, "coverage": coverage.says}
 
 
-def _find_keys(wanted: Sequence[Identity], keys: Sequence[Key], where: Replica) -> tuple[Key, ...]:
+def _find_keys(wanted: Sequence[Identity], keys: Sequence[Key], replica: Replica) -> tuple[Key, ...]:
     """The wanted keys, as the HSM that they were copied to lists them."""
-    found = tuple(key for key in keys if key.identity in wanted)
-    gone = {*wanted} - {key.identity for key in found}
-    if gone:
-        raise Conflict(f"{gone.pop()} no longer exists", f"{where.name} does not list it", "hsmctl key list")
-    return found
+    listed = tuple(key for key in keys if key.identity in wanted)
+    missing = {*wanted} - {key.identity for key in listed}
+    if missing:
+        raise Conflict(f"{missing.pop()} no longer exists", f"{replica.name} does not list it", "hsmctl key list")
+    return listed

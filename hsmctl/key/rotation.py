@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import secrets
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.base.errors import Conflict, HsmctlError
@@ -52,7 +52,7 @@ _KINDS = {
     "EDWARDS": KeyKind.ED25519,
 }
 _OTHER_HALF = {"sign": "verify", "decrypt": "encrypt", "unwrap": "wrap"}
-_HELD = (ObjectClass.SECRET, ObjectClass.PRIVATE)
+_ROTATABLE = (ObjectClass.SECRET, ObjectClass.PRIVATE)
 _NOT_CARRIED = "the old key's sharing and quorum cannot be read, so the new key has neither"
 
 
@@ -78,7 +78,7 @@ class KeyRotation(Service):
         """
 
         def look(replica: Replica, token: Token) -> tuple[Replica, Mapping[str, str], Key, KeySpec, tuple[Key, ...]]:
-            key = find_one(token, name, _HELD, replica.name)
+            key = find_one(token, name, _ROTATABLE, replica.name)
             spec = replacement_spec(token, key, label)
             taken = token.objects.find({"label": spec.label})
             return replica, self.use(PlannedTokens).inputs(replica, token), key, spec, taken
@@ -88,31 +88,45 @@ class KeyRotation(Service):
         identities = new_identities(spec)
         access = self._access(replica, old, seconds)
         sharing = [_share_step(identity, user, token_inputs) for user in access.users for identity in identities]
-        needed_for = "share the new key" if sharing else None
+        needed_for = None
         if disable:
             needed_for = "disable the old key"
+        elif sharing:
+            needed_for = "share the new key"
         new = [Key(identity=identity, key_type="") for identity in identities]
         steps = (create, *replication_check(new, replica, scope.cluster_id, needed_for), *sharing)
-        why = f"{replica.name} has {taken[0].algorithm} {taken[0].identity}" if taken else ""
+        why = ""
+        if taken:
+            why = f"{replica.name} has {taken[0].algorithm} {taken[0].identity}"
         free = Precondition(what=f"the label {label} is free", holds=not taken, why=why, fix="choose another --label")
-        must = (free, *access.preconditions)
+        preconditions = (free, *access.preconditions)
         if disable:
-            rest = self.use(KeyChange).plan_disable(
-                scope, lambda keys: [each for each in keys if each == old], seconds=seconds
+            disabling = self._disabling(scope, old, seconds)
+            same_users = []
+            if access.reference:
+                same_users.append(_same_users(access.reference, spec, token_inputs))
+            last_steps = (replace(step, preconditions=(*step.preconditions, *same_users)) for step in disabling.steps)
+            plan = replace(
+                disabling, steps=(*steps, *last_steps), preconditions=(*preconditions, *disabling.preconditions)
             )
-            shared = (_same_users(access.reference, spec, token_inputs),) if access.reference else ()
-            disabling = (replace(step, preconditions=(*step.preconditions, *shared)) for step in rest.steps)
-            plan = replace(rest, steps=(*steps, *disabling), preconditions=(*must, *rest.preconditions))
         else:
-            named = shlex.quote(uri_to_type(old.identity, name.uri.fingerprint))
-            said = f"the old key is not changed. When all programs use {label}: hsmctl key disable {named}"
-            plan = self.use(KeyChange).make_plan("", scope, replica, steps, must, (said,))
+            old_uri = shlex.quote(uri_to_type(old.identity, name.uri.fingerprint))
+            warning = f"the old key is not changed. When all programs use {label}: hsmctl key disable {old_uri}"
+            plan = self.use(KeyChange).make_plan("", scope, replica, steps, preconditions, (warning,))
         return replace(plan, title=f"rotate {old.identity} to {label}", warnings=(*access.warnings, *plan.warnings))
+
+    def _disabling(self, scope: ChangeScope, old: Key, seconds: float) -> Plan:
+        def choose(keys: Sequence[Key]) -> list[Key]:
+            return [key for key in keys if key == old]
+
+        return self.use(KeyChange).plan_disable(scope, choose, seconds=seconds)
 
     def _access(self, replica: Replica, old: Key, seconds: float) -> _Access:
         """Ask cloudhsm-cli who uses the old key and whether it has a quorum; PKCS#11 shows neither."""
         if not replica.cluster_id:
-            return _Access(warnings=(f"{_NOT_CARRIED}: {SET_TOKEN_CLUSTER}",) if "cloudhsm" in replica.address else ())
+            if "cloudhsm" in replica.address:
+                return _Access(warnings=(f"{_NOT_CARRIED}: {SET_TOKEN_CLUSTER}",))
+            return _Access()
         if not self.connection.host_names(replica.cluster_id):
             return _Access(warnings=(f"{_NOT_CARRIED}: {ADD_CLIENT}",))
         try:
@@ -126,15 +140,15 @@ class KeyRotation(Service):
             return _Access(preconditions=(unread,))
         owner = self.connection.login(replica).user.lower()
         users = other_users(report, owner)
-        must = list(unmet_for_rotation(report))
+        preconditions = list(unmet_for_rotation(report))
         if users:
-            must.append(self.use(KeyShare).reaches_all(replica.cluster_id, console.host, connected))
-            must += (user_check(find(hsm_users, user), owner, shared=True) for user in users)
+            preconditions.append(self.use(KeyShare).reaches_all(replica.cluster_id, console.host, connected))
+            preconditions += (user_check(find(hsm_users, user), owner, shared=True) for user in users)
         warnings = []
         if report.owners and owner not in report.owners:
             warnings.append(f"{old.identity} belongs to {', '.join(report.owners)}; the new key will belong to {owner}")
         return _Access(
-            reference=report.reference, users=tuple(users), preconditions=tuple(must), warnings=tuple(warnings)
+            reference=report.reference, users=tuple(users), preconditions=tuple(preconditions), warnings=tuple(warnings)
         )
 
     @property
@@ -170,9 +184,9 @@ class KeyRotation(Service):
         spec = spec_of_inputs(step.inputs)
         with self.use(PlannedTokens).opened_for(step, results) as (replica, token):
             listed = token.objects.find({"label": spec.label, "id": spec.key_id})
-            made = [key for key in listed if key.identity in new_identities(spec)]
+            created = [key for key in listed if key.identity in new_identities(spec)]
             # Programs can have used the key since the operation was interrupted, so it is never deleted here.
-            if len(narrowed_to_spec(token, made, spec, delete=False)) < len(new_identities(spec)):
+            if len(narrowed_to_spec(token, created, spec, delete=False)) < len(new_identities(spec)):
                 return None
         self.journal.append("key-generated", {"label": spec.label, "seen_on": [replica.name]})
         return {"made": uri_of(new_identities(spec)[0])}
@@ -203,9 +217,10 @@ def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
         Conflict: hsmctl cannot create a key of this type or size.
     """
     kind = KeyKind.X25519 if key.curve == "X25519" else _KINDS.get(key.key_type)
-    size = key.curve or (str(key.bits) if key.bits else "")
+    size = key.curve or str(key.bits or "")
     if kind is None or size not in SIZES[kind]:
-        why = f"hsmctl cannot create {key.algorithm} keys" if kind else f"hsmctl cannot create {key.key_type} keys"
+        algorithm = key.algorithm if kind else key.key_type
+        why = f"hsmctl cannot create {algorithm} keys"
         raise Conflict(f"cannot rotate {key.identity}", why, "create another type of key: hsmctl key generate")
     return KeySpec(
         kind=kind,
@@ -219,15 +234,15 @@ def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
 
 def _attributes(token: Token, key: Key, kind: KeyKind) -> dict[str, dict[str, bool]]:
     """The uses and restrictions of a key and of its public key."""
-    own = _rights(key)
+    rights = _rights(key)
     if kind not in PAIRED:
-        return {"secret": own}
+        return {"secret": rights}
     halves = group_of(key, token.inventory().keys).public
     if len(halves) == 1:
-        return {"private": own, "public": _rights(halves[0])}
-    fitting = (other for use, other in _OTHER_HALF.items() if use in own)
+        return {"private": rights, "public": _rights(halves[0])}
+    fitting = (other for use, other in _OTHER_HALF.items() if use in rights)
     public = {use: True for use in fitting if all(use in half.attributes for half in halves)}
-    return {"private": own, "public": public}
+    return {"private": rights, "public": public}
 
 
 def _rights(key: Key) -> dict[str, bool]:

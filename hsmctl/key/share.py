@@ -53,26 +53,31 @@ class KeyShare(Service):
         if scope.cluster_id is None:
             why = f"only CloudHSM shares keys between users, and {scope.replicas[0].name} names no cluster"
             raise UsageError(f"cannot {wanted.verb} keys", why, "hsmctl token list")
-        replica, at, keys, chosen = self.use(KeyChange).chosen(scope, choose, seconds)
+        replica, token, keys, chosen = self.use(KeyChange).chosen(scope, choose, seconds)
         owner = self.connection.login(replica).user.lower()
-        named = set(chosen)
-        halves = [each for key, public, _ in group_pairs(keys) if key in named for each in public if each not in named]
+        chosen_keys = set(chosen)
+        public_keys = [public for group in group_pairs(keys) if group.key in chosen_keys for public in group.public]
+        halves = [public for public in public_keys if public not in chosen_keys]
         with self.use(ClusterKeys).session(replica, seconds) as (console, session):
             users = console.users()
             connected = len(console.hsms())
             reports = [only_report(session, key) for key in chosen]
-            reports += [
-                each[0] for key in halves if len(each := _reports(session, key)) == 1 and owner in each[0].owners
-            ]
-        must = (
+            for half in halves:
+                candidates = _reports(session, half)
+                if len(candidates) == 1 and owner in candidates[0].owners:
+                    reports.append(candidates[0])
+        preconditions = (
             self.reaches_all(scope.cluster_id, console.host, connected),
             *(user_check(find(users, name), owner, shared=wanted.shared) for name in wanted.users),
             *(check for key in reports for check in key_checks(key, owner, wanted, users)),
         )
-        steps = tuple(_step(key, user, wanted, at.inputs) for user in wanted.users for key in reports)
-        what = str(chosen[0].identity) if len(chosen) == 1 else counted(len(chosen), "key")
+        steps = tuple(_step(key, user, wanted, token.inputs) for user in wanted.users for key in reports)
+        if len(chosen) == 1:
+            what = str(chosen[0].identity)
+        else:
+            what = counted(len(chosen), "key")
         title = f"{wanted.verb} {what} with {', '.join(wanted.users)}"
-        return self.use(KeyChange).make_plan(title, scope, replica, steps, must)
+        return self.use(KeyChange).make_plan(title, scope, replica, steps, preconditions)
 
     @property
     def runners(self) -> Mapping[str, Runner]:
@@ -92,7 +97,7 @@ class KeyShare(Service):
         )
 
     def _run(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """A token is valid only in its session, which therefore has no time limit as a whole."""
+        """An approval token is valid only in its session, which therefore has no time limit as a whole."""
         inputs = ShareInputs.of(step.inputs)
         shared = step.action == KeyAction.SHARE_KEY
         replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
@@ -114,9 +119,10 @@ class KeyShare(Service):
                 key_reference=key.reference,
             )
             needed = approvals(key.manage_quorum or 0)
-            able = key_approvers(key, console.users())
-            approval = yield from self.use(Approvals).collect(session, request, needed, able)
-            (session.share_key if shared else session.unshare_key)(key.reference, inputs.with_user, approval)
+            approvers = key_approvers(key, console.users())
+            approval = yield from self.use(Approvals).collect(session, request, needed, approvers)
+            change_sharing = session.share_key if shared else session.unshare_key
+            change_sharing(key.reference, inputs.with_user, approval)
             if not is_as_wanted(by_reference(session, key.reference), inputs.with_user, shared=shared):
                 raise Partial(step.says, "the change is not on every HSM", "run the command again")
         return {}
@@ -126,7 +132,9 @@ class KeyShare(Service):
         replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
         with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_, session):
             key = _key_of(session, inputs)
-        return {} if is_as_wanted(key, inputs.with_user, shared=step.action == KeyAction.SHARE_KEY) else None
+        if is_as_wanted(key, inputs.with_user, shared=step.action == KeyAction.SHARE_KEY):
+            return {}
+        return None
 
 
 def _step(key: ReportedKey, user: str, wanted: SharingWanted, token: Mapping[str, str]) -> Step:
@@ -154,10 +162,11 @@ def only_report(session: CliSession, key: Key) -> ReportedKey:
     Raises:
         Conflict: It does not list the key exactly once.
     """
-    if len(found := _reports(session, key)) != 1:
-        why = f"cloudhsm-cli lists {len(found)} keys with its class, id and label"
+    reports = _reports(session, key)
+    if len(reports) != 1:
+        why = f"cloudhsm-cli lists {len(reports)} keys with its class, id and label"
         raise Conflict(f"cannot find {key.identity.object_class} {key.identity}", why, "hsmctl key list -o wide")
-    return found[0]
+    return reports[0]
 
 
 def _key_of(session: CliSession, inputs: ShareInputs) -> ReportedKey:
@@ -172,6 +181,7 @@ def by_reference(session: CliSession, reference: str) -> ReportedKey:
     Raises:
         Conflict: It no longer exists.
     """
-    if not (found := session.keys({"key-reference": reference})[0]):
+    reports, _ = session.keys({"key-reference": reference})
+    if not reports:
         raise Conflict(f"no key {reference}", "it was deleted after the plan was made", "hsmctl key list -o wide")
-    return found[0]
+    return reports[0]

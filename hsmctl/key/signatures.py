@@ -67,15 +67,18 @@ class KeySignatures(Service):
         self._check_mask(replicas, "sign", options)
         with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
             key = find_one(token, name, options.signers, replica.name)
-            how = options.method(key)
-            given = _token_input(token, how, parts, options)
-            with explained_use(token, "sign", key, how.mechanism):
-                if isinstance(given, bytes):
-                    signature = token.uses.use("sign", key, how.mechanism, given).data
+            signing = options.method(key)
+            token_input = _token_input(token, signing, parts, options)
+            with explained_use(token, "sign", key, signing.mechanism):
+                if isinstance(token_input, bytes):
+                    signature = token.uses.use("sign", key, signing.mechanism, token_input).data
                 else:
-                    signature = token.uses.mac(key, how.mechanism, given)
-        signature = KeyFormats().der_signature(signature) if options.der else signature
-        return Signature(key=key, replica=replica.name, algorithm=how.algorithm, hash=how.hash, signature=signature)
+                    signature = token.uses.mac(key, signing.mechanism, token_input)
+        if options.der:
+            signature = KeyFormats().der_signature(signature)
+        return Signature(
+            key=key, replica=replica.name, algorithm=signing.algorithm, hash=signing.hash, signature=signature
+        )
 
     def why_invalid(
         self,
@@ -92,21 +95,23 @@ class KeySignatures(Service):
         signature = binary_of(signature)
         with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
             key = find_one(token, name, _VERIFIES, replica.name)
-            how = options.method(key)
-            given = _token_input(token, how, parts, options)
-            plain = _raw_signature(key, how, signature, der=options.der)
-            size = _signature_size(key, how)
-            if not plain or (size and len(plain) != size):
-                other_form = " and is not valid ASN.1" * (how.algorithm == "ecdsa")
-                return (
-                    f"it has {len(signature):,} bytes{other_form}"
-                    + f"; {how.algorithm} with this key gives {size}" * bool(size)
-                )
-            forms = _rsa_forms(token, key, plain)
-            how = _with_found_salt(how, forms) if options.salt == "auto" else how
-            if _is_valid(token, key, how, given, plain):
+            signing = options.method(key)
+            token_input = _token_input(token, signing, parts, options)
+            raw_signature = _raw_signature(key, signing, signature, der=options.der)
+            size = _signature_size(key, signing)
+            if not raw_signature or (size and len(raw_signature) != size):
+                why = f"it has {len(signature):,} bytes"
+                if signing.algorithm == "ecdsa":
+                    why += " and is not valid ASN.1"
+                if size:
+                    why += f"; {signing.algorithm} with this key gives {size}"
+                return why
+            forms = _rsa_forms(token, key, raw_signature)
+            if options.salt == "auto":
+                signing = _with_found_salt(signing, forms)
+            if _is_valid(token, key, signing, token_input, raw_signature):
                 return None
-        if forms and _form(how) not in forms:
+        if forms and _form(signing) not in forms:
             return f"it was made with other options: {forms[0].options}"
         if forms:
             return "the data differs from what was signed"
@@ -117,82 +122,89 @@ class KeySignatures(Service):
         self.use(CloudHsmLimits).check(replicas, what, lambda hsm: hsm.using(pss))
 
 
-def _is_valid(token: Token, key: Key, how: Signing, given: bytes | Iterator[bytes], signature: bytes) -> bool:
-    if key.identity.object_class is ObjectClass.PRIVATE and isinstance(given, bytes):
-        return verified(public_key_of(token, key), how, given, signature)
-    with explained_use(token, "verify", key, how.mechanism):
-        if isinstance(given, bytes):
-            return token.uses.verify(key, how.mechanism, given, signature)
-        return token.uses.verify_mac(key, how.mechanism, given, signature)
+def _is_valid(token: Token, key: Key, signing: Signing, token_input: bytes | Iterator[bytes], signature: bytes) -> bool:
+    if key.identity.object_class is ObjectClass.PRIVATE and isinstance(token_input, bytes):
+        return verified(public_key_of(token, key), signing, token_input, signature)
+    with explained_use(token, "verify", key, signing.mechanism):
+        if isinstance(token_input, bytes):
+            return token.uses.verify(key, signing.mechanism, token_input, signature)
+        return token.uses.verify_mac(key, signing.mechanism, token_input, signature)
 
 
-def _raw_signature(key: Key, how: Signing, signature: bytes, *, der: bool) -> bytes | None:
+def _raw_signature(key: Key, signing: Signing, signature: bytes, *, der: bool) -> bytes | None:
     """The signature as the token takes it; None if it is damaged. ASN.1 is also recognized without `der`."""
     size = ORDER_BYTES.get(key.curve or "", 0)
-    if how.algorithm != "ecdsa" or (len(signature) == 2 * size and not der):
+    if signing.algorithm != "ecdsa" or (len(signature) == 2 * size and not der):
         return signature
     try:
         return KeyFormats().raw_signature(signature, size)
     except UsageError:
         if der and len(signature) == 2 * size and not signature.startswith(b"\x30"):
             raise
-        return None if size or der else signature
+        if size or der:
+            return None
+        return signature  # on an unknown curve, only the token can tell
 
 
 def _token_input(
-    token: Token, how: Signing, parts: Iterable[bytes], options: SignatureOptions
+    token: Token, signing: Signing, parts: Iterable[bytes], options: SignatureOptions
 ) -> bytes | Iterator[bytes]:
     """What the token gets: one piece, which every token supports, or for large data its parts.
 
     Raises:
         UsageError: The data is too long for the algorithm or the token.
     """
-    if not how.token_hashes:
-        return signature_input(how, parts, prehashed=options.prehashed)
-    if most := _longest_input(token, how):
+    if not signing.token_hashes:
+        return signature_input(signing, parts, prehashed=options.prehashed)
+    if most := _longest_input(token, signing):
         data = at_most(parts, most)
         if len(data) > most:
-            why = f"{how.algorithm} takes at most {most:,} bytes on this token"
+            why = f"{signing.algorithm} takes at most {most:,} bytes on this token"
             raise UsageError("the data is too long", why, "use the file's checksum instead: sha256sum FILE")
         return data
-    some = iter(parts)
-    first = next(some, b"")
-    second = next(some, None)
+    rest = iter(parts)
+    first = next(rest, b"")
+    second = next(rest, None)
     if second is None:
         return first
-    return chain((first, second), some)
+    return chain((first, second), rest)
 
 
-def _longest_input(token: Token, how: Signing) -> int:
+def _longest_input(token: Token, signing: Signing) -> int:
     """The limit of an algorithm that the token hashes for; 0 if none is known."""
-    if how.algorithm in ("eddsa", "hmac") and token.objects.describe().is_cloudhsm:
-        return _CLOUDHSM_MOST[how.hash]
-    return _WHOLE_MOST if how.algorithm == "eddsa" else 0
+    if signing.algorithm in ("eddsa", "hmac") and token.objects.describe().is_cloudhsm:
+        return _CLOUDHSM_MOST[signing.hash]
+    return _WHOLE_MOST if signing.algorithm == "eddsa" else 0
 
 
-def _signature_size(key: Key, how: Signing) -> int:
+def _signature_size(key: Key, signing: Signing) -> int:
     """Bytes of this key's signatures; 0 if that is not known."""
     if key.key_type == "RSA":
         return ((key.bits or 0) + 7) // 8
-    if how.algorithm == "hmac":
-        return hash_size(how.hash)
-    if how.algorithm == "cmac":
+    if signing.algorithm == "hmac":
+        return hash_size(signing.hash)
+    if signing.algorithm == "cmac":
         return BLOCK
     return 2 * ORDER_BYTES.get(key.curve or "", 0)
 
 
 def _rsa_forms(token: Token, key: Key, signature: bytes) -> list[SignatureForm]:
-    values = token.objects.values(key) if key.key_type == "RSA" else {}
-    modulus, exponent = (int.from_bytes(values.get(name, b"")) for name in ("modulus", "public_exponent"))
+    if key.key_type != "RSA":
+        return []
+    values = token.objects.values(key)
+    modulus = int.from_bytes(values.get("modulus", b""))
+    exponent = int.from_bytes(values.get("public_exponent", b""))
     if modulus:
         return signature_forms(modulus, exponent, signature)
     return []
 
 
-def _form(how: Signing) -> SignatureForm:
-    return SignatureForm(how.algorithm, how.hash, how.mechanism.mgf or how.mechanism.hash, how.mechanism.salt)
+def _form(signing: Signing) -> SignatureForm:
+    return SignatureForm(
+        signing.algorithm, signing.hash, signing.mechanism.mgf or signing.mechanism.hash, signing.mechanism.salt
+    )
 
 
-def _with_found_salt(how: Signing, forms: Sequence[SignatureForm]) -> Signing:
-    salts = (form.salt for form in forms if form == _form(how)._replace(salt=form.salt))
-    return replace(how, mechanism=replace(how.mechanism, salt=next(salts, how.mechanism.salt)))
+def _with_found_salt(signing: Signing, forms: Sequence[SignatureForm]) -> Signing:
+    salts = (form.salt for form in forms if form == _form(signing)._replace(salt=form.salt))
+    return replace(signing, mechanism=replace(signing.mechanism, salt=next(salts, signing.mechanism.salt)))

@@ -39,10 +39,12 @@ class TransportKeys(Service):
     def delete_leftovers(self, replica: Replica, token: Token) -> int:
         """Delete the transport keys that ended runs left on this token; return the number of objects."""
         deleted = 0
-        for name in self._left(replica, token):
+        for name in self._leftovers(replica, token):
             with claim(self._locks, name.key_id) as abandoned:
+                if not abandoned:
+                    continue
                 try:
-                    deleted += self.end(replica, token, name) if abandoned else 0
+                    deleted += self.end(replica, token, name)
                 except DeviceError as error:
                     self._record("transport-left", replica, name, error=str(error))
         return deleted
@@ -61,16 +63,18 @@ class TransportKeys(Service):
 
     def begin(self, replica: Replica, token: Token, name: TransportName) -> None:
         """Write a reserved name to the journal, before any object has it."""
-        user = {"user": self.connection.login(replica).user} if replica.cluster_id else {}
+        user = {}
+        if replica.cluster_id:
+            user = {"user": self.connection.login(replica).user}
         self._record("transport-made", replica, name, place=exact_identity(replica, token), **user)
 
     def end(self, replica: Replica, token: Token, name: TransportName) -> int:
         """Delete all objects with this name; return their number."""
-        found = token.objects.find({"label": name.label, "id": name.key_id})
-        for key in found:
+        keys = token.objects.find({"label": name.label, "id": name.key_id})
+        for key in keys:
             token.objects.destroy(key)
         self._record("transport-gone", replica, name)
-        return len(found)
+        return len(keys)
 
     @contextmanager
     def temporary(self, replica: Replica, token: Token) -> Iterator[TransportName]:
@@ -117,26 +121,28 @@ class TransportKeys(Service):
             "id": name.key_id,
             "unwrap": True,
         }
-        hidden = {"sensitive": True, "extractable": False, "private": True}
-        how = Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)
-        return narrowed(token, token.uses.unwrap(private[0], sealed, how, {**template, **hidden}), {"sensitive": True})
+        protections = {"sensitive": True, "extractable": False, "private": True}
+        oaep = Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)
+        return narrowed(
+            token, token.uses.unwrap(private[0], sealed, oaep, {**template, **protections}), {"sensitive": True}
+        )
 
     @property
     def _locks(self) -> Path:
         return self.connection.settings.state_folder / "locks"
 
-    def _left(self, replica: Replica, token: Token) -> list[TransportName]:
+    def _leftovers(self, replica: Replica, token: Token) -> list[TransportName]:
         """The transport keys of this token and user whose deletion is not recorded."""
         # Older records have the token's permanent identity, the oldest its name in the context.
         identities = {replica.name, permanent_identity(replica, token), exact_identity(replica, token)}
-        made: dict[str, TransportName] = {}
+        names: dict[str, TransportName] = {}
         for record in self.journal.records():
             if record.get("kind") == "transport-made":
                 if record["place"] in identities and record.get("user") in (None, self.connection.login(replica).user):
-                    made[str(record["id"])] = TransportName.of(bytes.fromhex(str(record["id"])))
+                    names[str(record["id"])] = TransportName.of(bytes.fromhex(str(record["id"])))
             elif record.get("kind") == "transport-gone":
-                made.pop(str(record["id"]), None)
-        return list(made.values())
+                names.pop(str(record["id"]), None)
+        return list(names.values())
 
     def _record(self, kind: str, replica: Replica, name: TransportName, **more: str) -> None:
         self.journal.append(kind, {"on": replica.name, "id": name.key_id.hex(), **more})
@@ -171,27 +177,27 @@ def by_token_name(facts: TokenFacts, mechanism: Mechanism) -> Mechanism:
     """
     if mechanism.name == "AES_KEY_WRAP_PAD":
         return aes_key_wrap(facts)
-    own = {"AES_KEY_WRAP": "CLOUDHSM_AES_KEY_WRAP_NO_PAD", "AES_GCM": "CLOUDHSM_AES_GCM"}.get(mechanism.name)
+    cloudhsm_name = {"AES_KEY_WRAP": "CLOUDHSM_AES_KEY_WRAP_NO_PAD", "AES_GCM": "CLOUDHSM_AES_GCM"}.get(mechanism.name)
     # CloudHSM's own GCM mechanism puts its IV in front of the wrapped key; with the standard one, the HSM's IV would be
     # lost.
-    if own and facts.offers(own):
-        return replace(mechanism, name=own)
+    if cloudhsm_name and facts.offers(cloudhsm_name):
+        return replace(mechanism, name=cloudhsm_name)
     if mechanism.name == "AES_GCM" and not facts.offers("AES_GCM", "wrap"):
-        why = (
-            "it supports AES-GCM only for data"
-            if facts.offers("AES_GCM")
-            else "it does not support the mechanism AES_GCM"
-        )
+        if facts.offers("AES_GCM"):
+            why = "it supports AES-GCM only for data"
+        else:
+            why = "it does not support the mechanism AES_GCM"
+
         fix = "--algorithm aes-kwp" if any(map(facts.offers, _KEY_WRAPS)) else "hsmctl token show"
         raise Conflict(f"{facts.label} cannot wrap keys with AES-GCM", why, fix)
     return mechanism
 
 
-def wrapped_file(mechanism: Mechanism, made: KeyOutput) -> bytes:
+def wrapped_file(mechanism: Mechanism, output: KeyOutput) -> bytes:
     """The file content for a wrapped key: for standard GCM the IV comes first, as in CloudHSM's own mechanism."""
     if mechanism.name == "AES_GCM":
-        return made.iv + made.data
-    return made.data
+        return output.iv + output.data
+    return output.data
 
 
 def parse_wrapped_file(mechanism: Mechanism, data: bytes) -> tuple[Mechanism, bytes]:

@@ -124,7 +124,7 @@ def test_a_hold_that_is_set_after_the_plan_stops_the_deletion(tmp_path):
     connection = world.hsmctl(folder=tmp_path)
     replicas = lab_replicas(connection.account.only(None))
     scope = ChangeScope(replicas=replicas, cluster_id=CLUSTER, account=ACCOUNT, region=REGION)
-    plan = connection.use(KeyChange).plan_delete(scope, lambda keys: keys[:1], now="a test", seconds=5)
+    plan = connection.use(KeyChange).plan_delete(scope, lambda keys: keys[:1], waiver_reason="a test", seconds=5)
     assert plan.unmet == ()
     world.estate.held[CLUSTER] = Hold(cluster_id=CLUSTER, reason="the only copy", set_at=NOW, set_by="ops")
     with pytest.raises(Conflict, match="on hold"):

@@ -104,16 +104,16 @@ def bench_token(
     replicas = choice.single_token()
     facts = service.facts(replicas, choice.seconds)
     if session.connection.context.kind is not ContextKind.LAB and not is_software(facts):
-        wanted = replicas[0].cluster_id[-6:] or replicas[0].name
+        confirmation = replicas[0].cluster_id[-6:] or replicas[0].name
         confirm(
             f"run benchmarks on {replicas[0].cluster_id or replicas[0].name}",
-            wanted,
+            confirmation,
             typed,
             "they slow down other clients",
         )
     chosen = service.choose(facts, benches)
     measured = service.measure(
-        replicas, chosen, seconds=seconds, processes=processes, threads=threads, patience=choice.seconds
+        replicas, chosen, seconds=seconds, processes=processes, threads=threads, setup_seconds=choice.seconds
     )
     rows = []
     for bench, speed in measured:
@@ -124,7 +124,9 @@ def bench_token(
 
 
 def _row(bench: Bench, speed: Speed) -> BenchRow:
-    p50, p95, p99, longest = (round(percentile(speed.latencies, share) * 1000, 4) for share in (0.5, 0.95, 0.99, 1.0))
+    def latency_ms(share: float) -> float:
+        return round(percentile(speed.latencies, share) * 1000, 4)
+
     return BenchRow(
         name=bench.name,
         how=bench.how,
@@ -133,35 +135,35 @@ def _row(bench: Bench, speed: Speed) -> BenchRow:
         count=speed.count,
         seconds=round(speed.seconds, 3),
         per_second=round(speed.count / speed.seconds, 1),
-        p50_ms=p50,
-        p95_ms=p95,
-        p99_ms=p99,
-        longest_ms=longest,
+        p50_ms=latency_ms(0.5),
+        p95_ms=latency_ms(0.95),
+        p99_ms=latency_ms(0.99),
+        longest_ms=latency_ms(1.0),
     )
 
 
 def _lines(benched: KeyBenched, page: Page) -> Iterator[str]:
     columns: tuple[Column[BenchRow], ...] = (
-        Column(title="ALGORITHM", cell=lambda shown: shown.name),
-        Column(title="OPERATION", cell=lambda shown: f"{shown.how} {shown.bytes:,} B"),
-        Column(title="PER SECOND", cell=lambda shown: f"{shown.per_second:,.0f}", right=True),
-        Column(title="P50 ms", cell=lambda shown: f"{shown.p50_ms:.3f}", right=True),
-        Column(title="P95 ms", cell=lambda shown: f"{shown.p95_ms:.3f}", right=True),
-        Column(title="P99 ms", cell=lambda shown: f"{shown.p99_ms:.3f}", right=True),
-        Column(title="MAX ms", cell=lambda shown: f"{shown.longest_ms:.3f}", right=True),
-        Column(title="MECHANISM", cell=lambda shown: shown.mechanism, wide=True),
+        Column(title="ALGORITHM", cell=lambda row: row.name),
+        Column(title="OPERATION", cell=lambda row: f"{row.how} {row.bytes:,} B"),
+        Column(title="PER SECOND", cell=lambda row: f"{row.per_second:,.0f}", right=True),
+        Column(title="P50 ms", cell=lambda row: f"{row.p50_ms:.3f}", right=True),
+        Column(title="P95 ms", cell=lambda row: f"{row.p95_ms:.3f}", right=True),
+        Column(title="P99 ms", cell=lambda row: f"{row.p99_ms:.3f}", right=True),
+        Column(title="MAX ms", cell=lambda row: f"{row.longest_ms:.3f}", right=True),
+        Column(title="MECHANISM", cell=lambda row: row.mechanism, wide=True),
     )
     yield from table(columns, benched.rows, wide=page.wide, width=page.width)
     yield ""
-    each = f" in each of {benched.processes} processes" if benched.processes > 1 else ""
-    yield f"{counted(benched.threads, 'session')}{each} on {benched.token}, with temporary session keys"
+    in_processes = f" in each of {benched.processes} processes" if benched.processes > 1 else ""
+    yield f"{counted(benched.threads, 'session')}{in_processes} on {benched.token}, with temporary session keys"
 
 
 BENCHED: View[KeyBenched] = View(
     schema="key.bench@1",
     document=KeyBenched,
     lines=_lines,
-    names=lambda benched: [shown.name for shown in benched.rows],
+    names=lambda benched: [row.name for row in benched.rows],
     items=lambda benched: benched.rows,
 )
 

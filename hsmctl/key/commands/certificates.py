@@ -162,28 +162,30 @@ def import_certificate(
     """
     check_change_allowed(session, choice, break_glass)
     connection = session.connection
-    found = KeyFormats().certificates(
+    in_file = KeyFormats().certificates(
         read_all(file, "certificate", choice.seconds), passphrase_of(file, passphrase_file)
     )
-    name = None if key is None else choice.key_name(key)
-    choice = choice.of(name.uri) if name else choice
+    name = None
+    if key is not None:
+        name = choice.key_name(key)
+        choice = choice.of(name.uri)
     replicas = choice.single_token()
     key_id = b""
-    imported = found[0]
+    imported = in_file[0]
     if name:
-        owner, imported = connection.use(KeyCertificates).of_key(replicas, name, found, seconds=choice.seconds)
+        owner, imported = connection.use(KeyCertificates).of_key(replicas, name, in_file, seconds=choice.seconds)
         key_id = owner.identity.key_id
-    elif len(found) > 1:
+    elif len(in_file) > 1:
         raise UsageError(
             "cannot choose a certificate",
-            f"{file} holds {len(found)} certificates",
+            f"{file} holds {len(in_file)} certificates",
             "specify the matching key with --key KEY",
         )
     wanted = ImportOptions(label=label.encode(errors="surrogateescape"), key_id=key_id, allow_duplicate=allow_duplicate)
-    made = connection.use(KeyImportExport).import_object(replicas, imported, wanted, seconds=choice.seconds)
-    if len(found) > 1:
-        session.out.say(f"note: the file has {len(found)} certificates; only the one that matches the key was stored")
-    return show_imported(session, choice, CERTIFICATE_IMPORTED, made, imported.says)
+    stored = connection.use(KeyImportExport).import_object(replicas, imported, wanted, seconds=choice.seconds)
+    if len(in_file) > 1:
+        session.out.say(f"note: the file has {len(in_file)} certificates; only the one that matches the key was stored")
+    return show_imported(session, choice, CERTIFICATE_IMPORTED, stored, imported.says)
 
 
 @verb("export", "hsmctl key cert export tls-2027")
@@ -199,9 +201,9 @@ def export_certificate(session: Session, choice: TokenChoice, key: str, encoding
     connection = session.connection
     classes = (ObjectClass.CERTIFICATE,)
 
-    def look(at: Replica, token: Token) -> bytes:
-        found = find_one(token, name, classes, at.name)
-        return KeyFormats().public(found, token.objects.values(found), encoding)
+    def look(replica: Replica, token: Token) -> bytes:
+        certificate = find_one(token, name, classes, replica.name)
+        return KeyFormats().public(certificate, token.objects.values(certificate), encoding)
 
     data = connection.token_opener.look(choice.single_token(name.uri), choice.seconds, look)
     return session.show(CERTIFICATE_EXPORTED, write_or_return(key, encoding, out, data))
@@ -211,15 +213,15 @@ def export_certificate(session: Session, choice: TokenChoice, key: str, encoding
 @with_token_options
 def list_certificates(session: Session, choice: TokenChoice) -> int:
     """List the certificates on a token."""
-    replica, held = session.connection.use(KeyCertificates).held(choice.single_token(), seconds=choice.seconds)
+    replica, stored = session.connection.use(KeyCertificates).held(choice.single_token(), seconds=choice.seconds)
     rows = tuple(
         TokenCertificateRow(
-            label=text(each.key.identity.label),
-            key_id=each.key.identity.key_id,
-            has_private=each.has_private,
-            **{name: getattr(each.facts, name) for name in _FACTS},
+            label=text(certificate.key.identity.label),
+            key_id=certificate.key.identity.key_id,
+            has_private=certificate.has_private,
+            **{name: getattr(certificate.facts, name) for name in _FACTS},
         )
-        for each in held
+        for certificate in stored
     )
     return session.show(CERTIFICATES, CertificateList(replica=replica, certificates=rows))
 
@@ -231,31 +233,39 @@ certificates = Noun(
 _FACTS = ("subject", "issuer", "serial", "not_before", "not_after", "authority", "sha256")
 
 
-def _list_lines(found: CertificateList, page: Page) -> Iterator[str]:
+def _list_lines(listing: CertificateList, page: Page) -> Iterator[str]:
     columns: tuple[Column[TokenCertificateRow], ...] = (
-        Column(title="LABEL", cell=lambda shown: brief(shown.label) or "–", shrinks=True),
-        Column(title="SUBJECT", cell=lambda shown: brief(shown.subject), shrinks=True),
+        Column(title="LABEL", cell=lambda row: brief(row.label) or "–", shrinks=True),
+        Column(title="SUBJECT", cell=lambda row: brief(row.subject), shrinks=True),
         Column(title="ISSUER", cell=_issuer, shrinks=True),
-        Column(title="EXPIRES", cell=lambda shown: shown.not_after[:10]),
-        Column(title="KEY", cell=lambda shown: "yes" if shown.has_private else "–"),
-        Column(title="CA", cell=lambda shown: "yes" if shown.authority else "", wide=True),
-        Column(title="SHA-256", cell=lambda shown: shown.sha256, wide=True),
+        Column(title="EXPIRES", cell=lambda row: row.not_after[:10]),
+        Column(title="KEY", cell=_private_key_cell),
+        Column(title="CA", cell=_authority_cell, wide=True),
+        Column(title="SHA-256", cell=lambda row: row.sha256, wide=True),
     )
-    yield from table(columns, found.certificates, wide=page.wide, width=page.width)
+    yield from table(columns, listing.certificates, wide=page.wide, width=page.width)
 
 
-def _issuer(shown: TokenCertificateRow) -> str:
-    if shown.issuer == shown.subject:
+def _private_key_cell(row: TokenCertificateRow) -> str:
+    return "yes" if row.has_private else "–"
+
+
+def _authority_cell(row: TokenCertificateRow) -> str:
+    return "yes" if row.authority else ""
+
+
+def _issuer(row: TokenCertificateRow) -> str:
+    if row.issuer == row.subject:
         return "self-signed"
-    return brief(shown.issuer)
+    return brief(row.issuer)
 
 
 CERTIFICATES: View[CertificateList] = View(
     schema="key.cert.list@1",
     document=CertificateList,
     lines=_list_lines,
-    names=lambda found: [shown.label for shown in found.certificates],
-    items=lambda found: found.certificates,
+    names=lambda listing: [row.label for row in listing.certificates],
+    items=lambda listing: listing.certificates,
     nothing="no certificates are visible to this user",
 )
 REQUESTED = written_view("key.csr@1")

@@ -76,12 +76,12 @@ def delete_keys(
     pair: bool,
 ) -> int:
     """Delete keys permanently. Only a backup can restore them; the plan names the latest one."""
-    pick, names = _choose_keys(choice, keys, terms)
+    pick, names = _choose_keys(choice, keys, terms, pair=pair)
     return run_change(
         session,
         options,
         lambda: session.connection.use(KeyChange).plan_delete(
-            _scope(choice, names), _with_halves(pick) if pair else pick, now=now, seconds=choice.seconds
+            _scope(choice, names), pick, waiver_reason=now, seconds=choice.seconds
         ),
     )
 
@@ -98,13 +98,11 @@ def disable_keys(
 
     `key enable` undoes it.
     """
-    pick, names = _choose_keys(choice, keys, terms)
+    pick, names = _choose_keys(choice, keys, terms, pair=pair)
     return run_change(
         session,
         options,
-        lambda: session.connection.use(KeyChange).plan_disable(
-            _scope(choice, names), _with_halves(pick) if pair else pick, seconds=choice.seconds
-        ),
+        lambda: session.connection.use(KeyChange).plan_disable(_scope(choice, names), pick, seconds=choice.seconds),
     )
 
 
@@ -117,13 +115,11 @@ def enable_keys(
     session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str, *, pair: bool
 ) -> int:
     """Enable disabled keys again. The journal of this machine has their previous uses."""
-    pick, names = _choose_keys(choice, keys, terms)
+    pick, names = _choose_keys(choice, keys, terms, pair=pair)
     return run_change(
         session,
         options,
-        lambda: session.connection.use(KeyChange).plan_enable(
-            _scope(choice, names), _with_halves(pick) if pair else pick, seconds=choice.seconds
-        ),
+        lambda: session.connection.use(KeyChange).plan_enable(_scope(choice, names), pick, seconds=choice.seconds),
     )
 
 
@@ -137,27 +133,25 @@ def set_attributes(
     session: Session, choice: TokenChoice, options: ChangeOptions, key: str, attributes: tuple[str, ...], *, pair: bool
 ) -> int:
     """Change attributes of one key. For a cluster this uses cloudhsm-cli on a client host."""
-    pick, names = _choose_keys(choice, (key,), "")
-    told = parse_attributes(attributes)
-    if pair and any("." in each for each in told):
+    pick, names = _choose_keys(choice, (key,), "", pair=pair)
+    settings = parse_attributes(attributes)
+    if pair and any("." in name for name in settings):
         raise UsageError(
             "--pair does not take the prefixes public. and private.",
             "each key of the pair gets the attributes that apply to it",
             "such as: sign=false verify=false",
         )
-    if any(each.startswith("public.") for each in told) and names[0].uri.object_class is not ObjectClass.PUBLIC:
+    if any(name.startswith("public.") for name in settings) and names[0].uri.object_class is not ObjectClass.PUBLIC:
         raise UsageError(
             "cannot set public.NAME",
             "key set changes only the key that you name",
             "name the public key: 'pkcs11:object=LABEL;type=public'",
         )
-    wanted = {attribute.rpartition(".")[2]: value for attribute, value in told.items()}
+    wanted = {attribute.rpartition(".")[2]: value for attribute, value in settings.items()}
     return run_change(
         session,
         options,
-        lambda: session.connection.use(KeyChange).plan_set(
-            _scope(choice, names), _with_halves(pick) if pair else pick, wanted, seconds=choice.seconds
-        ),
+        lambda: session.connection.use(KeyChange).plan_set(_scope(choice, names), pick, wanted, seconds=choice.seconds),
     )
 
 
@@ -171,14 +165,12 @@ def rename_key(
     session: Session, choice: TokenChoice, options: ChangeOptions, key: str, label: str, *, pair: bool
 ) -> int:
     """Change the label of one key. For a cluster this uses cloudhsm-cli on a client host."""
-    pick, names = _choose_keys(choice, (key,), "", _one_of_equal_keys)
+    pick, names = _choose_keys(choice, (key,), "", _one_of_equal_keys, pair=pair)
     wanted = {"label": label.encode(errors="surrogateescape")}
     return run_change(
         session,
         options,
-        lambda: session.connection.use(KeyChange).plan_set(
-            _scope(choice, names), _with_halves(pick) if pair else pick, wanted, seconds=choice.seconds
-        ),
+        lambda: session.connection.use(KeyChange).plan_set(_scope(choice, names), pick, wanted, seconds=choice.seconds),
     )
 
 
@@ -233,10 +225,12 @@ def copy_keys(
     another region. Without KEY or --filter it copies all keys that the clone lacks; exit 6 if some were left out.
     """
     choice = TokenChoice(session=session, cluster=cluster, name=source, time_limit=_LOOKUP_SECONDS)
-    if is_id(source) and all(each.name != source for each in session.connection.context.tokens):
+    if is_id(source) and all(entry.name != source for entry in session.connection.context.tokens):
         choice = replace(choice, cluster=source, name=None)
     if replicate:
-        wanted = _choose_keys(choice, keys, terms)[0] if keys or terms else None
+        wanted = None
+        if keys or terms:
+            wanted, _ = _choose_keys(choice, keys, terms)
         return _replicate(session, options, wanted, (source, target), client, admin)
     if client or admin != ADMIN_NAME:
         raise UsageError("cannot use --client or --admin", "they work only with --replicate", "add --replicate")
@@ -244,9 +238,12 @@ def copy_keys(
     _token_of_all(choice, names)
 
     def plan() -> Plan:
-        here, there = (_copy_end(session, name, cluster) for name in (source, target))
-        account = session.connection.account.caller().account if here.cluster_id or there.cluster_id else ""
-        return session.connection.use(KeyCopy).plan(here, there, pick, account)
+        source_end = _copy_end(session, source, cluster)
+        target_end = _copy_end(session, target, cluster)
+        account = ""
+        if source_end.cluster_id or target_end.cluster_id:
+            account = session.connection.account.caller().account
+        return session.connection.use(KeyCopy).plan(source_end, target_end, pick, account)
 
     with choice.quorum_explained():
         return run_change(session, options, plan)
@@ -352,20 +349,37 @@ def _change_sharing(
 
 
 def _choose_keys(
-    choice: TokenChoice, names: Sequence[str], terms: str, one: Callable[[KeyName, Sequence[Key]], Key] | None = None
+    choice: TokenChoice,
+    names: Sequence[str],
+    terms: str,
+    key_named: Callable[[KeyName, Sequence[Key]], Key] | None = None,
+    *,
+    pair: bool = False,
 ) -> tuple[ChooseKeys, list[KeyName]]:
-    """The function that chooses the keys, by names or by filter, and the names."""
+    """The function that chooses the keys, by names or by filter, and the names; `pair` adds the other halves."""
     if bool(names) == bool(terms.strip()):
         raise UsageError(
             "cannot choose keys", "give key names or --filter, but not both", "such as: hsmctl key delete old-kek"
         )
-    if names:
-        wanted_keys = [choice.key_name(name) for name in names]
-        return lambda keys: list(dict.fromkeys((one or _one_key)(name, keys) for name in wanted_keys)), wanted_keys
-    wanted = Filter.parse(terms, COLUMNS)
-    if not wanted:
-        raise UsageError(f"--filter {terms}", "it has no search terms", "--filter 'tmp-* class:secret'")
-    return partial(_filtered, wanted, terms), []
+    key_names = [choice.key_name(name) for name in names]
+    pick: ChooseKeys
+    if key_names:
+        pick = partial(_by_names, key_names, key_named or _one_key)
+    else:
+        wanted = Filter.parse(terms, COLUMNS)
+        if not wanted:
+            raise UsageError(f"--filter {terms}", "it has no search terms", "--filter 'tmp-* class:secret'")
+        pick = partial(_filtered, wanted, terms)
+    if pair:
+        pick = _with_halves(pick)
+    return pick, key_names
+
+
+def _by_names(
+    names: Sequence[KeyName], key_named: Callable[[KeyName, Sequence[Key]], Key], keys: Sequence[Key]
+) -> list[Key]:
+    """The key of each name, without repeats."""
+    return list(dict.fromkeys(key_named(name, keys) for name in names))
 
 
 def _filtered(wanted: Filter, terms: str, keys: Sequence[Key]) -> list[Key]:
@@ -402,8 +416,9 @@ def _with_halves(pick: ChooseKeys) -> ChooseKeys:
 
 def _one_key(name: KeyName, keys: Sequence[Key]) -> Key:
     """The object with this name. Of several, the private or secret key is chosen, unless the name gives a class."""
-    alone = name.uri.object_class is not None or sum(name.fits(each) for each in keys) == 1
-    return choose(name, keys, () if alone else (ObjectClass.SECRET, ObjectClass.PRIVATE))
+    if name.uri.object_class is not None or sum(name.fits(key) for key in keys) == 1:
+        return choose(name, keys, ())
+    return choose(name, keys, (ObjectClass.SECRET, ObjectClass.PRIVATE))
 
 
 def _whole_key(name: KeyName, keys: Sequence[Key]) -> Key:
@@ -416,7 +431,7 @@ def _whole_key(name: KeyName, keys: Sequence[Key]) -> Key:
 
 def _one_of_equal_keys(name: KeyName, keys: Sequence[Key]) -> Key:
     """As `_one_key`; of keys that nothing distinguishes, any: a new label is what tells them apart."""
-    matching = [each for each in keys if name.fits(each)]
+    matching = [key for key in keys if name.fits(key)]
     if matching and name.uri.is_shared and name.uri.object_class:
         return matching[0]
     return _one_key(name, keys)
@@ -461,14 +476,14 @@ def _replicate(
     def plan() -> Plan:
         source, clone = (_cluster_of(session, name) for name in ends)
         host = client or connection.console.speaker(clone)
-        way = Replication(source=source, clone=clone, host=host, admin=check_name(admin))
-        return connection.use(KeyReplication).plan(way, pick)
+        route = Replication(source=source, clone=clone, host=host, admin=check_name(admin))
+        return connection.use(KeyReplication).plan(route, pick)
 
-    def finish(made: Plan, events: Iterator[Event]) -> int:
-        answer = completed(session, run_with_progress(session, events), made)
-        left_out = tuple(warning for warning in made.warnings if warning.startswith(LEFT_OUT))
+    def finish(finished_plan: Plan, events: Iterator[Event]) -> int:
+        answer = completed(session, run_with_progress(session, events), finished_plan)
+        left_out = tuple(warning for warning in finished_plan.warnings if warning.startswith(LEFT_OUT))
         code = ExitCode.PARTIAL if left_out else ExitCode.OK
-        return session.show(CHANGE, answer, region=made.region, warnings=left_out, code=code)
+        return session.show(CHANGE, answer, region=finished_plan.region, warnings=left_out, code=code)
 
     return run_change(session, options, plan, finish)
 
@@ -485,8 +500,10 @@ def _cluster_of(session: Session, name: str) -> str:
     if is_id(name):
         return name
     clusters = session.connection.account.clusters()
-    holders = (each for each in clusters if any(hsm.hsm_id == name for hsm in each.hsms))
-    return (next(holders, None) or called(name, clusters)).cluster_id
+    for cluster in clusters:
+        if any(hsm.hsm_id == name for hsm in cluster.hsms):
+            return cluster.cluster_id
+    return called(name, clusters).cluster_id
 
 
 def _copy_end(session: Session, name: str, cluster: str | None) -> CopyEnd:
@@ -498,18 +515,21 @@ def _copy_end(session: Session, name: str, cluster: str | None) -> CopyEnd:
         (replica,) = named(connection.token_replicas(), [name])
         return CopyEnd(replica=replica, serial=entry.serial, cluster_id=entry.cluster or None)
     if not name.startswith("hsm-") and not is_id(name):
-        known = ", ".join(entry.name for entry in connection.context.tokens) or "none"
+        token_names = ", ".join(entry.name for entry in connection.context.tokens) or "none"
         raise Conflict(
             f"unknown token {name}",
-            f"the context has {known}",
+            f"the context has {token_names}",
             "hsmctl token list; for an HSM or a cluster, give its id; for a cloned cluster, add --replicate",
         )
-    found = connection.account.only(name if is_id(name) else cluster)
-    replicas = connection.replicas(found)
-    if not (fitting := [each for each in replicas if not each.absent] if is_id(name) else named(replicas, [name])):
+    if is_id(name):
+        owner = connection.account.only(name)
+        replicas = tuple(replica for replica in connection.replicas(owner) if not replica.absent)
+    else:
+        owner = connection.account.only(cluster)
+        replicas = named(connection.replicas(owner), [name])
+    if not replicas:
         raise no_hsm_error()
-    replica = fitting[0]
-    return CopyEnd(replica=replica, cluster_id=found.cluster_id, lab=connection.in_lab)
+    return CopyEnd(replica=replicas[0], cluster_id=owner.cluster_id, lab=connection.in_lab)
 
 
 verbs = (

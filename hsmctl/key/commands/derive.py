@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
@@ -17,7 +17,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import NEW_PATH, parse_hex, write_pieces
-from hsmctl.key.commands.generate import parse_id
+from hsmctl.key.commands.generate import coverage_lines, creation_exit_code, parse_id, parse_purpose
 from hsmctl.key.commands.import_export import check_change_allowed
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
@@ -57,7 +57,7 @@ class KeyDerived:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _New:
+class _NewKeyOptions:
     """Options for the new key."""
 
     label: str
@@ -104,7 +104,7 @@ class _New:
     "--for",
     "purpose",
     cls=Rare,
-    type=click.Choice([each.value for each in Purpose]),
+    type=click.Choice([purpose.value for purpose in Purpose]),
     help="Purpose of the new key; it permits nothing else.",
 )
 @break_glass_option
@@ -131,11 +131,14 @@ def derive_secret(
     """
     if bool(peer) == bool(hkdf):
         raise UsageError("cannot choose a method", "choose either ECDH or HKDF", "--peer FILE, or --hkdf sha256")
-    only_for(("HKDF",), "HKDF" if hkdf else "ECDH", {"--salt": salt, "--info": info, "--bits": bits != _BITS})
-    how = Mechanism(name="HKDF_DERIVE", hash=hkdf or "", hkdf_salt=parse_hex("--salt", salt), info=os.fsencode(info))
+    method = "HKDF" if hkdf else "ECDH"
+    only_for(("HKDF",), method, {"--salt": salt, "--info": info, "--bits": bits != _BITS})
+    mechanism = Mechanism(
+        name="HKDF_DERIVE", hash=hkdf or "", hkdf_salt=parse_hex("--salt", salt), info=os.fsencode(info)
+    )
     if label and hkdf and not out:
-        new = _New(label=label, key_id=key_id, kind=KeyKind(kind), purpose=purpose, break_glass=break_glass)
-        return _derive_key(session, choice, key, how, bits, new)
+        new = _NewKeyOptions(label=label, key_id=key_id, kind=KeyKind(kind), purpose=purpose, break_glass=break_glass)
+        return _derive_key(session, choice, key, mechanism, bits, new)
     if out is None or label:
         raise UsageError(
             "cannot choose an output", "choose either a file or, with HKDF, a new key", "--out FILE, or --label NAME"
@@ -145,39 +148,42 @@ def derive_secret(
     replicas = choice.single_token(name.uri)
     connection.break_glass = break_glass
     if peer:
-        other = KeyFormats().peer(read_all(peer, "public key", choice.seconds))
-        secret = connection.use(KeyDerive).agree(replicas, name, other, seconds=choice.seconds)
+        peer_key = KeyFormats().peer(read_all(peer, "public key", choice.seconds))
+        secret = connection.use(KeyDerive).agree(replicas, name, peer_key, seconds=choice.seconds)
     else:
-        secret = connection.use(KeyDerive).expand(replicas, name, how, _whole_bytes(bits), seconds=choice.seconds)
-    done = write_pieces(key, f"hkdf {hkdf}" if hkdf else "ecdh", out, [secret], secret=True)
-    shown = KeyDerived(key=key, algorithm=done.algorithm, written_to=done.written_to, bytes=done.bytes)
-    return session.show(DERIVED, shown)
+        secret = connection.use(KeyDerive).expand(replicas, name, mechanism, _whole_bytes(bits), seconds=choice.seconds)
+    algorithm = f"hkdf {hkdf}" if hkdf else "ecdh"
+    written = write_pieces(key, algorithm, out, [secret], secret=True)
+    document = KeyDerived(key=key, algorithm=written.algorithm, written_to=written.written_to, bytes=written.bytes)
+    return session.show(DERIVED, document)
 
 
-def _derive_key(session: Session, choice: TokenChoice, key: str, how: Mechanism, bits: int, new: _New) -> int:
+def _derive_key(
+    session: Session, choice: TokenChoice, key: str, mechanism: Mechanism, bits: int, new: _NewKeyOptions
+) -> int:
     """Create a token key, and check that every HSM of the cluster lists it."""
     check_change_allowed(session, choice, new.break_glass)
     wanted = ImportOptions(
         label=new.label.encode(errors="surrogateescape"),
         key_id=parse_id(new.key_id),
-        purpose=Purpose(new.purpose) if new.purpose else None,
+        purpose=parse_purpose(new.purpose),
     )
     name = choice.key_name(key)
-    made: Key = session.connection.use(KeyDerive).key(
-        choice.single_token(name.uri), name, how, new.kind, 8 * _whole_bytes(bits), wanted, seconds=choice.seconds
+    new_key: Key = session.connection.use(KeyDerive).key(
+        choice.single_token(name.uri), name, mechanism, new.kind, 8 * _whole_bytes(bits), wanted, seconds=choice.seconds
     )
-    seen = session.connection.use(Keys).seen((made,), choice.whole_cluster(name.uri), seconds=choice.seconds)
-    shown = KeyDerived(
+    created = session.connection.use(Keys).seen((new_key,), choice.whole_cluster(name.uri), seconds=choice.seconds)
+    document = KeyDerived(
         key=key,
-        algorithm=f"hkdf {how.hash}",
+        algorithm=f"hkdf {mechanism.hash}",
         written_to="",
         bytes=bits // 8,
-        made=key_row(made, fingerprint=seen.fingerprint(made)),
-        seen_on=seen.seen_on,
-        missing_on=seen.missing_on,
-        coverage=seen.coverage,
+        made=key_row(new_key, fingerprint=created.fingerprint(new_key)),
+        seen_on=created.seen_on,
+        missing_on=created.missing_on,
+        coverage=created.coverage,
     )
-    return session.show(DERIVED, shown, code=ExitCode.PARTIAL if seen.late else ExitCode.OK)
+    return session.show(DERIVED, document, code=creation_exit_code(created))
 
 
 def _whole_bytes(bits: int) -> int:
@@ -194,17 +200,20 @@ def _derived_lines(derived: KeyDerived, page: Page) -> Iterator[str]:
     yield from key_table([derived.made], page)
     yield ""
     yield f"{Mark.REPORTED.glyph} seen on {', '.join(derived.seen_on)}; {derived.algorithm} with {derived.key}"
-    if derived.missing_on:
-        yield f"{Mark.BAD.glyph} Timed out waiting for the key on {', '.join(derived.missing_on)}"
-    if derived.coverage:
-        yield derived.coverage.line
+    yield from coverage_lines(derived.missing_on, derived.coverage)
+
+
+def _derived_names(derived: KeyDerived) -> list[str]:
+    if derived.made:
+        return [derived.made.uri]
+    return [derived.written_to]
 
 
 DERIVED: View[KeyDerived] = View(
     schema="key.derive@1",
     document=KeyDerived,
     lines=_derived_lines,
-    names=lambda derived: [derived.made.uri if derived.made else derived.written_to],
+    names=_derived_names,
 )
 
 verbs = (derive_secret,)

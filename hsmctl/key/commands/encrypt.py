@@ -33,21 +33,24 @@ oaep_label_option = click.option("--oaep-label", cls=Rare, metavar="HEX", defaul
 
 
 def _cipher_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Add the options of encryption and decryption; the command gets them as `how`."""
+    """Add the options of encryption and decryption; the command gets them as `options`."""
 
     @functools.wraps(function)
     def call(session: Session, **typed: Any) -> int:  # noqa: ANN401 - click's values
         iv = typed.pop("iv", None)
-        how = CipherOptions(
-            aad=parse_hex("--aad", typed.pop("aad")),
-            iv=None if iv is None else parse_hex("--iv", iv),
+        aad = parse_hex("--aad", typed.pop("aad"))
+        if iv is not None:
+            iv = parse_hex("--iv", iv)
+        options = CipherOptions(
+            aad=aad,
+            iv=iv,
             iv_length=typed.pop("iv_length") or 0,
             tag_bits=int(typed.pop("tag_bits") or 0),
             mgf=typed.pop("mgf") or "",
             label=parse_hex("--oaep-label", typed.pop("oaep_label")),
             **{name: typed.pop(name) for name in ("algorithm", "digest", "local_padding")},
         )
-        return function(session, how=how, **typed)
+        return function(session, options=options, **typed)
 
     for option in _OPTIONS:
         option(call)
@@ -106,7 +109,7 @@ _OPTIONS = (
 @click.argument("file", type=_FILE, default="-")
 @_cipher_options
 @with_token_options
-def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out: Path, how: CipherOptions) -> int:
+def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out: Path, options: CipherOptions) -> int:
     """Encrypt a file. The output begins with a new IV.
 
     AES-CBC and AES-CTR take files of any size but do not detect changes. AES-GCM takes about 16 KB at most.
@@ -115,15 +118,17 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
     name = choice.key_name(key)
     replicas = choice.single_token(name.uri)
     seconds = time_for(file, choice.seconds)
-    made = session.connection.use(KeyEncryption).encrypt(
-        replicas, name, read_parts(file, seconds), how, seconds=seconds
+    ciphertext = session.connection.use(KeyEncryption).encrypt(
+        replicas, name, read_parts(file, seconds), options, seconds=seconds
     )
-    short = (
-        f"a random {how.iv_size}-byte IV can repeat, which exposes the data; the standard length is "
-        f"{GCM_IV_BYTES} bytes"
-    )
-    warnings = (short,) if how.iv_size < GCM_IV_BYTES else ()
-    return session.show(ENCRYPTED, write_pieces(key, how.algorithm, out, made, secret=False), warnings=warnings)
+    warnings = []
+    if options.iv_size < GCM_IV_BYTES:
+        warnings.append(
+            f"a random {options.iv_size}-byte IV can repeat, which exposes the data; the standard length is "
+            f"{GCM_IV_BYTES} bytes"
+        )
+    written = write_pieces(key, options.algorithm, out, ciphertext, secret=False)
+    return session.show(ENCRYPTED, written, warnings=tuple(warnings))
 
 
 @verb("decrypt", "hsmctl key decrypt backup-key dump.sql.enc --algorithm aes-ctr --out dump.sql", rare=True)
@@ -134,15 +139,15 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
 )
 @_cipher_options
 @with_token_options
-def decrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out: Path, how: CipherOptions) -> int:
+def decrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out: Path, options: CipherOptions) -> int:
     """Decrypt a file. The output file (mode 0600) appears only when decryption is complete."""
     name = choice.key_name(key)
     replicas = choice.single_token(name.uri)
     seconds = time_for(file, choice.seconds)
-    made = session.connection.use(KeyEncryption).decrypt(
-        replicas, name, read_parts(file, seconds), how, seconds=seconds
+    plaintext = session.connection.use(KeyEncryption).decrypt(
+        replicas, name, read_parts(file, seconds), options, seconds=seconds
     )
-    return session.show(DECRYPTED, write_pieces(key, how.algorithm, out, made, secret=True))
+    return session.show(DECRYPTED, write_pieces(key, options.algorithm, out, plaintext, secret=True))
 
 
 ENCRYPTED = data_view("key.encrypt@1")

@@ -63,8 +63,8 @@ def read_parts(path: str, seconds: float) -> Iterator[bytes]:
                 if len(part) < PIECE:  # a terminal would wait for a second end
                     return
     except TimeoutError:
-        what = f"cannot read all of {'standard input' if path == '-' else path}"
-        raise Unreachable(what, "timed out", "allow more time with --timeout") from None
+        source = "standard input" if path == "-" else path
+        raise Unreachable(f"cannot read all of {source}", "timed out", "allow more time with --timeout") from None
     except OSError as error:
         raise Conflict(path, error.strerror or str(error), "choose a readable file, or - for standard input") from error
 
@@ -73,7 +73,8 @@ def time_for(path: str, seconds: float) -> float:
     """The time limit for streaming a file: the typed one, or the default and a second for each MiB."""
     with suppress(OSError):
         if not typed("deadline"):
-            return seconds + (os.fstat(0) if path == "-" else Path(path).stat()).st_size // PIECE
+            status = os.fstat(0) if path == "-" else Path(path).stat()
+            return seconds + status.st_size // PIECE
     return seconds
 
 
@@ -84,8 +85,8 @@ def _next_part(stream: BinaryIO, deadline: float) -> bytes:
         return stream.read(PIECE)
     part = bytearray()
     while len(part) < PIECE:
-        left = deadline - time.monotonic()
-        if left <= 0 or not select.select([descriptor], [], [], left)[0]:
+        seconds_left = deadline - time.monotonic()
+        if seconds_left <= 0 or not select.select([descriptor], [], [], seconds_left)[0]:
             raise TimeoutError
         more = os.read(descriptor, PIECE - len(part))
         if not more:

@@ -61,20 +61,26 @@ def write_file(key: str, encoding: str, out: Path, data: bytes, *, secret: bool 
     Raises:
         Conflict, Denied: As in `output_stream`.
     """
-    write_output(out, NEW_SECRET if secret else NEW_FILE, data)
+    policy = NEW_SECRET if secret else NEW_FILE
+    write_output(out, policy, data)
     return KeyWritten(key=key, format=encoding, written_to=str(out), bytes=len(data))
 
 
 def written_view(schema: str) -> View[KeyWritten]:
     """The output of these commands."""
-    return View(schema=schema, document=KeyWritten, lines=_lines, names=lambda done: [done.written_to or done.key])
+    return View(schema=schema, document=KeyWritten, lines=_lines, names=_names)
 
 
-def _lines(done: KeyWritten, _: Page) -> Iterator[str]:
-    if done.text is not None:
-        yield from done.text.splitlines()
+def _names(written: KeyWritten) -> list[str]:
+    return [written.written_to or written.key]
+
+
+def _lines(written: KeyWritten, _: Page) -> Iterator[str]:
+    if written.text is not None:
+        yield from written.text.splitlines()
     else:
-        yield f"{Mark.REPORTED.glyph} {done.written_to}: {done.bytes:,} bytes, {done.format} of {clipped(done.key)}"
+        content = f"{written.format} of {clipped(written.key)}"
+        yield f"{Mark.REPORTED.glyph} {written.written_to}: {written.bytes:,} bytes, {content}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,7 +101,8 @@ def write_pieces(key: str, algorithm: str, out: Path, pieces: Iterable[bytes], *
         Conflict, Denied: As in `output_stream`.
     """
     count = 0
-    with output_stream(out, NEW_SECRET if secret else NEW_FILE) as stream:
+    policy = NEW_SECRET if secret else NEW_FILE
+    with output_stream(out, policy) as stream:
         for piece in pieces:
             count += stream.write(piece)
     return DataMade(key=key, algorithm=algorithm, written_to=str(out), bytes=count)
@@ -115,8 +122,8 @@ def parse_hex(option: str, text: str) -> bytes:
 
 def data_view(schema: str) -> View[DataMade]:
     """The output of these commands."""
-    return View(schema=schema, document=DataMade, lines=_made_lines, names=lambda made: [made.written_to])
+    return View(schema=schema, document=DataMade, lines=_made_lines, names=lambda written: [written.written_to])
 
 
-def _made_lines(made: DataMade, _: Page) -> Iterator[str]:
-    yield f"{Mark.REPORTED.glyph} {made.written_to}: {made.bytes:,} bytes, {made.algorithm} with {made.key}"
+def _made_lines(written: DataMade, _: Page) -> Iterator[str]:
+    yield f"{Mark.REPORTED.glyph} {written.written_to}: {written.bytes:,} bytes, {written.algorithm} with {written.key}"

@@ -61,7 +61,7 @@ class KeyMade:
 @click.option(
     "--for",
     "purpose",
-    type=click.Choice([each.value for each in Purpose]),
+    type=click.Choice([purpose.value for purpose in Purpose]),
     help="Purpose of the key; it permits nothing else. Default: depends on the type.",
 )
 @click.option(
@@ -104,8 +104,8 @@ def generate_key(
 ) -> int:
     """Create a key for one purpose, and check that every HSM has it."""
     kind_of_key = KeyKind(kind.lower())
-    told = parse_attributes(named)
-    attributes = attributes_for(kind_of_key, Purpose(purpose) if purpose else None, told)
+    requested = parse_attributes(named)
+    attributes = attributes_for(kind_of_key, parse_purpose(purpose), requested)
     spec = _spec(kind_of_key, size, label, key_id, attributes, extractable=extractable)
     session.connection.break_glass = break_glass
     session.connection.check_may_write()
@@ -113,23 +113,23 @@ def generate_key(
     choice = TokenChoice(session=session, cluster=cluster, name=replica, time_limit=deadline)
     replicas = choice.whole_cluster()
     session.connection.use(CloudHsmLimits).check(replicas, f"create {label}", lambda hsm: hsm.generating(spec))
-    made = session.connection.use(Keys).generate(
+    created = session.connection.use(Keys).generate(
         replicas, spec, seconds=choice.seconds, allow_duplicate=allow_duplicate
     )
-    code = ExitCode.PARTIAL if made.late else ExitCode.OK
-    shown = session.show(
-        MADE,
-        created_document(made),
-        warnings=tuple(attribute_warnings(with_secret_defaults(told, extractable=extractable), made.keys)),
-        code=code,
-    )
-    suggest_after_creation(choice, replicas[0], made)
-    return shown
+    warnings = attribute_warnings(with_secret_defaults(requested, extractable=extractable), created.keys)
+    code = session.show(MADE, created_document(created), warnings=tuple(warnings), code=creation_exit_code(created))
+    suggest_after_creation(choice, replicas[0], created)
+    return code
 
 
-def suggest_after_creation(choice: TokenChoice, replica: Replica, made: CreatedKeys) -> None:
+def creation_exit_code(created: CreatedKeys) -> ExitCode:
+    """The exit code of a command that creates objects: partial if an HSM did not list them in time."""
+    return ExitCode.PARTIAL if created.late else ExitCode.OK
+
+
+def suggest_after_creation(choice: TokenChoice, replica: Replica, created: CreatedKeys) -> None:
     """Name the command that lists new objects, or that finds out why an HSM lacks them."""
-    if made.late:
+    if created.late:
         choice.session.suggest("sync", "check", replica.cluster_id)
     elif replica.cluster_id and not choice.name:
         choice.session.suggest("key", "list", replica.cluster_id)
@@ -161,6 +161,13 @@ def _spec(
     return spec
 
 
+def parse_purpose(text: str | None) -> Purpose | None:
+    """The value of `--for`; None if it was not given."""
+    if text:
+        return Purpose(text)
+    return None
+
+
 def parse_id(text: str | None) -> bytes:
     """Parse a CKA_ID; random if it was not given.
 
@@ -172,31 +179,38 @@ def parse_id(text: str | None) -> bytes:
     return secrets.token_bytes(8)
 
 
-def created_document(made: CreatedKeys) -> KeyMade:
+def created_document(created: CreatedKeys) -> KeyMade:
     """New objects as a document."""
     return KeyMade(
-        keys=tuple(key_row(key, fingerprint=made.fingerprint(key)) for key in made.keys),
-        made_on=made.made_on,
-        seen_on=made.seen_on,
-        missing_on=made.missing_on,
-        coverage=made.coverage,
+        keys=tuple(key_row(key, fingerprint=created.fingerprint(key)) for key in created.keys),
+        made_on=created.made_on,
+        seen_on=created.seen_on,
+        missing_on=created.missing_on,
+        coverage=created.coverage,
     )
 
 
 def created_lines(made: KeyMade, page: Page) -> list[str]:
     """New objects as text."""
-    seen = f"{Mark.REPORTED.glyph} Present on {', '.join(made.seen_on)}"
-    nowhere = (
-        [f"{Mark.BAD.glyph} Timed out waiting for the key on {', '.join(made.missing_on)}"] if made.missing_on else []
-    )
-    return [*key_table(made.keys, page), "", seen, *nowhere, *([made.coverage.line] if made.coverage else [])]
+    present = f"{Mark.REPORTED.glyph} Present on {', '.join(made.seen_on)}"
+    return [*key_table(made.keys, page), "", present, *coverage_lines(made.missing_on, made.coverage)]
+
+
+def coverage_lines(missing_on: tuple[str, ...], coverage: Coverage | None) -> list[str]:
+    """The HSMs that did not list new objects in time, and what is known about the whole cluster."""
+    lines = []
+    if missing_on:
+        lines.append(f"{Mark.BAD.glyph} Timed out waiting for the key on {', '.join(missing_on)}")
+    if coverage:
+        lines.append(coverage.line)
+    return lines
 
 
 MADE: View[KeyMade] = View(
     schema="key.generate@1",
     document=KeyMade,
     lines=created_lines,
-    names=lambda made: [shown.label for shown in made.keys],
+    names=lambda made: [row.label for row in made.keys],
     items=lambda made: made.keys,
 )
 

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import click
 
-from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.cli.parameters import Completed, Rare
@@ -19,7 +18,13 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_or_return, written_view
-from hsmctl.key.commands.generate import parse_id, suggest_after_creation
+from hsmctl.key.commands.generate import (
+    coverage_lines,
+    creation_exit_code,
+    parse_id,
+    parse_purpose,
+    suggest_after_creation,
+)
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.import_export import KeyImportExport
@@ -73,14 +78,14 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
         wanted = ImportOptions(
             label=label.encode(errors="surrogateescape"),
             key_id=parse_id(key_id),
-            purpose=Purpose(purpose) if purpose else None,
+            purpose=parse_purpose(purpose),
             attributes=parse_attributes(named),
             extractable=extractable,
             allow_duplicate=allow_duplicate,
         )
         return function(session, wanted=wanted, **typed)
 
-    purposes = [each.value for each in Purpose]
+    purposes = [purpose.value for purpose in Purpose]
     for option in (
         break_glass_option,
         click.option(
@@ -182,17 +187,19 @@ def export_key(session: Session, choice: TokenChoice, key: str, encoding: str, o
     Private and secret keys leave an HSM only wrapped: use `key wrap`, or `key copy` for another token.
     """
     name = choice.key_name(key)
-    found, data = session.connection.use(KeyImportExport).public(
+    exported, data = session.connection.use(KeyImportExport).public(
         choice.single_token(name.uri), name, encoding, seconds=choice.seconds
     )
     return session.show(
-        EXPORTED, write_or_return(uri_of(found.identity, fingerprint=name.uri.fingerprint), encoding, out, data)
+        EXPORTED, write_or_return(uri_of(exported.identity, fingerprint=name.uri.fingerprint), encoding, out, data)
     )
 
 
 def passphrase_of(file: str, passphrase_file: Path | None) -> Callable[[], Secret]:
     """The function that reads or asks for the passphrase of a file."""
-    source = Source(SourceKind.FILE, (str(passphrase_file),)) if passphrase_file else Source(SourceKind.PROMPT)
+    source = Source(SourceKind.PROMPT)
+    if passphrase_file:
+        source = Source(SourceKind.FILE, (str(passphrase_file),))
     return functools.partial(read_secret, source, lambda: ask(Prompt(PromptKind.PASSPHRASE, file)))
 
 
@@ -206,16 +213,18 @@ def show_imported(
 ) -> int:
     """Check that every HSM of the cluster lists an imported key, and show the key."""
     replicas = choice.whole_cluster()
-    seen = session.connection.use(Keys).seen((key,), replicas, seconds=choice.seconds)
-    row = key_row(key, fingerprint=seen.fingerprint(key))
-    shown = ImportedKey(
-        key=row, source=source, seen_on=seen.seen_on, missing_on=seen.missing_on, coverage=seen.coverage
+    created = session.connection.use(Keys).seen((key,), replicas, seconds=choice.seconds)
+    row = key_row(key, fingerprint=created.fingerprint(key))
+    document = ImportedKey(
+        key=row, source=source, seen_on=created.seen_on, missing_on=created.missing_on, coverage=created.coverage
     )
-    code = ExitCode.PARTIAL if seen.late else ExitCode.OK
-    asked = with_secret_defaults(wanted.attributes or {}, extractable=wanted.extractable) if wanted else {}
-    ended = session.show(view, shown, warnings=tuple(attribute_warnings(asked, [key])), code=code)
-    suggest_after_creation(choice, replicas[0], seen)
-    return ended
+    requested = {}
+    if wanted:
+        requested = with_secret_defaults(wanted.attributes or {}, extractable=wanted.extractable)
+    warnings = tuple(attribute_warnings(requested, [key]))
+    code = session.show(view, document, warnings=warnings, code=creation_exit_code(created))
+    suggest_after_creation(choice, replicas[0], created)
+    return code
 
 
 def check_change_allowed(session: Session, choice: TokenChoice, break_glass: str) -> None:
@@ -233,19 +242,14 @@ def _warn_about_copies(session: Session, imported: Imported) -> None:
         session.out.say("note: the key is now in the HSM, but any copy of the file still exposes it")
 
 
-def _imported_lines(brought: ImportedKey, page: Page) -> list[str]:
-    seen = f"{Mark.REPORTED.glyph} Present on {', '.join(brought.seen_on)}; imported: {brought.source}"
-    missing = (
-        [f"{Mark.BAD.glyph} Timed out waiting for the key on {', '.join(brought.missing_on)}"]
-        if brought.missing_on
-        else []
-    )
-    return [*key_table([brought.key], page), "", seen, *missing, *([brought.coverage.line] if brought.coverage else [])]
+def _imported_lines(imported: ImportedKey, page: Page) -> list[str]:
+    present = f"{Mark.REPORTED.glyph} Present on {', '.join(imported.seen_on)}; imported: {imported.source}"
+    return [*key_table([imported.key], page), "", present, *coverage_lines(imported.missing_on, imported.coverage)]
 
 
 def imported_view(schema: str) -> View[ImportedKey]:
     """The output of commands that import an object."""
-    return View(schema=schema, document=ImportedKey, lines=_imported_lines, names=lambda brought: [brought.key.uri])
+    return View(schema=schema, document=ImportedKey, lines=_imported_lines, names=lambda imported: [imported.key.uri])
 
 
 IMPORTED = imported_view("key.import@1")

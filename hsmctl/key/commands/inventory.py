@@ -53,19 +53,19 @@ def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
     """Count the objects on a token by type. With -o csv or cyclonedx, export every object."""
     listing = session.connection.use(Keys).list(choice.replicas(), seconds=choice.seconds)
     label = choice.label(listing.replica)
-    seen = listing.inventory
-    found = KeyInventory(
+    visible = listing.inventory
+    document = KeyInventory(
         replica=listing.replica.name,
-        user=seen.user,
-        total=seen.total,
-        keys=tuple(key_rows(sorted(seen.keys, key=lambda key: key.identity), label)),
+        user=visible.user,
+        total=visible.total,
+        keys=tuple(key_rows(sorted(visible.keys, key=lambda key: key.identity), label)),
     )
     view = replace(INVENTORY, exports={Format.CSV: _csv, Format.CYCLONEDX: lambda _: _cbom(session, listing)})
     if out is None:
-        return session.show(view, found)
+        return session.show(view, document)
     with output_stream(out, NEW_FILE) as stream, session.out.diverted(stream):
-        code = session.show(view, found)
-    session.out.say(f"{Mark.REPORTED.glyph} {out}: {_scope(found)}")
+        code = session.show(view, document)
+    session.out.say(f"{Mark.REPORTED.glyph} {out}: {_scope(document)}")
     return code
 
 
@@ -73,43 +73,48 @@ def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
 class _Kind:
     """Objects of one class and algorithm."""
 
-    shown: KeyRow
+    example: KeyRow
     count: int
-    leaving: int
+    extractable: int
 
 
 def _kinds(keys: Sequence[KeyRow]) -> list[_Kind]:
     """Objects grouped by type, the most frequent first."""
     first = {(key.object_class, key.algorithm): key for key in reversed(keys)}
     counts = Counter((key.object_class, key.algorithm) for key in keys)
-    leaving = Counter((key.object_class, key.algorithm) for key in keys if "extractable" in key.attributes)
-    return [_Kind(first[kind], count, leaving[kind]) for kind, count in counts.most_common()]
+    extractable = Counter((key.object_class, key.algorithm) for key in keys if "extractable" in key.attributes)
+    return [_Kind(first[kind], count, extractable[kind]) for kind, count in counts.most_common()]
 
 
-def _lines(found: KeyInventory, page: Page) -> Iterator[str]:
+def _lines(document: KeyInventory, page: Page) -> Iterator[str]:
     columns: tuple[Column[_Kind], ...] = (
-        Column(title="TYPE", cell=lambda kind: kind.shown.algorithm),
-        Column(title="CLASS", cell=lambda kind: kind.shown.object_class),
+        Column(title="TYPE", cell=lambda kind: kind.example.algorithm),
+        Column(title="CLASS", cell=lambda kind: kind.example.object_class),
         Column(title="OBJECTS", cell=lambda kind: f"{kind.count:,}", right=True),
-        Column(title="EXTRACTABLE", cell=lambda kind: f"{kind.leaving:,}" if kind.leaving else "", right=True),
+        Column(title="EXTRACTABLE", cell=_extractable_cell, right=True),
     )
-    yield from table(columns, _kinds(found.keys), wide=page.wide, width=page.width)
+    yield from table(columns, _kinds(document.keys), wide=page.wide, width=page.width)
     yield ""
-    yield _scope(found)
+    yield _scope(document)
 
 
-def _scope(found: KeyInventory) -> str:
-    return (
-        f"{counted_of(len(found.keys), found.total, 'object')} visible to {user_names([found.user])} on {found.replica}"
-    )
+def _extractable_cell(kind: _Kind) -> str:
+    if kind.extractable:
+        return f"{kind.extractable:,}"
+    return ""
 
 
-def _csv(found: KeyInventory) -> str:
+def _scope(document: KeyInventory) -> str:
+    objects = counted_of(len(document.keys), document.total, "object")
+    return f"{objects} visible to {user_names([document.user])} on {document.replica}"
+
+
+def _csv(document: KeyInventory) -> str:
     rows = []
-    for shown in found.keys:
-        print_ = shown.fingerprint.hex() if shown.fingerprint else ""
-        cells = shown.label, shown.object_class, shown.algorithm, shown.key_id.hex(), " ".join(shown.attributes), print_
-        rows.append((*cells, shown.uri))
+    for key in document.keys:
+        fingerprint = (key.fingerprint or b"").hex()
+        attributes = " ".join(key.attributes)
+        rows.append((key.label, key.object_class, key.algorithm, key.key_id.hex(), attributes, fingerprint, key.uri))
     return csv_text([_CSV, *rows])
 
 
@@ -125,8 +130,8 @@ INVENTORY: View[KeyInventory] = View(
     schema="key.inventory@1",
     document=KeyInventory,
     lines=_lines,
-    names=lambda found: [key.uri for key in found.keys],
-    items=lambda found: found.keys,
+    names=lambda document: [key.uri for key in document.keys],
+    items=lambda document: document.keys,
     nothing="no objects",
 )
 

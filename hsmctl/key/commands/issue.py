@@ -50,7 +50,7 @@ class CertificateWritten:
 @click.option(
     "--for",
     "purpose",
-    type=click.Choice([each.value for each in CertificateProfile]),
+    type=click.Choice([profile.value for profile in CertificateProfile]),
     default="server",
     show_default=True,
     help="Certificate profile: TLS server, TLS client, or certificate authority (CA).",
@@ -113,20 +113,23 @@ def issue_certificate(
         profile=profile, days=days, subject=subject, hosts=hosts, path_length=path_length, hash=digest or ""
     )
     request = read_all(csr, "request", choice.seconds)
-    ca_file = read_all(ca_cert, "certificate", choice.seconds) if ca_cert else b""
-    if ca_cert and not ca_file:
-        raise UsageError(ca_cert, "the file is empty", "give the CA's certificate")
+    ca_file = b""
+    if ca_cert:
+        ca_file = read_all(ca_cert, "certificate", choice.seconds)
+        if not ca_file:
+            raise UsageError(ca_cert, "the file is empty", "give the CA's certificate")
     issued = session.connection.use(CertificateIssuer).issue(
         choice.single_token(name.uri), name, request, order, ca_file=ca_file, seconds=choice.seconds
     )
-    done = write_or_return(key, "certificate", out, issued.chain if chain else issued.pem)
-    shown = CertificateWritten(
+    pem = issued.chain if chain else issued.pem
+    written = write_or_return(key, "certificate", out, pem)
+    document = CertificateWritten(
         key=key,
         profile=profile,
         certificate=issued.facts,
         names=issued.names,
-        written_to=done.written_to,
-        text=done.text,
+        written_to=written.written_to,
+        text=written.text,
     )
     warnings = list(issued.warnings)
     if chain and issued.missing_issuer:
@@ -134,19 +137,26 @@ def issue_certificate(
             f"the chain does not include the issuer {issued.missing_issuer}; unless it is a root that clients "
             "trust, add it to the --ca-cert file"
         )
-    return session.show(ISSUED, shown, warnings=tuple(warnings))
+    return session.show(ISSUED, document, warnings=tuple(warnings))
 
 
-def _lines(done: CertificateWritten, _: Page) -> list[str]:
-    if done.text is not None:
-        return done.text.splitlines()
-    facts = done.certificate
-    fields = {"subject": facts.subject, "names": ", ".join(done.names), "issuer": facts.issuer, "serial": facts.serial}
-    title = f"{Mark.REPORTED.glyph} {done.written_to}: {done.profile} certificate, valid until {facts.not_after[:10]}"
+def _lines(written: CertificateWritten, _: Page) -> list[str]:
+    if written.text is not None:
+        return written.text.splitlines()
+    facts = written.certificate
+    fields = {
+        "subject": facts.subject,
+        "names": ", ".join(written.names),
+        "issuer": facts.issuer,
+        "serial": facts.serial,
+    }
+    title = (
+        f"{Mark.REPORTED.glyph} {written.written_to}: {written.profile} certificate, valid until {facts.not_after[:10]}"
+    )
     return [title, *details([(name, text(value.encode())) for name, value in fields.items() if value])]
 
 
 ISSUED: View[CertificateWritten] = View(
-    schema="key.issue@1", document=CertificateWritten, lines=_lines, names=lambda done: [done.certificate.serial]
+    schema="key.issue@1", document=CertificateWritten, lines=_lines, names=lambda written: [written.certificate.serial]
 )
 verbs = (issue_certificate,)

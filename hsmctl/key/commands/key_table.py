@@ -65,12 +65,20 @@ class KeySharing:
     @property
     def cells(self) -> Mapping[str, str]:
         """Its texts by `SHARING_TITLES`."""
-        users = (user + " (on some HSMs)" * (user in self.shared_on_some_hsms) for user in self.shared_with)
-        use, manage = ("unknown" if each is None else each for each in (self.use_quorum, self.manage_quorum))
-        quorum = f"use {use}, manage {manage}" if use or manage else "none"
-        return dict(
-            zip(SHARING_TITLES, (self.reference, self.owner, ", ".join(users) or "nobody", quorum), strict=True)
-        )
+        shared_with = ", ".join(map(self._user_text, self.shared_with)) or "nobody"
+        return dict(zip(SHARING_TITLES, (self.reference, self.owner, shared_with, self._quorum_text()), strict=True))
+
+    def _user_text(self, user: str) -> str:
+        if user in self.shared_on_some_hsms:
+            return f"{user} (on some HSMs)"
+        return user
+
+    def _quorum_text(self) -> str:
+        if self.use_quorum == 0 and self.manage_quorum == 0:
+            return "none"
+        use = "unknown" if self.use_quorum is None else self.use_quorum
+        manage = "unknown" if self.manage_quorum is None else self.manage_quorum
+        return f"use {use}, manage {manage}"
 
 
 SHARING_TITLES = ("reference", "owner", "shared with", "quorum")
@@ -78,8 +86,10 @@ SHARING_TITLES = ("reference", "owner", "shared with", "quorum")
 
 def key_rows(keys: Sequence[Key], token: str = "") -> list[KeyRow]:
     """The rows of a token's keys; each URI matches no other key of them."""
-    marks = fingerprints_for_uris(keys)
-    return [key_row(key, token, marks.get((key.identity, key.material), "") if marks else "") for key in keys]
+    fingerprints = fingerprints_for_uris(keys)
+    if not fingerprints:  # the usual case, which saves a lookup for each of thousands of keys
+        return [key_row(key, token) for key in keys]
+    return [key_row(key, token, fingerprints.get((key.identity, key.material), "")) for key in keys]
 
 
 def key_row(key: Key, token: str = "", fingerprint: str = "") -> KeyRow:
@@ -105,10 +115,10 @@ def _sorted(attributes: frozenset[str]) -> tuple[str, ...]:
     return tuple(sorted(attributes))
 
 
-def filter_cells(shown: KeyRow) -> tuple[str, ...]:
+def filter_cells(row: KeyRow) -> tuple[str, ...]:
     """The values that a filter searches, in the order of `COLUMNS`."""
-    names = shown.label, shown.algorithm, shown.object_class, shown.key_id.hex()
-    return (*names, fingerprint(shown), " ".join(shown.attributes))
+    names = row.label, row.algorithm, row.object_class, row.key_id.hex()
+    return (*names, fingerprint(row), " ".join(row.attributes))
 
 
 COLUMNS = ("label", "type", "class", "id", "fingerprint", "attributes")
@@ -119,25 +129,26 @@ RANDOM_COLUMNS = (COLUMNS.index("id"), COLUMNS.index("fingerprint"))
 
 def key_table(keys: Sequence[KeyRow], page: Page, sharing: Mapping[str, KeySharing] | None = None) -> list[str]:
     """The rows as a table; `sharing`, by URI, adds its columns."""
-    cells = {uri: each.cells for uri, each in (sharing or {}).items()}
+    cells = {uri: key_sharing.cells for uri, key_sharing in (sharing or {}).items()}
 
     def reported(title: str) -> Column[KeyRow]:
-        return Column(title=title.upper(), cell=lambda shown: cells.get(shown.uri, {}).get(title, "–"))
+        return Column(title=title.upper(), cell=lambda row: cells.get(row.uri, {}).get(title, "–"))
 
+    sharing_titles = SHARING_TITLES if cells else ()
     columns: tuple[Column[KeyRow], ...] = (
-        Column(title="LABEL", cell=lambda shown: brief(shown.label) or "–", shrinks=True),
-        Column(title="TYPE", cell=lambda shown: shown.algorithm or "–"),
-        Column(title="CLASS", cell=lambda shown: shown.object_class),
-        Column(title="ID", cell=lambda shown: shown.key_id.hex() or "–", shrinks=True),
-        *map(reported, SHARING_TITLES if cells else ()),
+        Column(title="LABEL", cell=lambda row: brief(row.label) or "–", shrinks=True),
+        Column(title="TYPE", cell=lambda row: row.algorithm or "–"),
+        Column(title="CLASS", cell=lambda row: row.object_class),
+        Column(title="ID", cell=lambda row: row.key_id.hex() or "–", shrinks=True),
+        *map(reported, sharing_titles),
         Column(title="FINGERPRINT", cell=fingerprint, wide=True),
-        Column(title="ATTRIBUTES", cell=lambda shown: " ".join(shown.attributes), wide=True),
+        Column(title="ATTRIBUTES", cell=lambda row: " ".join(row.attributes), wide=True),
     )
     return table(columns, keys, wide=page.wide, width=page.width)
 
 
-def fingerprint(shown: KeyRow) -> str:
+def fingerprint(row: KeyRow) -> str:
     """The fingerprint's kind and value, or a dash."""
-    if shown.fingerprint:
-        return f"{shown.fingerprint_kind} {shown.fingerprint.hex()}"
+    if row.fingerprint:
+        return f"{row.fingerprint_kind} {row.fingerprint.hex()}"
     return "–"

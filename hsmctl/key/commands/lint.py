@@ -108,45 +108,57 @@ def lint_document(listing: Listing, verdict: LintResult, on: str) -> KeyLint:
         user=listing.inventory.user,
         keys=len(listing.inventory.keys),
         total=listing.inventory.total,
-        findings=tuple(_lint_row(each, on) for each in verdict.findings),
-        unjudged=tuple(_unjudged_row(each, uri) for each in verdict.unjudged),
+        findings=tuple(_lint_row(finding, on) for finding in verdict.findings),
+        unjudged=tuple(_unjudged_row(unjudged, uri) for unjudged in verdict.unjudged),
         rules=tuple(map(_rule_row, verdict.rules)),
     )
 
 
 def _lint_row(finding: Violation, on: str) -> LintRow:
-    shown = key_row(finding.key, fingerprint=finding.fingerprint)
+    row = key_row(finding.key, fingerprint=finding.fingerprint)
     rule = finding.rule
+    fix = finding.fix
+    if on:
+        fix = re.sub(r"hsmctl key \w+", lambda command: f"{command[0]} --on {shell_word(on)}", fix)
     return LintRow(
         rule=rule.rule_id,
         severity=rule.severity,
-        key=shown.uri,
-        label=shown.label,
+        key=row.uri,
+        label=row.label,
         saw=finding.saw,
         why=rule.why,
         rule_says=rule.says,
-        fix=re.sub(r"hsmctl key \w+", lambda command: command[0] + f" --on {shell_word(on)}" * bool(on), finding.fix),
+        fix=fix,
         basis=rule.basis,
     )
 
 
-def _unjudged_row(each: Unjudged, uri: Callable[[Key], str]) -> UnjudgedRow:
+def _unjudged_row(unjudged: Unjudged, uri: Callable[[Key], str]) -> UnjudgedRow:
     return UnjudgedRow(
-        rule=each.rule.rule_id,
-        keys=len(each.keys),
-        why=each.doubt.why,
-        next_step=each.doubt.fix,
-        examples=tuple(uri(key) for key in each.keys[:_EXAMPLES]),
+        rule=unjudged.rule.rule_id,
+        keys=len(unjudged.keys),
+        why=unjudged.doubt.why,
+        next_step=unjudged.doubt.fix,
+        examples=tuple(uri(key) for key in unjudged.keys[:_EXAMPLES]),
     )
 
 
+def _outcome(judged: RuleResult) -> str:
+    if judged.beyond:
+        return "not-applicable"
+    if judged.broken:
+        return "broken"
+    if judged.unjudged:
+        return "unjudged"
+    return "kept"
+
+
 def _rule_row(judged: RuleResult) -> RuleRow:
-    kept = "unjudged" if judged.unjudged else "kept"
     return RuleRow(
         rule=judged.rule.rule_id,
         severity=judged.rule.severity,
         says=judged.rule.says,
-        outcome="not-applicable" if judged.beyond else "broken" if judged.broken else kept,
+        outcome=_outcome(judged),
         keys=judged.keys,
         findings=judged.broken,
         unjudged=judged.unjudged,
@@ -154,99 +166,128 @@ def _rule_row(judged: RuleResult) -> RuleRow:
     )
 
 
-def _lint_lines(found: KeyLint, page: Page) -> Iterator[str]:
-    for rule in found.rules:
-        broken = [shown for shown in found.findings if shown.rule == rule.rule]
+def _lint_lines(document: KeyLint, page: Page) -> Iterator[str]:
+    for rule in document.rules:
+        broken = [row for row in document.findings if row.rule == rule.rule]
         if broken:
             yield from _violation_lines(rule, broken, page)
             yield ""
-    for each in found.unjudged:
-        says = f"{each.rule} could not be checked for {counted(each.keys, 'key')}: {each.why}"
+    for unjudged in document.unjudged:
+        says = f"{unjudged.rule} could not be checked for {counted(unjudged.keys, 'key')}: {unjudged.why}"
         yield from wrapped(Mark.UNPROVEN.glyph, says.split(), page.width, 2)
-        yield from _step_lines(each.next_step)
+        yield from _step_lines(unjudged.next_step)
         yield ""
-    kept = [rule.rule for rule in found.rules if rule.outcome == "kept"]
-    if kept:
-        yield f"{Mark.REPORTED.glyph} passed: {', '.join(kept)}"
-    for rule in found.rules:
+    passed = [rule.rule for rule in document.rules if rule.outcome == "kept"]
+    if passed:
+        yield f"{Mark.REPORTED.glyph} passed: {', '.join(passed)}"
+    for rule in document.rules:
         if rule.why_not:
             yield from wrapped("–", f"{rule.rule} does not apply: {rule.why_not}".split(), page.width, 2)
-    yield from wrapped(_mark(found).glyph, _summary(found).split(), page.width, 2)
+    yield from wrapped(_mark(document).glyph, _summary(document).split(), page.width, 2)
 
 
 def _violation_lines(rule: RuleRow, broken: Sequence[LintRow], page: Page) -> Iterator[str]:
     """One rule with the keys that violate it, grouped by violation."""
     yield f"{_MARKS[Severity(rule.severity)].glyph} {rule.rule} {rule.severity}: {rule.says}"
-    alike: dict[str, list[LintRow]] = defaultdict(list)
-    for shown in broken:
-        alike[shown.saw].append(shown)
-    for saw, rows in alike.items():
-        names = [shown.label or shown.key for shown in rows]
-        names = names if page.wide else [*map(brief, names)]
-        few = names if page.wide else names[:_NAMED]
-        more = [f"and {len(names) - len(few):,} more (-o wide)"] if len(names) > len(few) else []
-        says = [names[0], *saw.split()] if len(names) == 1 else [f"{len(names):,} keys, each {saw}:", *few, *more]
-        yield from wrapped(" ", says, page.width, 2)
+    rows_by_violation: dict[str, list[LintRow]] = defaultdict(list)
+    for row in broken:
+        rows_by_violation[row.saw].append(row)
+    for saw, rows in rows_by_violation.items():
+        yield from wrapped(" ", _violation_words(saw, rows, page), page.width, 2)
     yield from wrapped("  why", f"{broken[0].why} ({broken[0].basis})".split(), page.width, 8)
-    for step in dict.fromkeys(_shared_step(rule, rows) for rows in alike.values()):
+    for step in dict.fromkeys(_shared_step(rule, rows) for rows in rows_by_violation.values()):
         yield from _step_lines(step)
+
+
+def _violation_words(violation: str, rows: Sequence[LintRow], page: Page) -> list[str]:
+    """The keys with one violation, as words between which a line may break."""
+    names = [row.label or row.key for row in rows]
+    if not page.wide:
+        names = [brief(name) for name in names[:_NAMED]]
+    if len(rows) == 1:
+        return [names[0], *violation.split()]
+    words = [f"{len(rows):,} keys, each {violation}:", *names]
+    if len(rows) > len(names):
+        words.append(f"and {len(rows) - len(names):,} more (-o wide)")
+    return words
 
 
 def _step_lines(steps: str) -> Iterator[str]:
     """Each step on its own line, not wrapped, so that it can be copied."""
-    for number, step in enumerate(steps.split("; ")):
-        yield f"{'        ' if number else '  next  '}{step}"
+    first, *later = steps.split("; ")
+    yield f"  next  {first}"
+    for step in later:
+        yield f"        {step}"
 
 
 def _shared_step(rule: RuleRow, rows: Sequence[LintRow]) -> str:
     """The next step that these keys share, or the rule's own with KEY as a placeholder."""
-    steps = {shown.fix for shown in rows}
+    steps = {row.fix for row in rows}
     if len(steps) == 1:
         return steps.pop()
     return RULES[rule.rule].fix
 
 
-def _mark(found: KeyLint) -> Mark:
-    worst = next((_MARKS[Severity(shown.severity)] for shown in found.findings), None)
-    return worst or (Mark.UNPROVEN if found.unjudged else Mark.REPORTED)
+def _mark(document: KeyLint) -> Mark:
+    if document.findings:
+        return _MARKS[Severity(document.findings[0].severity)]  # the most severe is first
+    if document.unjudged:
+        return Mark.UNPROVEN
+    return Mark.REPORTED
 
 
-def _summary(found: KeyLint) -> str:
+def _severity_counts(document: KeyLint) -> dict[str, int]:
+    return {str(severity): sum(row.severity == severity for row in document.findings) for severity in Severity}
+
+
+def _summary(document: KeyLint) -> str:
     """A summary in one line."""
-    counts = {each: sum(shown.severity == each for shown in found.findings) for each in Severity}
-    bad = ", ".join(f"{count:,} {each}" for each, count in counts.items() if count)
-    rules = ", ".join(dict.fromkeys(shown.rule for shown in found.findings))
-    open_ = ", ".join(dict.fromkeys(each.rule for each in found.unjudged))
-    scope = f"{counted_of(found.keys, found.total, 'object')} as {user_names([found.user])} on {found.replica}"
-    what = f"{counted(len(found.findings), 'finding')} ({bad}; {rules})" if found.findings else "No findings"
-    return f"{what}. Checked {scope}{f'; incomplete: {open_}' if open_ else ''}"
+    summary = "No findings"
+    if document.findings:
+        severities = ", ".join(
+            f"{count:,} {severity}" for severity, count in _severity_counts(document).items() if count
+        )
+        rules = ", ".join(dict.fromkeys(row.rule for row in document.findings))
+        summary = f"{counted(len(document.findings), 'finding')} ({severities}; {rules})"
+    scope = (
+        f"{counted_of(document.keys, document.total, 'object')} as {user_names([document.user])} on {document.replica}"
+    )
+    summary += f". Checked {scope}"
+    if incomplete := ", ".join(dict.fromkeys(row.rule for row in document.unjudged)):
+        summary += f"; incomplete: {incomplete}"
+    return summary
 
 
-def _lint_check(found: KeyLint) -> Check:
+def _lint_check(document: KeyLint) -> Check:
     """All findings and unjudged rules. The level is UNKNOWN if a rule is unjudged and no finding is medium or high."""
     cases = [
-        Case(labels={"rule": each.rule, "key": each.key}, level=_LEVELS[Severity(each.severity)], says=each.saw)
-        for each in found.findings
+        Case(
+            labels={"rule": finding.rule, "key": finding.key},
+            level=_LEVELS[Severity(finding.severity)],
+            says=finding.saw,
+        )
+        for finding in document.findings
     ]
     doubts: dict[str, list[UnjudgedRow]] = defaultdict(list)
-    for each in found.unjudged:
-        doubts[each.rule].append(each)
+    for unjudged in document.unjudged:
+        doubts[unjudged.rule].append(unjudged)
     for rule, rows in doubts.items():
-        says = "\n".join(f"{counted(each.keys, 'key')} could not be checked: {each.why}" for each in rows)
+        says = "\n".join(f"{counted(unjudged.keys, 'key')} could not be checked: {unjudged.why}" for unjudged in rows)
         cases.append(Case(labels={"rule": rule, "key": ""}, level=Level.UNKNOWN, says=says))
-    worst = max((case.level for case in cases if case.level is not Level.UNKNOWN), default=Level.OK)
-    unknown = worst is Level.OK and bool(doubts)
-    figures = {str(each): sum(shown.severity == each for shown in found.findings) for each in Severity}
-    figures["unjudged"] = sum(each.keys for each in found.unjudged)
-    return Check(level=Level.UNKNOWN if unknown else worst, says=_summary(found), figures=figures, cases=cases)
+    level = max((case.level for case in cases if case.level is not Level.UNKNOWN), default=Level.OK)
+    if level is Level.OK and doubts:
+        level = Level.UNKNOWN
+    figures = _severity_counts(document)
+    figures["unjudged"] = sum(unjudged.keys for unjudged in document.unjudged)
+    return Check(level=level, says=_summary(document), figures=figures, cases=cases)
 
 
 LINT: View[KeyLint] = View(
     schema="key.lint@1",
     document=KeyLint,
     lines=_lint_lines,
-    names=lambda found: [shown.key for shown in found.findings],
-    items=lambda found: (*found.findings, *found.unjudged),
+    names=lambda document: [row.key for row in document.findings],
+    items=lambda document: (*document.findings, *document.unjudged),
     check=_lint_check,
 )
 
@@ -316,15 +357,22 @@ def lint_keys(
     listing = session.connection.use(Keys).list(replicas, seconds=choice.seconds)
     with ended_after(choice.seconds):
         verdict = session.connection.use(KeyLinter).judge(listing, replicas, wanted)
-    high = any(finding.rule.severity is Severity.HIGH for finding in verdict.findings)
-    open_ = ExitCode.PARTIAL if verdict.unjudged else ExitCode.OK
     context = session.connection.context
-    several = len(context.tokens) + (context.kind is ContextKind.LAB) > 1 and not listing.replica.cluster_id
-    return session.show(
-        LINT,
-        lint_document(listing, verdict, listing.replica.name if several else ""),
-        code=ExitCode.NO if high else open_,
-    )
+    token_count = len(context.tokens)
+    if context.kind is ContextKind.LAB:
+        token_count += 1
+    on = ""
+    if token_count > 1 and not listing.replica.cluster_id:
+        on = listing.replica.name
+    return session.show(LINT, lint_document(listing, verdict, on), code=_exit_code(verdict))
+
+
+def _exit_code(verdict: LintResult) -> ExitCode:
+    if any(finding.rule.severity is Severity.HIGH for finding in verdict.findings):
+        return ExitCode.NO
+    if verdict.unjudged:
+        return ExitCode.PARTIAL
+    return ExitCode.OK
 
 
 verbs = (lint_keys,)

@@ -119,8 +119,11 @@ def list_keys(
     For the details of one key use `key show`, for totals by type `key inventory`.
     """
     choice = TokenChoice(session=session, cluster=cluster, name=on, time_limit=deadline)
-    found = _list(choice, terms, sort, limit, sharing=sharing)
-    return session.show(replace(LIST, nothing=_no_match(found, terms)) if found.seen else LIST, found)
+    document = _list(choice, terms, sort, limit, sharing=sharing)
+    view = LIST
+    if document.seen:
+        view = replace(LIST, nothing=_no_match(document, terms))
+    return session.show(view, document)
 
 
 @verb("find", "hsmctl key find 'pin-*'", "hsmctl key find type:rsa attributes:extractable -o name", rare=True)
@@ -131,8 +134,9 @@ def find_keys(session: Session, choice: TokenChoice, terms: tuple[str, ...]) -> 
 
     `key list --filter` also searches, and can sort and limit the result.
     """
-    found = _list(choice, " ".join(terms), "label", None, sharing=False)
-    return session.show(FOUND, found, code=ExitCode.OK if found.keys else ExitCode.NO)
+    document = _list(choice, " ".join(terms), "label", None, sharing=False)
+    code = ExitCode.OK if document.keys else ExitCode.NO
+    return session.show(FOUND, document, code=code)
 
 
 @verb(
@@ -149,22 +153,20 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
     name = choice.key_name(key)
 
     def look(replica: Replica, token: Token) -> tuple[Replica, Key, KeyShown]:
-        found = _key_or_pair(token, name, replica.name)
-        row = key_row(found, choice.label(replica), name.uri.fingerprint)
-        shown = KeyShown(replica=replica.name, key=row, values=token.objects.values(found))
-        if found.identity.object_class in (ObjectClass.PRIVATE, ObjectClass.PUBLIC):
-            shown = _with_other_half(shown, found, token.inventory().keys)
-        return replica, found, shown
+        matched = _key_or_pair(token, name, replica.name)
+        row = key_row(matched, choice.label(replica), name.uri.fingerprint)
+        shown = KeyShown(replica=replica.name, key=row, values=token.objects.values(matched))
+        if matched.identity.object_class in (ObjectClass.PRIVATE, ObjectClass.PUBLIC):
+            shown = _with_other_half(shown, matched, token.inventory().keys)
+        return replica, matched, shown
 
-    replica, found, shown = session.connection.token_opener.look(choice.replicas(name.uri), choice.seconds, look)
-    if replica.cluster_id and found.key_type:
-        sharing, why = _sharing(choice, replica, [found], [shown.key])
-        own = (sharing or {}).get(shown.key.uri)
-        shown = replace(
-            shown,
-            sharing=own,
-            sharing_unknown=None if own else why or "cloudhsm-cli lists no key or several keys that match it",
-        )
+    replica, matched, shown = session.connection.token_opener.look(choice.replicas(name.uri), choice.seconds, look)
+    if replica.cluster_id and matched.key_type:
+        sharing, why = _sharing(choice, replica, [matched], [shown.key])
+        if sharing and shown.key.uri in sharing:
+            shown = replace(shown, sharing=sharing[shown.key.uri])
+        else:
+            shown = replace(shown, sharing_unknown=why or "cloudhsm-cli lists no key or several keys that match it")
     return session.show(SHOWN, shown)
 
 
@@ -200,8 +202,10 @@ def _sharing(
     return {row.uri: KeySharing.of(report) for row, report in zip(rows, reports, strict=True) if report}, None
 
 
-def _no_match(found: KeyList, terms: str) -> str:
-    return f"none of the {counted(found.seen, 'object')} on {found.replica} matches the filter {shell_word(terms)}"
+def _no_match(document: KeyList, terms: str) -> str:
+    return (
+        f"none of the {counted(document.seen, 'object')} on {document.replica} matches the filter {shell_word(terms)}"
+    )
 
 
 def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, sharing: bool) -> KeyList:
@@ -213,33 +217,42 @@ def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, shar
     inventory = listing.inventory
     keys = sorted(inventory.keys, key=_SORTS[sort])
     rows = key_rows(keys, label)
-    kept = [each for each in rows if wanted.keeps(searchable(filter_cells(each)))] if wanted else rows
-    known = None
+    matching = rows
+    if wanted:
+        matching = [row for row in rows if wanted.keeps(searchable(filter_cells(row)))]
+    matching = matching[:limit]
+    wants_sharing = sharing or choice.session.out.format is Format.WIDE
+    sharing_by_uri = None
     why = None
-    if kept and listing.replica.cluster_id and (sharing or choice.session.out.format is Format.WIDE):
-        known, why = _sharing(choice, listing.replica, keys, rows)
-        known = known and {row.uri: known[row.uri] for row in kept[:limit] if row.uri in known}
+    if matching and listing.replica.cluster_id and wants_sharing:
+        sharing_by_uri, why = _sharing(choice, listing.replica, keys, rows)
+    if sharing_by_uri:
+        sharing_by_uri = {row.uri: sharing_by_uri[row.uri] for row in matching if row.uri in sharing_by_uri}
     return KeyList(
         replica=listing.replica.name,
         user=inventory.user,
         taken_at=inventory.taken_at,
         total=inventory.total,
-        keys=tuple(kept[:limit]),
+        keys=tuple(matching),
         seen=len(rows),
-        sharing=known,
+        sharing=sharing_by_uri,
         sharing_unknown=why,
     )
 
 
-def _list_lines(found: KeyList, page: Page) -> list[str]:
-    scope = f"{counted_of(found.seen, found.total, 'object')} visible to {user_names([found.user])} on {found.replica}"
-    shown = f"; {len(found.keys):,} shown" if len(found.keys) < found.seen else ""
-    unknown = [f"Owners, sharing and quorum values are unknown: {found.sharing_unknown}"] * bool(found.sharing_unknown)
-    return [*key_table(found.keys, page, found.sharing), "", scope + shown, *unknown]
+def _list_lines(document: KeyList, page: Page) -> list[str]:
+    objects = counted_of(document.seen, document.total, "object")
+    scope = f"{objects} visible to {user_names([document.user])} on {document.replica}"
+    if len(document.keys) < document.seen:
+        scope += f"; {len(document.keys):,} shown"
+    lines = [*key_table(document.keys, page, document.sharing), "", scope]
+    if document.sharing_unknown:
+        lines.append(f"Owners, sharing and quorum values are unknown: {document.sharing_unknown}")
+    return lines
 
 
-def _shown_lines(found: KeyShown, page: Page) -> list[str]:
-    key = found.key
+def _shown_lines(document: KeyShown, page: Page) -> list[str]:
+    key = document.key
     pairs = [
         ("label", key.label),
         ("type", key.algorithm),
@@ -248,13 +261,18 @@ def _shown_lines(found: KeyShown, page: Page) -> list[str]:
         ("fingerprint", fingerprint(key)),
         ("attributes", " ".join(key.attributes)),
         ("uri", key.uri),
-        *([("paired with", f"{found.other_half} (matched by {found.joined_by})")] if found.other_half else ()),
-        *(found.sharing.cells.items() if found.sharing else ()),
-        *([("owner, sharing", f"unknown: {found.sharing_unknown}")] if found.sharing_unknown else ()),
-        ("read from", found.replica),
     ]
+    if document.other_half:
+        pairs.append(("paired with", f"{document.other_half} (matched by {document.joined_by})"))
+    if document.sharing:
+        pairs += document.sharing.cells.items()
+    if document.sharing_unknown:
+        pairs.append(("owner, sharing", f"unknown: {document.sharing_unknown}"))
+    pairs.append(("read from", document.replica))
     width = None if page.wide else 64
-    return details([*pairs, *((name.replace("_", " "), _short(value, width)) for name, value in found.values.items())])
+    return details(
+        [*pairs, *((name.replace("_", " "), _short(value, width)) for name, value in document.values.items())]
+    )
 
 
 def _short(value: bytes, width: int | None) -> str:
@@ -264,31 +282,31 @@ def _short(value: bytes, width: int | None) -> str:
 
 
 def _names(keys: Sequence[KeyRow]) -> list[str]:
-    return [shown.label for shown in keys]
+    return [row.label for row in keys]
 
 
 LIST: View[KeyList] = View(
     schema="key.list@1",
     document=KeyList,
     lines=_list_lines,
-    names=lambda found: _names(found.keys),
-    items=lambda found: found.keys,
+    names=lambda document: _names(document.keys),
+    items=lambda document: document.keys,
     nothing="no keys are visible to this user",
 )
 FOUND: View[KeyList] = View(
     schema="key.find@1",
     document=KeyList,
     lines=_list_lines,
-    names=lambda found: _names(found.keys),
-    items=lambda found: found.keys,
+    names=lambda document: _names(document.keys),
+    items=lambda document: document.keys,
     nothing="no matching keys",
 )
 SHOWN: View[KeyShown] = View(
     schema="key.show@1",
     document=KeyShown,
     lines=_shown_lines,
-    names=lambda found: [found.key.uri],
-    items=lambda found: [found.key],
+    names=lambda document: [document.key.uri],
+    items=lambda document: [document.key],
 )
 
 verbs = (list_keys, find_keys, show_key)

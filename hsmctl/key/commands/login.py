@@ -46,8 +46,11 @@ def reset(session: Session, user: str | None) -> int:
     """
     cleared = _rows(session.without_context.use(RefusedLogins).reset(user))
     code = session.show_local(RESET, cleared)
-    for realm in dict.fromkeys(row.realm for row in cleared):
-        session.suggest(*(("user", "list", realm) if is_id(realm) else ("key", "list", "--on", realm)))
+    for cluster_or_token in dict.fromkeys(row.realm for row in cleared):
+        if is_id(cluster_or_token):
+            session.suggest("user", "list", cluster_or_token)
+        else:
+            session.suggest("key", "list", "--on", cluster_or_token)
     return code
 
 
@@ -57,8 +60,8 @@ noun = Noun("login", "Show and clear hsmctl's failed-login guard.", status, rese
 def _rows(logins: Sequence[RefusedLogin]) -> tuple[LoginRow, ...]:
     """The refused logins, without anything derived from a PIN."""
     return tuple(
-        LoginRow(user=each.user, realm=each.cluster_or_token, refused_by=each.replica, refused_at=each.at)
-        for each in logins
+        LoginRow(user=login.user, realm=login.cluster_or_token, refused_by=login.replica, refused_at=login.at)
+        for login in logins
     )
 
 

@@ -64,8 +64,8 @@ def _signing_options(function: Callable[..., int]) -> Callable[..., int]:
 
     @functools.wraps(function)
     def call(session: Session, *, mgf: str | None, **typed: Any) -> int:  # noqa: ANN401 - click's values
-        own = {name: typed.pop(name) for name in ("algorithm", "digest", "prehashed", "der", "salt")}
-        return function(session, options=SignatureOptions(mgf=mgf or "", **own), **typed)
+        settings = {name: typed.pop(name) for name in ("algorithm", "digest", "prehashed", "der", "salt")}
+        return function(session, options=SignatureOptions(mgf=mgf or "", **settings), **typed)
 
     for option in (
         mgf_option,
@@ -159,44 +159,46 @@ def verify_file(
         replicas, name, read_parts(file, seconds), raw, options, seconds=seconds
     )
     checked = SignatureChecked(key=key, fits=why is None, why=why)
-    return session.show(CHECKED, checked, code=ExitCode.OK if checked.fits else ExitCode.NO)
+    code = ExitCode.OK if checked.fits else ExitCode.NO
+    return session.show(CHECKED, checked, code=code)
 
 
 def _sign(
     session: Session, choice: TokenChoice, key: str, file: str, out: Path | None, options: SignatureOptions
 ) -> int:
-
     name = choice.key_name(key)
     replicas = choice.single_token(name.uri)
     seconds = time_for(file, choice.seconds)
-    made = session.connection.use(KeySignatures).sign(
+    signed = session.connection.use(KeySignatures).sign(
         replicas, name, read_parts(file, seconds), options, seconds=seconds
     )
     if out is not None:
-        write_output(out, NEW_FILE, made.signature)
+        write_output(out, NEW_FILE, signed.signature)
     document = SignatureMade(
-        key=uri_of(made.key.identity, fingerprint=name.uri.fingerprint),
-        replica=made.replica,
-        algorithm=made.algorithm,
-        hash=made.hash,
-        signature=made.signature,
+        key=uri_of(signed.key.identity, fingerprint=name.uri.fingerprint),
+        replica=signed.replica,
+        algorithm=signed.algorithm,
+        hash=signed.hash,
+        signature=signed.signature,
         encoding="der" if options.der else "raw",
         written_to=str(out) if out else None,
     )
     return session.show(SIGNED, document)
 
 
-def _signed_lines(made: SignatureMade, _: Page) -> Iterator[str]:
-    how = f"{made.algorithm} {made.hash}".strip()
-    if made.written_to:
-        yield f"{Mark.REPORTED.glyph} {how} by {clipped(made.key)} on {made.replica}: {made.written_to}"
+def _signed_lines(signed: SignatureMade, _: Page) -> Iterator[str]:
+    method = f"{signed.algorithm} {signed.hash}".strip()
+    if signed.written_to:
+        yield f"{Mark.REPORTED.glyph} {method} by {clipped(signed.key)} on {signed.replica}: {signed.written_to}"
     else:
-        yield base64.b64encode(made.signature).decode()
+        yield base64.b64encode(signed.signature).decode()
 
 
 def _checked_lines(checked: SignatureChecked, _: Page) -> Iterator[str]:
-    mark, says = (Mark.PROVED, "the signature is valid") if checked.fits else (Mark.BAD, "the signature is not valid")
-    yield f"{mark.glyph} {says}: {clipped(checked.key)}"
+    if checked.fits:
+        yield f"{Mark.PROVED.glyph} the signature is valid: {clipped(checked.key)}"
+    else:
+        yield f"{Mark.BAD.glyph} the signature is not valid: {clipped(checked.key)}"
     if checked.why:
         yield f"  {checked.why}"
 
@@ -205,7 +207,7 @@ SIGNED: View[SignatureMade] = View(
     schema="key.sign@1",
     document=SignatureMade,
     lines=_signed_lines,
-    names=lambda made: [made.signature.hex()],
+    names=lambda signed: [signed.signature.hex()],
 )
 CHECKED: View[SignatureChecked] = View(
     schema="key.verify@1", document=SignatureChecked, lines=_checked_lines, names=lambda checked: [checked.key]

@@ -89,9 +89,10 @@ def list_tokens(session: Session, choice: TokenChoice) -> int:
             session.connection.login(replica)
     end = clock.monotonic() + choice.seconds
     last = len(replicas) - 1
-    rows = tuple(_row(session, each, time_share(end, clock, last - index)) for index, each in enumerate(replicas))
-    failed = any(shown.error for shown in rows)
-    return session.show(TOKENS, rows, code=ExitCode.PARTIAL if failed else ExitCode.OK)
+    rows = tuple(_row(session, replica, time_share(end, clock, last - index)) for index, replica in enumerate(replicas))
+    failed = any(row.error for row in rows)
+    code = ExitCode.PARTIAL if failed else ExitCode.OK
+    return session.show(TOKENS, rows, code=code)
 
 
 @verb("show", "hsmctl token show", "hsmctl token show --on alpha -o wide")
@@ -117,11 +118,12 @@ def examine_token(session: Session, choice: TokenChoice) -> int:
     def look(replica: Replica, token: Token) -> TokenDoctor:
         facts = token.objects.describe()
         check_session_keys(facts, f"cannot test {replica.name}")
-        return TokenDoctor(name=replica.name, tried=tuple(_tried_row(facts, each) for each in token.objects.probe()))
+        return TokenDoctor(name=replica.name, tried=tuple(_tried_row(facts, tried) for tried in token.objects.probe()))
 
-    found = session.connection.token_opener.change(choice.single_token(), choice.seconds, look)
-    broken = any(shown.is_broken for shown in found.tried)
-    return session.show(EXAMINED, found, code=ExitCode.NO if broken else ExitCode.OK)
+    document = session.connection.token_opener.change(choice.single_token(), choice.seconds, look)
+    broken = any(row.is_broken for row in document.tried)
+    code = ExitCode.NO if broken else ExitCode.OK
+    return session.show(EXAMINED, document, code=code)
 
 
 noun = Noun("token", "Show and test PKCS#11 tokens.", list_tokens, show_token, examine_token)
@@ -156,15 +158,19 @@ def _uri(facts: TokenFacts) -> str:
 
 
 def _tried_row(facts: TokenFacts, tried: Tried) -> TriedRow:
-    known = None if tried.ended in ("ok", "wrong") else explain(tried.ended)
+    ended = tried.ended
+    meaning = None
+    if ended not in ("ok", "wrong") and (return_value := explain(ended)):
+        ended = return_value.name
+        meaning = return_value.says
     expected = facts.is_cloudhsm and (tried.on, tried.ended) == ("Ed25519", "CKR_ATTRIBUTE_VALUE_INVALID")
     return TriedRow(
         mechanism=tried.mechanism,
         key=tried.on,
         works=tried.ended == "ok",
-        ended=known.name if known else tried.ended,
+        ended=ended,
         named=facts.offers(tried.mechanism),
-        means=known.says if known else None,
+        means=meaning,
         expected=expected,
     )
 
@@ -183,45 +189,68 @@ def _shown_lines(shown: TokenShown, page: Page) -> Iterator[str]:
         ]
     )
     columns: tuple[Column[MechanismInfo], ...] = (
-        Column(title="MECHANISM", cell=lambda each: each.name),
-        Column(title="SIZES", cell=lambda each: f"{each.least}–{each.most}" if each.most else "–"),
-        Column(title="USES", cell=lambda each: " ".join(each.uses)),
+        Column(title="MECHANISM", cell=lambda mechanism: mechanism.name),
+        Column(title="SIZES", cell=_sizes_cell),
+        Column(title="USES", cell=lambda mechanism: " ".join(mechanism.uses)),
     )
     yield ""
     yield from table(columns, facts.mechanisms, wide=page.wide, width=page.width)
 
 
-def _doctor_lines(found: TokenDoctor, page: Page) -> Iterator[str]:
+def _sizes_cell(mechanism: MechanismInfo) -> str:
+    if mechanism.most:
+        return f"{mechanism.least}–{mechanism.most}"
+    return "–"
+
+
+def _doctor_lines(document: TokenDoctor, page: Page) -> Iterator[str]:
     columns: tuple[Column[TriedRow], ...] = (
-        Column(title="", cell=lambda shown: _mark(shown).glyph),
-        Column(title="MECHANISM", cell=lambda shown: shown.mechanism),
-        Column(title="KEY", cell=lambda shown: shown.key),
-        Column(title="LISTED", cell=lambda shown: "yes" if shown.named else "no"),
-        Column(title="RESULT", cell=lambda shown: "only in NON_FIPS mode" if shown.expected else shown.ended),
-        Column(title="MEANING", cell=lambda shown: shown.means or "", wide=True),
+        Column(title="", cell=lambda row: _mark(row).glyph),
+        Column(title="MECHANISM", cell=lambda row: row.mechanism),
+        Column(title="KEY", cell=lambda row: row.key),
+        Column(title="LISTED", cell=_listed_cell),
+        Column(title="RESULT", cell=_result_cell),
+        Column(title="MEANING", cell=lambda row: row.means or "", wide=True),
     )
-    yield from table(columns, found.tried, wide=page.wide, width=page.width)
-    works = sum(shown.works for shown in found.tried)
+    yield from table(columns, document.tried, wide=page.wide, width=page.width)
+    works = sum(row.works for row in document.tried)
     yield ""
-    yield f"{works} of {len(found.tried)} mechanisms work on {found.name}; tested with temporary session keys"
+    yield f"{works} of {len(document.tried)} mechanisms work on {document.name}; tested with temporary session keys"
 
 
-def _mark(shown: TriedRow) -> Mark:
-    if shown.works:
+def _listed_cell(row: TriedRow) -> str:
+    return "yes" if row.named else "no"
+
+
+def _result_cell(row: TriedRow) -> str:
+    return "only in NON_FIPS mode" if row.expected else row.ended
+
+
+def _mark(row: TriedRow) -> Mark:
+    if row.works:
         return Mark.PROVED
-    return Mark.BAD if shown.is_broken else Mark.UNPROVEN
+    return Mark.BAD if row.is_broken else Mark.UNPROVEN
+
+
+def _token_glyph(row: TokenRow) -> str:
+    mark = Mark.UNREADABLE if row.error else Mark.REPORTED
+    return mark.glyph
+
+
+def _model_cell(row: TokenRow) -> str:
+    return row.model or row.error or "–"
 
 
 _COLUMNS: tuple[Column[TokenRow], ...] = (
-    Column(title="", cell=lambda shown: (Mark.UNREADABLE if shown.error else Mark.REPORTED).glyph),
-    Column(title="NAME", cell=lambda shown: shown.name),
-    Column(title="LABEL", cell=lambda shown: shown.label or "–"),
-    Column(title="SERIAL", cell=lambda shown: shown.serial or "–"),
-    Column(title="MODEL", cell=lambda shown: shown.model or shown.error or "–"),
-    Column(title="MECHANISMS", cell=lambda shown: str(shown.mechanisms or ""), right=True),
-    Column(title="URI", cell=lambda shown: shown.uri or "–", wide=True),
+    Column(title="", cell=_token_glyph),
+    Column(title="NAME", cell=lambda row: row.name),
+    Column(title="LABEL", cell=lambda row: row.label or "–"),
+    Column(title="SERIAL", cell=lambda row: row.serial or "–"),
+    Column(title="MODEL", cell=_model_cell),
+    Column(title="MECHANISMS", cell=lambda row: str(row.mechanisms or ""), right=True),
+    Column(title="URI", cell=lambda row: row.uri or "–", wide=True),
 )
-TOKENS = list_view("token.list@1", TokenRow, _COLUMNS, lambda shown: shown.name, nothing="the context has no tokens")
+TOKENS = list_view("token.list@1", TokenRow, _COLUMNS, lambda row: row.name, nothing="the context has no tokens")
 SHOWN: View[TokenShown] = View(
     schema="token.show@1",
     document=TokenShown,
@@ -233,6 +262,6 @@ EXAMINED: View[TokenDoctor] = View(
     schema="token.doctor@1",
     document=TokenDoctor,
     lines=_doctor_lines,
-    names=lambda found: [shown.mechanism for shown in found.tried if shown.works],
-    items=lambda found: found.tried,
+    names=lambda document: [row.mechanism for row in document.tried if row.works],
+    items=lambda document: document.tried,
 )

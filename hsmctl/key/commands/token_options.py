@@ -57,9 +57,10 @@ class TokenChoice:
         except DeviceError as error:
             from hsmctl.key.cluster_keys import QUORUM_REFUSALS, ClusterKeys
 
-            keys = self.session.connection.use(ClusterKeys)
-            for name in self.names if error.ckr in QUORUM_REFUSALS else ():
-                keys.explain_quorum(self.replicas(name.uri), name, error, self.seconds)
+            if error.ckr in QUORUM_REFUSALS:
+                keys = self.session.connection.use(ClusterKeys)
+                for name in self.names:
+                    keys.explain_quorum(self.replicas(name.uri), name, error, self.seconds)
             raise
 
     def of(self, uri: Uri) -> TokenChoice:
@@ -75,8 +76,10 @@ class TokenChoice:
         context = self.session.connection.context
         chosen = token_name(context, self.name)
         entry = next((entry for entry in context.tokens if entry.name == chosen), None)
-        is_unknown = not (entry and entry.label and uri.token) and not _entries(context, uri)
-        if not is_unknown and not (entry and _matches(uri, entry)):
+        if entry and _matches(uri, entry):
+            return self
+        labels_differ = entry and entry.label and uri.token
+        if labels_differ or _entries(context, uri):
             raise UsageError("cannot choose a token", f"{uri} is not on {chosen}", "name keys of one token only")
         return self
 
@@ -87,7 +90,9 @@ class TokenChoice:
             Conflict: The named token does not exist.
         """
         context = self.session.connection.context
-        wanted = (self.of(uri) if uri else self).name
+        wanted = self.name
+        if uri:
+            wanted = self.of(uri).name
         if wanted is None:
             return self.session.replicas(self.cluster)
         name = token_name(context, wanted)
@@ -99,8 +104,9 @@ class TokenChoice:
     def all(self) -> tuple[Replica, ...]:
         """Like `replicas`; in a lab without a selection, also the context's tokens."""
         context = self.session.connection.context
-        beside = self.name is None and context.kind is ContextKind.LAB and bool(context.tokens)
-        return (*(self.session.connection.token_replicas() if beside else ()), *self.replicas())
+        if self.name is None and context.kind is ContextKind.LAB and context.tokens:
+            return (*self.session.connection.token_replicas(), *self.replicas())
+        return self.replicas()
 
     def whole_cluster(self, uri: Uri | None = None) -> tuple[Replica, ...]:
         """Like `single_token`, followed by the cluster's other HSMs, for changes that every HSM must show.
@@ -112,8 +118,14 @@ class TokenChoice:
         # Only the HSMs of one cluster hold the same keys; the tokens of a context are unrelated.
         if self.name is None or not first[0].cluster_id:
             return first
-        beside = self.session.replicas(first[0].cluster_id if self.session.connection.in_lab else self.cluster)
-        return (*first, *(each for each in beside if each.cluster_id == first[0].cluster_id and each not in first))
+        cluster_id = first[0].cluster_id
+        cluster = cluster_id if self.session.connection.in_lab else self.cluster
+        others = [
+            replica
+            for replica in self.session.replicas(cluster)
+            if replica.cluster_id == cluster_id and replica not in first
+        ]
+        return (*first, *others)
 
     def single_token(self, uri: Uri | None = None) -> tuple[Replica, ...]:
         """Like `replicas`, for changing or using a key: with several unrelated tokens, one must be selected.
@@ -121,11 +133,11 @@ class TokenChoice:
         Raises:
             UsageError: No token was selected.
         """
-        found = self.replicas(uri)
-        if len({each.cluster_id or each.name for each in found}) > 1:
-            names = ", ".join(each.name for each in found)
+        replicas = self.replicas(uri)
+        if len({replica.cluster_id or replica.name for replica in replicas}) > 1:
+            names = ", ".join(replica.name for replica in replicas)
             raise UsageError("cannot choose a token", f"the context has several unrelated tokens: {names}", "--on NAME")
-        return found
+        return replicas
 
     def label(self, replica: Replica) -> str:
         """The token's label for URIs; empty if it is unknown."""
@@ -149,17 +161,17 @@ def token_name(context: Context, text: str) -> str:
             "the URI has no token attribute",
             "pkcs11:token=LABEL, or a name from: hsmctl token list",
         )
-    found = _entries(context, uri)
-    if len({entry.cluster or entry.name for entry in found}) > 1:
+    entries = _entries(context, uri)
+    if len({entry.cluster or entry.name for entry in entries}) > 1:
         raise UsageError(
-            "cannot choose a token", f"{uri} matches {', '.join(entry.name for entry in found)}", "--on NAME"
+            "cannot choose a token", f"{uri} matches {', '.join(entry.name for entry in entries)}", "--on NAME"
         )
-    if found:
-        return found[0].name
+    if entries:
+        return entries[0].name
     if context.kind is ContextKind.LAB and uri.token is not None:
         return uri.token.decode(errors="surrogateescape")  # the labels of a lab's HSMs are their ids
-    known = ", ".join(entry.label or entry.name for entry in context.tokens) or "none"
-    raise Conflict(f"unknown token {uri}", f"the context has {known}", "hsmctl token list")
+    labels = ", ".join(entry.label or entry.name for entry in context.tokens) or "none"
+    raise Conflict(f"unknown token {uri}", f"the context has {labels}", "hsmctl token list")
 
 
 def _entries(context: Context, uri: Uri) -> list[TokenEntry]:
@@ -170,12 +182,13 @@ def _matches(uri: Uri, entry: TokenEntry) -> bool:
     """Whether a URI matches a token of the context, in all attributes that both have."""
     label = (uri.token or b"").decode(errors="surrogateescape")
     serial = (uri.serial or b"").decode(errors="surrogateescape")
-    pairs = (
-        (uri.token is not None, True, label in (entry.label, entry.name)),
-        (uri.serial is not None, bool(entry.serial), serial == entry.serial),
-        (uri.slot_id is not None, entry.slot is not None, uri.slot_id == entry.slot),
-    )
-    compared = [same for asked, known, same in pairs if asked and known]
+    compared = []
+    if uri.token is not None:
+        compared.append(label in (entry.label, entry.name))
+    if uri.serial is not None and entry.serial:
+        compared.append(serial == entry.serial)
+    if uri.slot_id is not None and entry.slot is not None:
+        compared.append(uri.slot_id == entry.slot)
     return bool(compared) and all(compared)
 
 

@@ -79,14 +79,14 @@ def wrap_key(
     check_change_allowed(session, choice, break_glass)
     name = choice.key_name(key)
     wrapping = choice.key_name(by)
-    made = session.connection.use(KeyImportExport).wrap(
+    wrapped = session.connection.use(KeyImportExport).wrap(
         choice.of(wrapping.uri).single_token(name.uri),
         name,
         wrapping,
         _mechanism(algorithm, digest, mgf, oaep_label),
         seconds=choice.seconds,
     )
-    return session.show(WRAPPED, write_file(key, algorithm, out, made, secret=True))
+    return session.show(WRAPPED, write_file(key, algorithm, out, wrapped, secret=True))
 
 
 @verb(
@@ -133,7 +133,9 @@ def unwrap_key(
 
 def _mechanism(algorithm: str, digest: str, mgf: str | None, label: str) -> Mechanism:
     only_for(("rsa-oaep", "rsa-aes"), algorithm, {"--mgf-hash": mgf, "--oaep-label": label})
-    digest = digest if algorithm.startswith("rsa") else ""
+    if not algorithm.startswith("rsa"):
+        digest = ""
+
     return Mechanism(name=WRAPS[algorithm], hash=digest, mgf=mgf or "", label=parse_hex("--oaep-label", label))
 
 

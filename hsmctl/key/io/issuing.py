@@ -49,7 +49,10 @@ class CheckedRequest:
         self._order = order
         self._request = _read_request(data)
         _check_request(self._request)
-        self._subject = parse_subject(order.subject) if order.subject else self._request.subject
+        if order.subject:
+            self._subject = parse_subject(order.subject)
+        else:
+            self._subject = self._request.subject
         self._names = self._alternative_names()
         if not self._subject and (order.profile is CertificateProfile.CA or not self._names):
             raise UsageError("cannot issue the certificate", "the request has no subject", "--subject CN=NAME")
@@ -183,5 +186,8 @@ def _check_issuer(issuer: x509.Certificate, order: CertificateOrder, now: dateti
         raise Conflict(what, why, "give a valid one with --ca-cert FILE")
     levels = constraints.path_length
     if order.profile is CertificateProfile.CA and levels is not None and order.path_length >= levels:
-        hint = f"--path-length {levels - 1}" if levels else "issue it with a CA that is higher in the chain"
+        if levels:
+            hint = f"--path-length {levels - 1}"
+        else:
+            hint = "issue it with a CA that is higher in the chain"
         raise Conflict(what, f"its path length is {levels}, which does not permit this CA", hint)

@@ -57,7 +57,9 @@ class KeyFormats:
         """
         if encoding != "auto" and kind not in _LENGTHS:
             raise UsageError("--encoding", "it applies only to raw keys", "give their type with --kind")
-        parts = file_parts(data) if encoding == "auto" else []
+        parts = []
+        if encoding == "auto":
+            parts = file_parts(data)
         if parts and parts[0].content is Content.JSON:
             return _of_kind(parse_jwk(parts[0].data, kid, kind), kind)
         if kid:

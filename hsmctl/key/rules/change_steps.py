@@ -124,8 +124,11 @@ def key_inputs(key: Key) -> dict[str, str]:
 def key_of_inputs(inputs: Mapping[str, str]) -> Key:
     """The key that a step's inputs describe; only its identity and fingerprint are set."""
     identity = Identity(ObjectClass(inputs["class"]), bytes.fromhex(inputs["id"]), bytes.fromhex(inputs["label"]))
-    kind, digest, by = (*inputs["material"].split(":", 2), "", "")[:3]
-    material = Material(MaterialKind(kind), bytes.fromhex(digest), by) if kind else None
+    kind, _, rest = inputs["material"].partition(":")
+    digest, _, by = rest.partition(":")
+    material = None
+    if kind:
+        material = Material(MaterialKind(kind), bytes.fromhex(digest), by)
     return Key(identity=identity, key_type="", material=material)
 
 
@@ -144,6 +147,13 @@ def change_step(key: Key, token: ChangedToken, wanted: Mapping[str, bool | bytes
     for name, value in wanted.items():
         inputs[f"set:{name}"] = value.hex() if isinstance(value, bytes) else str(value)
     return Step(action=KeyAction.CHANGE_KEY, says=says, inputs=inputs)
+
+
+def value_as_text(value: object) -> str:
+    """An attribute's value as people type it."""
+    if isinstance(value, bytes):
+        return text(value)
+    return str(value).lower()
 
 
 def attributes_of_half(half: Key, wanted: Mapping[str, bool | bytes]) -> dict[str, bool | bytes]:

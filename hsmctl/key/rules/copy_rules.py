@@ -235,7 +235,9 @@ def only_related(inventory: Inventory, listed: Key) -> Inventory:
 
 def proof_in(reading: Reading, listed: Key) -> Proof:
     """The proof of the key on one token."""
-    keys = reading.outcome.value.keys if isinstance(reading.outcome, Ok) else ()
+    keys: Sequence[Key] = ()
+    if isinstance(reading.outcome, Ok):
+        keys = reading.outcome.value.keys
     proofs = (key.proof for key in keys if key.identity == listed.identity)
     return next(proofs, None) or Proof(ProofKind.NONE, reason="the key was not listed")
 

@@ -26,6 +26,7 @@ KINDS: Mapping[int, KeyKind] = {
     0x41: KeyKind.X25519,
 }
 """Key type by CKK_*."""
+KEY_TYPE_NUMBERS = {kind: number for number, kind in KINDS.items()}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

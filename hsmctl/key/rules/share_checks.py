@@ -72,7 +72,10 @@ def user_check(user: HsmUser, owner: str, *, shared: bool) -> Precondition:
     what = f"{user.name} is another crypto user"
     problem = f"cannot change sharing with {user.name}"
     if user.role != Role.CRYPTO_USER or user.name == owner:
-        why = "it is the user of this context" if user.name == owner else f"its role is {user.role}"
+        if user.name == owner:
+            why = "it is the user of this context"
+        else:
+            why = f"its role is {user.role}"
         return _failed(what, problem, why, "hsmctl user list")
     if shared and user.coverage != FULL:
         return _failed(
