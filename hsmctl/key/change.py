@@ -25,7 +25,7 @@ from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.cluster_attributes import ClusterAttributes
-from hsmctl.key.lint import KeyLinter
+from hsmctl.key.linter import KeyLinter
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import (
     QUARANTINE,
@@ -355,9 +355,9 @@ class KeyChange(Service):
         change = ChangeInputs.of(step.inputs)
         token_field = {} if change.place is None else {"place": change.place}
         if change.why:
-            at = self.clock.now().isoformat()
+            timestamp = self.clock.now().isoformat()
             uses = " ".join(change.uses)
-            self.journal.append(f"key-{change.why}d", {**key_inputs(key), **token_field, "at": at, "uses": uses})
+            self.journal.append(f"key-{change.why}d", {**key_inputs(key), **token_field, "at": timestamp, "uses": uses})
         if identity_after(key.identity, wanted) != key.identity:
             self.journal.append("key-renamed", {**rename_record(key, wanted), **token_field})
 
@@ -365,9 +365,9 @@ class KeyChange(Service):
         wanted = attributes_of_inputs(step.inputs)
         key = key_of_inputs(step.inputs)
         identity = identity_after(key.identity, wanted)
-        same = self._find_same(step, results, Key(identity=identity, key_type="", material=key.material))
+        changed_key = self._find_same(step, results, Key(identity=identity, key_type="", material=key.material))
         flags = {name: value for name, value in wanted.items() if isinstance(value, bool)}
-        if same and all((name in same.attributes) is value for name, value in flags.items()):
+        if changed_key and all((name in changed_key.attributes) is value for name, value in flags.items()):
             return {}
         return None
 
@@ -375,8 +375,8 @@ class KeyChange(Service):
         """The object as the token lists it, or None."""
         identity = key.identity
         with self.use(PlannedTokens).opened_for(step, results) as (_, token):
-            listed = token.objects.find({"label": identity.label, "id": identity.key_id})
-        for candidate in listed:
+            namesakes = token.objects.find({"label": identity.label, "id": identity.key_id})
+        for candidate in namesakes:
             if candidate.identity == identity and candidate.material == key.material:
                 return candidate
         return None

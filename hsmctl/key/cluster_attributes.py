@@ -98,9 +98,9 @@ def _key_of_step(session: CliSession, step: Step) -> ReportedKey:
     """
     key = key_of_inputs(step.inputs)
     reports = reported_keys(session, key.identity)
-    fitting = matching(key, {key.identity: reports})
-    if len(fitting) == 1 or (fitting and "label" in attributes_of_inputs(step.inputs)):
-        return fitting[0]
+    candidates = matching(key, {key.identity: reports})
+    if len(candidates) == 1 or (candidates and "label" in attributes_of_inputs(step.inputs)):
+        return candidates[0]
     raise Conflict(
         f"{key.identity}", f"cloudhsm-cli lists {len(reports)} keys with its class, id and label", "hsmctl key list"
     )

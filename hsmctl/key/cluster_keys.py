@@ -52,12 +52,12 @@ class ClusterKeys(Service):
     def reports(self, replica: Replica, keys: Sequence[Key], seconds: float) -> list[ReportedKey | None]:
         """The report of each key; None if cloudhsm-cli lists none for it, or several."""
         with self.session(replica, seconds) as (_console, session):
-            listed: Sequence[ReportedKey]
+            reported: Sequence[ReportedKey]
             if len(keys) == 1:
-                listed = reported_keys(session, keys[0].identity)
+                reported = reported_keys(session, keys[0].identity)
             else:
-                listed, _ = session.keys()
-        reports = reports_of(listed)
+                reported, _ = session.keys()
+        reports = reports_of(reported)
         return [_only_match(key, reports) for key in keys]
 
     def resolved(self, replicas: Sequence[Replica], name: KeyName, seconds: float) -> KeyName:
@@ -76,16 +76,16 @@ class ClusterKeys(Service):
             return name
         try:
             with self.session(replica, seconds) as (_, session):
-                listed = session.keys({"key-reference": name.reference})[0]
+                reported = session.keys({"key-reference": name.reference})[0]
         except HsmctlError as error:
             why = f"only cloudhsm-cli knows key-references: {error.what}: {error.why}"
             raise Conflict(f"cannot look up {name.text}", why, error.hint) from error
-        identity = reported_identity(listed[0]) if listed else None
+        identity = reported_identity(reported[0]) if reported else None
         if identity is None:
             why = f"no key with this key-reference or label is visible to this user on {replica.cluster_id}"
             raise Conflict(f"no key {name.text}", why, "hsmctl key list -o wide")
         namesakes = [key for key in keys if key.identity == identity]
-        matches = [key for key in namesakes if len(namesakes) == 1 or _has_fingerprint(listed[0], key.material)]
+        matches = [key for key in namesakes if len(namesakes) == 1 or _has_fingerprint(reported[0], key.material)]
         if len(matches) != 1:
             count = len(matches)
             why = f"it is {identity}, and {replica.name} has {count} keys with its class, id, label and fingerprint"

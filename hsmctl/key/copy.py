@@ -72,7 +72,7 @@ class _WrappedKey:
     sealed: bytes
     """The temporary AES key, under RSA-OAEP."""
     data: bytes
-    listed: Key
+    original: Key
     """The key as the source lists it."""
     hash_name: str
     """The OAEP hash."""
@@ -146,13 +146,13 @@ class KeyCopy(Service):
             yield f"creating {uri_of(key.identity)} on {TokenInputs.at(step.inputs, 'to').name}"
             self._create_public(step, key)
             return {}
-        listed = yield from self._copy_secret(step, key)
+        original = yield from self._copy_secret(step, key)
         yield "checking that both tokens hold the same key"
-        if proved := self._prove_equal(step, listed):
-            return _with_proof(results, listed, proved)
+        if proof := self._prove_equal(step, original):
+            return _with_proof(results, original, proof)
         with self._opened(step, "to") as (_target, token):
-            what = f"cannot copy {listed.identity}"
-            raise rejected(token, _find_one(token, listed), what, "the copy has another key value", "hsmctl key show")
+            what = f"cannot copy {original.identity}"
+            raise rejected(token, _find_one(token, original), what, "the copy has another key value", "hsmctl key show")
 
     def _look(self, step: Step, results: StepResults) -> StepResults | None:
         """Check whether an interrupted copy is complete; transport keys are deleted from both tokens first.
@@ -167,20 +167,20 @@ class KeyCopy(Service):
         with self._opened(step, "to") as (target, token):
             if not token.objects.find(_search_attributes(key)):
                 return None
-            arrived = _find_one(token, key)
+            copy = _find_one(token, key)
         with self._opened(step, "from") as (source, token):
-            listed = _find_unchanged(token, key, source)
-        same = same_fingerprint(listed, arrived)
-        proved = None
+            original = _find_unchanged(token, key, source)
+        fingerprints_agree = same_fingerprint(original, copy)
+        proof = None
         if key.identity.object_class in SECRET:
-            proved = self._prove_equal(step, listed)
-        if same is False or proved == "":
+            proof = self._prove_equal(step, original)
+        if fingerprints_agree is False or proof == "":
             why = f"{target.name} has an object with the same class, id and label, but another value"
             raise Conflict(f"cannot copy {key.identity}", why, "hsmctl key show")
         with self._opened(step, "to") as (target, token):
-            _check_copy(token, listed, arrived, delete=bool(same) or proved == _PROVED)
-        if proved:
-            return _with_proof(results, listed, proved)
+            _check_copy(token, original, copy, delete=bool(fingerprints_agree) or proof == _PROVED)
+        if proof:
+            return _with_proof(results, original, proof)
         return {}
 
     def _copy_secret(self, step: Step, key: Key) -> Wait[Key]:
@@ -215,7 +215,7 @@ class KeyCopy(Service):
             finally:
                 with self._opened(step, "to") as (target, token):
                     self._transport.end(target, token, name)
-        return wrapped.listed
+        return wrapped.original
 
     def _wrap(
         self,
@@ -229,23 +229,23 @@ class KeyCopy(Service):
         """Wrap the key with a new AES key, and that key with the target's public key; delete both afterwards."""
         self._transport.delete_leftovers(source, token)
         source_facts = token.objects.describe()
-        listed = _find_unchanged(token, key, source)
+        original = _find_unchanged(token, key, source)
         point = {}
         if target_facts.is_nss:
-            point = _point_for_nss(token, listed)
+            point = _point_for_nss(token, original)
         with self._transport.temporary(source, token) as name:
             aes_key = self._transport.create_aes_key(token, name)
             public: dict[str, Value] = {"class": 2, "key_type": 0, "label": name.label, "id": name.key_id, "wrap": True}
             rsa_key = token.objects.create({**public, **public_numbers, "encrypt": False, "verify": False})
             sealed = token.uses.wrap(rsa_key, aes_key, Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)).data
-            data = token.uses.wrap(aes_key, listed, aes_key_wrap(source_facts)).data
-            return _WrappedKey(sealed, data, listed, hash_name, point)
+            data = token.uses.wrap(aes_key, original, aes_key_wrap(source_facts)).data
+            return _WrappedKey(sealed, data, original, hash_name, point)
 
     def _unwrap(self, target: Replica, token: Token, name: TransportName, wrapped: _WrappedKey) -> bool:
         """Unwrap the key with its original attributes; a copy that differs is deleted. False to try another hash."""
         facts = token.objects.describe()
-        listed = wrapped.listed
-        _check_free(token, listed, target)
+        original = wrapped.original
+        _check_free(token, original, target)
         try:
             aes_key = self._transport.unwrap_aes_key(token, wrapped.sealed, wrapped.hash_name, name)
         except DeviceError:
@@ -253,28 +253,28 @@ class KeyCopy(Service):
                 raise
             return False
         try:
-            template = {**_template(token, listed), **wrapped.public}
+            template = {**_template(token, original), **wrapped.public}
             copy = token.uses.unwrap(aes_key, wrapped.data, aes_key_wrap(facts), template)
         except DeviceError as error:
-            if not (restrictions := restrictions_of(listed)):
+            if not (restrictions := restrictions_of(original)):
                 raise
             why = f"{error.why}; the copy must have {as_words(restrictions)}, which not every token supports"
             raise DeviceError(error.what, why, error.hint, ckr=error.ckr) from error
-        _check_copy(token, listed, copy)
+        _check_copy(token, original, copy)
         return True
 
     def _create_public(self, step: Step, key: Key) -> None:
         with self._opened(step, "from") as (source, token):
-            listed = _find_unchanged(token, key, source)
-            values = token.objects.values(listed)
+            original = _find_unchanged(token, key, source)
+            values = token.objects.values(original)
         with (
             self._opened(step, "to") as (target, token),
             explained_storage(target, token, key.identity.object_class),
         ):
-            _check_free(token, listed, target)
-            _check_copy(token, listed, token.objects.create({**_template(token, listed), **values}))
+            _check_free(token, original, target)
+            _check_copy(token, original, token.objects.create({**_template(token, original), **values}))
 
-    def _prove_equal(self, step: Step, listed: Key) -> str:
+    def _prove_equal(self, step: Step, original: Key) -> str:
         """Give both keys one challenge. Return `_PROVED`, or why nothing was proved; empty if they differ."""
         from hsmctl.token.io.ecdsa import SignatureVerifier
 
@@ -282,10 +282,11 @@ class KeyCopy(Service):
         readings = []
         for end in ("from", "to"):
             with self._opened(step, end) as (replica, token):
-                readings.append(Reading(replica, Ok(only_related(token.prove(nonce, {listed.identity}), listed))))
+                readings.append(Reading(replica, Ok(only_related(token.prove(nonce, {original.identity}), original))))
         verifier = SignatureVerifier()
         source, target = (
-            proof_in(reading, listed) for reading in verify_signatures(readings, nonce, verifier.fits, verifier.certify)
+            proof_in(reading, original)
+            for reading in verify_signatures(readings, nonce, verifier.fits, verifier.certify)
         )
         if ProofKind.DIGEST not in (source.kind, target.kind) or source.how != target.how:
             return f"not proved: {source.reason or target.reason or 'the tokens use different mechanisms'}"
@@ -295,13 +296,13 @@ class KeyCopy(Service):
         return self.use(PlannedTokens).opened(step.inputs, TokenInputs.at(step.inputs, end).cluster, _SECONDS, end)
 
 
-def _with_proof(results: StepResults, key: Key, proved: str) -> StepResults:
+def _with_proof(results: StepResults, key: Key, proof: str) -> StepResults:
     """The result of a proof. That of one key never hides that an earlier key was not proved."""
-    if proved != _PROVED:
-        return {"proved": proved, "not_proved": ", ".join(filter(None, (results.get("not_proved"), str(key.identity))))}
+    if proof != _PROVED:
+        return {"proved": proof, "not_proved": ", ".join(filter(None, (results.get("not_proved"), str(key.identity))))}
     if "not_proved" in results:
         return {}
-    return {"proved": proved}
+    return {"proved": proof}
 
 
 def _check_earlier_plan(step: Step, source_facts: TokenFacts, target_facts: TokenFacts) -> None:
@@ -313,25 +314,25 @@ def _check_earlier_plan(step: Step, source_facts: TokenFacts, target_facts: Toke
         raise Conflict("keys of an HSM are not copied to software tokens", why, "abandon the operation")
 
 
-def _point_for_nss(token: Token, listed: Key) -> dict[str, Value]:
+def _point_for_nss(token: Token, original: Key) -> dict[str, Value]:
     """The point of an EC key, which NSS needs to unwrap it; it is the end of the SubjectPublicKeyInfo."""
-    size = ORDER_BYTES.get(listed.curve or "")
-    if listed.key_type == "EC" and size:
-        return {"nss_db": public_key_of(token, listed)[-1 - 2 * size :]}
+    size = ORDER_BYTES.get(original.curve or "")
+    if original.key_type == "EC" and size:
+        return {"nss_db": public_key_of(token, original)[-1 - 2 * size :]}
     return {}
 
 
-def _template(token: Token, listed: Key) -> dict[str, Value]:
-    return copy_template(listed, to_cloudhsm=token.objects.describe().is_cloudhsm)
+def _template(token: Token, original: Key) -> dict[str, Value]:
+    return copy_template(original, to_cloudhsm=token.objects.describe().is_cloudhsm)
 
 
-def _check_copy(token: Token, listed: Key, copy: Key, *, delete: bool = True) -> None:
+def _check_copy(token: Token, original: Key, copy: Key, *, delete: bool = True) -> None:
     """Check that a copy has the length of its original, and no more rights; otherwise delete it."""
-    if listed.bits and copy.bits and listed.bits != copy.bits:
-        why = f"the copy has {copy.bits} bits instead of {listed.bits}, because this token pads unwrapped keys"
+    if original.bits and copy.bits and original.bits != copy.bits:
+        why = f"the copy has {copy.bits} bits instead of {original.bits}, because this token pads unwrapped keys"
         hint = "copy only keys whose length is a multiple of 8 bytes"
-        raise rejected(token, copy, f"cannot copy {listed.identity}", why, hint, delete=delete)
-    narrowed(token, copy, _template(token, listed), delete=delete)
+        raise rejected(token, copy, f"cannot copy {original.identity}", why, hint, delete=delete)
+    narrowed(token, copy, _template(token, original), delete=delete)
 
 
 def _find_unchanged(token: Token, key: Key, replica: Replica) -> Key:

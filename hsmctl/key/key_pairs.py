@@ -51,8 +51,8 @@ def public_key_of(token: Token, key: Key) -> bytes:
         return public_key
     if "sign" in key.attributes:
         candidates = (shown_public_key(token, half) for half in _possible_halves(token, key))
-        if proved := _proved(token, key, candidates):
-            return proved
+        if public_key := _proved(token, key, candidates):
+            return public_key
     elif reported := _reported_public_key(token, key):
         return reported
     raise _missing(key)
@@ -110,9 +110,9 @@ def _possible_halves(token: Token, key: Key) -> Iterator[Key]:
     yield from named_alike(token, key)
     groups = group_pairs(token.inventory().keys)
     yield from (public for group in groups if group.key == key for public in group.public)
-    alone = (group.key for group in groups if group.key.identity.object_class is ObjectClass.PUBLIC)
+    unpaired = (group.key for group in groups if group.key.identity.object_class is ObjectClass.PUBLIC)
     unproved = (public for group in groups if group.joined_by is JoinedBy.LABEL for public in group.public)
-    yield from (public for public in chain(alone, unproved) if may_be_pair(key, public))
+    yield from (public for public in chain(unpaired, unproved) if may_be_pair(key, public))
 
 
 def _reported_public_key(token: Token, key: Key) -> bytes:

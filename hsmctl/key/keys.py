@@ -68,7 +68,11 @@ class Keys(Service):
         for index, replica in enumerate(replicas):
             share = time_share(deadline, self.clock, len(replicas) - index - 1)
             try:
-                return opener.look([replica], share, lambda at, token: Listing(replica=at, inventory=token.inventory()))
+                return opener.look(
+                    [replica],
+                    share,
+                    lambda opened_replica, token: Listing(replica=opened_replica, inventory=token.inventory()),
+                )
             except (Conflict, DeviceError, Unreachable) as failed:
                 error = failed
                 if replica.absent:
@@ -141,7 +145,7 @@ class Keys(Service):
             }
             if len(seen_on) == len(replicas) or self.clock.monotonic() >= deadline:
                 names = [replica.name for replica in replicas]
-                listed = next(
+                all_keys = next(
                     (reading.outcome.value.keys for reading in readings if isinstance(reading.outcome, Ok)), ()
                 )
                 return CreatedKeys(
@@ -149,7 +153,7 @@ class Keys(Service):
                     made_on=replicas[0].name,
                     seen_on=tuple(name for name in names if name in seen_on),
                     missing_on=tuple(name for name in names if name not in seen_on),
-                    fingerprints=fingerprints_for_uris(listed),
+                    fingerprints=fingerprints_for_uris(all_keys),
                     coverage=self.use(KeyCoverage).wait(replicas, [key.identity for key in keys], deadline),
                 )
             self.clock.sleep(0.2)

@@ -82,9 +82,9 @@ def check_name_is_free(token: Token, replica: Replica, wanted: ImportOptions, ob
             continue
         for key in token.objects.find({attribute: value}):
             if key.identity.object_class is object_class:
-                shown = value.hex() if attribute == "id" else str(key.identity)
+                name = value.hex() if attribute == "id" else str(key.identity)
                 raise Conflict(
-                    f"{attribute} {shown} is already in use",
+                    f"{attribute} {name} is already in use",
                     f"{replica.name} has {key.algorithm} {key.identity}",
                     "choose another, or use --allow-duplicate",
                 )

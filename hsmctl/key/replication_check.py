@@ -102,8 +102,8 @@ class ReplicationCheck(Service):
 
 def _find_keys(wanted: Sequence[Identity], keys: Sequence[Key], replica: Replica) -> tuple[Key, ...]:
     """The wanted keys, as the HSM that they were copied to lists them."""
-    listed = tuple(key for key in keys if key.identity in wanted)
-    missing = {*wanted} - {key.identity for key in listed}
+    new_keys = tuple(key for key in keys if key.identity in wanted)
+    missing = {*wanted} - {key.identity for key in new_keys}
     if missing:
         raise Conflict(f"{missing.pop()} no longer exists", f"{replica.name} does not list it", "hsmctl key list")
-    return listed
+    return new_keys

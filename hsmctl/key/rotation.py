@@ -80,10 +80,10 @@ class KeyRotation(Service):
         def look(replica: Replica, token: Token) -> tuple[Replica, Mapping[str, str], Key, KeySpec, tuple[Key, ...]]:
             key = find_one(token, name, _ROTATABLE, replica.name)
             spec = replacement_spec(token, key, label)
-            taken = token.objects.find({"label": spec.label})
-            return replica, self.use(PlannedTokens).inputs(replica, token), key, spec, taken
+            with_label = token.objects.find({"label": spec.label})
+            return replica, self.use(PlannedTokens).inputs(replica, token), key, spec, with_label
 
-        replica, token_inputs, old, spec, taken = self.connection.token_opener.look(scope.replicas, seconds, look)
+        replica, token_inputs, old, spec, with_label = self.connection.token_opener.look(scope.replicas, seconds, look)
         create = create_step(spec, old, token_inputs)
         identities = new_identities(spec)
         access = self._access(replica, old, seconds)
@@ -96,9 +96,11 @@ class KeyRotation(Service):
         new = [Key(identity=identity, key_type="") for identity in identities]
         steps = (create, *replication_check(new, replica, scope.cluster_id, needed_for), *sharing)
         why = ""
-        if taken:
-            why = f"{replica.name} has {taken[0].algorithm} {taken[0].identity}"
-        free = Precondition(what=f"the label {label} is free", holds=not taken, why=why, fix="choose another --label")
+        if with_label:
+            why = f"{replica.name} has {with_label[0].algorithm} {with_label[0].identity}"
+        free = Precondition(
+            what=f"the label {label} is free", holds=not with_label, why=why, fix="choose another --label"
+        )
         preconditions = (free, *access.preconditions)
         if disable:
             disabling = self._disabling(scope, old, seconds)
@@ -183,8 +185,8 @@ class KeyRotation(Service):
         """Check by id and label whether the key was created, check its rights, and record it in the journal."""
         spec = spec_of_inputs(step.inputs)
         with self.use(PlannedTokens).opened_for(step, results) as (replica, token):
-            listed = token.objects.find({"label": spec.label, "id": spec.key_id})
-            created = [key for key in listed if key.identity in new_identities(spec)]
+            namesakes = token.objects.find({"label": spec.label, "id": spec.key_id})
+            created = [key for key in namesakes if key.identity in new_identities(spec)]
             # Programs can have used the key since the operation was interrupted, so it is never deleted here.
             if len(narrowed_to_spec(token, created, spec, delete=False)) < len(new_identities(spec)):
                 return None
@@ -240,8 +242,8 @@ def _attributes(token: Token, key: Key, kind: KeyKind) -> dict[str, dict[str, bo
     halves = group_of(key, token.inventory().keys).public
     if len(halves) == 1:
         return {"private": rights, "public": _rights(halves[0])}
-    fitting = (other for use, other in _OTHER_HALF.items() if use in rights)
-    public = {use: True for use in fitting if all(use in half.attributes for half in halves)}
+    public_uses = (other for use, other in _OTHER_HALF.items() if use in rights)
+    public = {use: True for use in public_uses if all(use in half.attributes for half in halves)}
     return {"private": rights, "public": public}
 
 

@@ -28,7 +28,7 @@ from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.key.keys import Keys
-from hsmctl.key.lint import KeyLinter
+from hsmctl.key.linter import KeyLinter
 from hsmctl.key.rules.lint import LintOptions, LintResult
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms

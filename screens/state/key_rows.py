@@ -24,7 +24,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, UNKNOWN
 from hsmctl.key.cluster_keys import ClusterKeys, matching
 from hsmctl.key.keys import Keys, Listing
-from hsmctl.key.lint import KeyLinter
+from hsmctl.key.linter import KeyLinter
 from hsmctl.key.rules.lint import KeyRecords, LintOptions, judge
 from hsmctl.key.rules.lint_rules import Violation
 from hsmctl.key.rules.sharing import Reports, reports_of

@@ -66,7 +66,7 @@ class KeyMade:
 )
 @click.option(
     "--attr",
-    "named",
+    "attribute_settings",
     cls=Rare,
     multiple=True,
     metavar="NAME=BOOL",
@@ -94,7 +94,7 @@ def generate_key(
     size: str | None,
     key_id: str | None,
     purpose: str | None,
-    named: tuple[str, ...],
+    attribute_settings: tuple[str, ...],
     replica: str | None,
     deadline: float,
     break_glass: str,
@@ -104,7 +104,7 @@ def generate_key(
 ) -> int:
     """Create a key for one purpose, and check that every HSM has it."""
     kind_of_key = KeyKind(kind.lower())
-    requested = parse_attributes(named)
+    requested = parse_attributes(attribute_settings)
     attributes = attributes_for(kind_of_key, parse_purpose(purpose), requested)
     spec = _spec(kind_of_key, size, label, key_id, attributes, extractable=extractable)
     session.connection.break_glass = break_glass
@@ -190,10 +190,10 @@ def created_document(created: CreatedKeys) -> KeyMade:
     )
 
 
-def created_lines(made: KeyMade, page: Page) -> list[str]:
+def created_lines(document: KeyMade, page: Page) -> list[str]:
     """New objects as text."""
-    present = f"{Mark.REPORTED.glyph} Present on {', '.join(made.seen_on)}"
-    return [*key_table(made.keys, page), "", present, *coverage_lines(made.missing_on, made.coverage)]
+    present = f"{Mark.REPORTED.glyph} Present on {', '.join(document.seen_on)}"
+    return [*key_table(document.keys, page), "", present, *coverage_lines(document.missing_on, document.coverage)]
 
 
 def coverage_lines(missing_on: tuple[str, ...], coverage: Coverage | None) -> list[str]:
@@ -210,8 +210,8 @@ MADE: View[KeyMade] = View(
     schema="key.generate@1",
     document=KeyMade,
     lines=created_lines,
-    names=lambda made: [row.label for row in made.keys],
-    items=lambda made: made.keys,
+    names=lambda document: [row.label for row in document.keys],
+    items=lambda document: document.keys,
 )
 
 verbs = (generate_key,)

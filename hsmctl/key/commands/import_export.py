@@ -70,7 +70,7 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
         label: str,
         key_id: str | None,
         purpose: str | None,
-        named: tuple[str, ...],
+        attribute_settings: tuple[str, ...],
         extractable: bool,
         allow_duplicate: bool,
         **typed: object,
@@ -79,7 +79,7 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
             label=label.encode(errors="surrogateescape"),
             key_id=parse_id(key_id),
             purpose=parse_purpose(purpose),
-            attributes=parse_attributes(named),
+            attributes=parse_attributes(attribute_settings),
             extractable=extractable,
             allow_duplicate=allow_duplicate,
         )
@@ -96,7 +96,12 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
         ),
         click.option("--extractable", is_flag=True, help="Allow the key to be exported (wrapped) again."),
         click.option(
-            "--attr", "named", cls=Rare, multiple=True, metavar="NAME=BOOL", help="Set an attribute. Can be repeated."
+            "--attr",
+            "attribute_settings",
+            cls=Rare,
+            multiple=True,
+            metavar="NAME=BOOL",
+            help="Set an attribute. Can be repeated.",
         ),
         click.option(
             "--for", "purpose", type=click.Choice(purposes), help="Purpose of the key; it permits nothing else."

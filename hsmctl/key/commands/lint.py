@@ -23,7 +23,7 @@ from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.key.commands.key_table import key_row
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.keys import Keys, Listing
-from hsmctl.key.lint import KeyLinter
+from hsmctl.key.linter import KeyLinter
 from hsmctl.key.rules.key_age import parse_periods
 from hsmctl.key.rules.lint import LintOptions, LintResult, RuleResult, Unjudged
 from hsmctl.key.rules.lint_rules import RULES, Violation

@@ -155,19 +155,21 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
     def look(replica: Replica, token: Token) -> tuple[Replica, Key, KeyShown]:
         matched = _key_or_pair(token, name, replica.name)
         row = key_row(matched, choice.label(replica), name.uri.fingerprint)
-        shown = KeyShown(replica=replica.name, key=row, values=token.objects.values(matched))
+        document = KeyShown(replica=replica.name, key=row, values=token.objects.values(matched))
         if matched.identity.object_class in (ObjectClass.PRIVATE, ObjectClass.PUBLIC):
-            shown = _with_other_half(shown, matched, token.inventory().keys)
-        return replica, matched, shown
+            document = _with_other_half(document, matched, token.inventory().keys)
+        return replica, matched, document
 
-    replica, matched, shown = session.connection.token_opener.look(choice.replicas(name.uri), choice.seconds, look)
+    replica, matched, document = session.connection.token_opener.look(choice.replicas(name.uri), choice.seconds, look)
     if replica.cluster_id and matched.key_type:
-        sharing, why = _sharing(choice, replica, [matched], [shown.key])
-        if sharing and shown.key.uri in sharing:
-            shown = replace(shown, sharing=sharing[shown.key.uri])
+        sharing, why = _sharing(choice, replica, [matched], [document.key])
+        if sharing and document.key.uri in sharing:
+            document = replace(document, sharing=sharing[document.key.uri])
         else:
-            shown = replace(shown, sharing_unknown=why or "cloudhsm-cli lists no key or several keys that match it")
-    return session.show(SHOWN, shown)
+            document = replace(
+                document, sharing_unknown=why or "cloudhsm-cli lists no key or several keys that match it"
+            )
+    return session.show(SHOWN, document)
 
 
 def _key_or_pair(token: Token, name: KeyName, where: str) -> Key:
@@ -181,12 +183,12 @@ def _key_or_pair(token: Token, name: KeyName, where: str) -> Key:
         raise
 
 
-def _with_other_half(shown: KeyShown, key: Key, keys: Sequence[Key]) -> KeyShown:
+def _with_other_half(document: KeyShown, key: Key, keys: Sequence[Key]) -> KeyShown:
     private, public, joined_by = group_of(key, keys)
     others = [private] if key in public else public
     if len(others) == 1:
-        return replace(shown, other_half=exact_uris(keys)(others[0]), joined_by=joined_by)
-    return shown
+        return replace(document, other_half=exact_uris(keys)(others[0]), joined_by=joined_by)
+    return document
 
 
 def _sharing(

@@ -175,8 +175,8 @@ def _tried_row(facts: TokenFacts, tried: Tried) -> TriedRow:
     )
 
 
-def _shown_lines(shown: TokenShown, page: Page) -> Iterator[str]:
-    facts = shown.facts
+def _shown_lines(document: TokenShown, page: Page) -> Iterator[str]:
+    facts = document.facts
     yield from details(
         [
             ("label", facts.label),
@@ -185,7 +185,7 @@ def _shown_lines(shown: TokenShown, page: Page) -> Iterator[str]:
             ("model", facts.model),
             ("firmware", facts.firmware),
             ("library", facts.library),
-            ("uri", shown.uri),
+            ("uri", document.uri),
         ]
     )
     columns: tuple[Column[MechanismInfo], ...] = (
@@ -255,8 +255,8 @@ SHOWN: View[TokenShown] = View(
     schema="token.show@1",
     document=TokenShown,
     lines=_shown_lines,
-    names=lambda shown: [shown.uri],
-    items=lambda shown: shown.facts.mechanisms,
+    names=lambda document: [document.uri],
+    items=lambda document: document.facts.mechanisms,
 )
 EXAMINED: View[TokenDoctor] = View(
     schema="token.doctor@1",

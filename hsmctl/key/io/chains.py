@@ -30,9 +30,9 @@ class CertificateChain:
             issuers = [candidate for candidate in unused if _signed_by(path[-1], candidate)]
             if not issuers:
                 break
-            best = max(issuers, key=lambda issuer: _preference(issuer, now))
-            path.append(best)
-            unused.remove(best)
+            best_issuer = max(issuers, key=lambda issuer: _preference(issuer, now))
+            path.append(best_issuer)
+            unused.remove(best_issuer)
         return cls(tuple(path), tuple(unused))
 
     @property

@@ -82,13 +82,13 @@ class CheckedRequest:
         for value, critical in self._extensions():
             builder = builder.add_extension(value, critical)
         certificate = builder.sign(key, signature_hash(key, self._order.hash))
-        sent = [certificate]
+        server_chain = [certificate]
         if not is_root(issuer):
-            sent.append(issuer)
-        sent += authorities.sent
+            server_chain.append(issuer)
+        server_chain += authorities.sent
         return IssuedCertificate(
             pem=certificate.public_bytes(Encoding.PEM),
-            chain=b"".join(member.public_bytes(Encoding.PEM) for member in sent),
+            chain=b"".join(member.public_bytes(Encoding.PEM) for member in server_chain),
             facts=certificate_facts(certificate.public_bytes(Encoding.DER)),
             names=tuple(str(name.value) for name in self._names or ()),
             warnings=tuple(self._warnings(issuer, end)),

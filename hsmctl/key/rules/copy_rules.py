@@ -53,24 +53,24 @@ def copy_step(key: Key, source: CopyEnd, target: CopyEnd, tokens: Mapping[str, s
     """A step that copies one object; `tokens` are the inputs that identify both ends."""
     source_inputs = TokenInputs(name=source.replica.name, cluster=source.cluster_id or "")
     target_inputs = TokenInputs(name=target.replica.name, cluster=target.cluster_id or "")
-    way = source_inputs.stored_as("from") | target_inputs.stored_as("to")
+    ends = source_inputs.stored_as("from") | target_inputs.stored_as("to")
     says = (
         f"copy {key.identity.object_class} {uri_of(key.identity)} from {source.replica.name} to {target.replica.name}"
     )
     secret = key.identity.object_class in SECRET
     # A key that has left a token cannot be called back, so this step needs the same confirmation as a deletion.
     effect = Effect.DESTROY if secret else Effect.CHANGE
-    return Step(action=KeyAction.COPY_KEY, says=says, effect=effect, inputs={**key_inputs(key), **way, **tokens})
+    return Step(action=KeyAction.COPY_KEY, says=says, effect=effect, inputs={**key_inputs(key), **ends, **tokens})
 
 
 def with_serials(step: Step, plan: Plan) -> Step:
     """A step of an earlier version, tied to the serial numbers that its plan showed (`check_direction`)."""
-    shown = []
+    shown_serials = []
     if plan.preconditions:
-        shown = re.findall(r", serial ([^)]*)\)", plan.preconditions[0].what)
+        shown_serials = re.findall(r", serial ([^)]*)\)", plan.preconditions[0].what)
     serials = {}
-    if len(shown) == 2:
-        for end, serial in zip(("from", "to"), shown, strict=True):
+    if len(shown_serials) == 2:
+        for end, serial in zip(("from", "to"), shown_serials, strict=True):
             if serial.strip("0 ") and not TokenInputs.at(step.inputs, end).cluster:
                 serials[f"{end}_token"] = serial
     return replace(step, inputs={**serials, **step.inputs})
@@ -84,16 +84,16 @@ def check_direction(
     to_software = is_software(target_content.facts) or target.lab
     from_hsm = not (is_software(source_content.facts) or source.lab)
     pinned = target.cluster_id is not None or (target.serial and target.serial == facts.serial)
-    same = (source_content.facts.serial, source.replica.cluster_id) == (facts.serial, target.replica.cluster_id)
+    same_token = (source_content.facts.serial, source.replica.cluster_id) == (facts.serial, target.replica.cluster_id)
     if not facts.serial.strip("0 ") and not target.replica.cluster_id:  # NSS and TPMs have no serial number
-        same = same and source.replica.address == target.replica.address
+        same_token = same_token and source.replica.address == target.replica.address
     target_kind = "a lab" if target.lab else "a software token"
     return (
         Precondition(
             what=f"from {_description(source, source_content.facts)} to {_description(target, facts)}",
             problem="the source and the target are the same",
-            holds=not same,
-            why="both names mean the same token" if same else "",
+            holds=not same_token,
+            why="both names mean the same token" if same_token else "",
             fix="name two different tokens",
         ),
         Precondition(
@@ -135,10 +135,10 @@ def _identified_by(target: CopyEnd, facts: TokenFacts) -> str:
 
 def check_keys(keys: Sequence[Key], target_keys: Sequence[Key]) -> tuple[Precondition, ...]:
     """Whether each key's attributes allow the copy, and whether its identity is free on the target."""
-    taken = {key.identity for key in target_keys}
+    names_in_use = {key.identity for key in target_keys}
     failures = []
     for key in keys:
-        if key.identity in taken:
+        if key.identity in names_in_use:
             why = "the target already has an object with this class, id and label"
             failures.append(
                 Precondition(
@@ -227,18 +227,18 @@ def copy_template(original: Key, *, to_cloudhsm: bool = False) -> dict[str, bool
     return {**kind, "label": identity.label, "id": identity.key_id, **uses, **restrictions, **protections}
 
 
-def only_related(inventory: Inventory, listed: Key) -> Inventory:
+def only_related(inventory: Inventory, original: Key) -> Inventory:
     """The key, and the public keys that can verify its signature."""
-    namesakes = [key for key in inventory.keys if key.identity == listed.identity]
+    namesakes = [key for key in inventory.keys if key.identity == original.identity]
     return replace(inventory, keys=(*namesakes, *public_keys_of(namesakes, inventory.keys)), total=None)
 
 
-def proof_in(reading: Reading, listed: Key) -> Proof:
+def proof_in(reading: Reading, original: Key) -> Proof:
     """The proof of the key on one token."""
     keys: Sequence[Key] = ()
     if isinstance(reading.outcome, Ok):
         keys = reading.outcome.value.keys
-    proofs = (key.proof for key in keys if key.identity == listed.identity)
+    proofs = (key.proof for key in keys if key.identity == original.identity)
     return next(proofs, None) or Proof(ProofKind.NONE, reason="the key was not listed")
 
 

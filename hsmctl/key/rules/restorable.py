@@ -20,17 +20,18 @@ def backup_warnings(
     if not ready:
         yield "the key cannot be restored: there is no READY backup (backups that failed a drill are not counted)"
         return
-    taken = max(ready)
-    name = f"{ready[taken].backup_id} of {taken:%Y-%m-%d %H:%M} UTC"
-    in_backup = [(key, _is_in_backup(_origin(key, origins), taken)) for key in keys]
+    backup_time = max(ready)
+    name = f"{ready[backup_time].backup_id} of {backup_time:%Y-%m-%d %H:%M} UTC"
+    in_backup = [(key, _is_in_backup(_origin(key, origins), backup_time)) for key in keys]
     newer = [key for key, answer in in_backup if answer is False]
     unknown = [key for key, answer in in_backup if answer is None]
     if newer:
         yield f"no backup contains {_names(newer)}: the latest, {name}, predates it. AWS takes a backup every 24 hours"
     if len(newer) < len(keys):
         doubt = f" It may predate {_names(unknown)}, whose age is unknown." if unknown else ""
+        expiry = _expiry(ready[backup_time], backup_time, retention_days)
         yield (
-            f"latest backup: {name}, which {_expiry(ready[taken], taken, retention_days)}.{doubt} To restore a key,"
+            f"latest backup: {name}, which {expiry}.{doubt} To restore a key,"
             " create a cluster from the backup (CreateCluster --source-backup-id)"
             " and copy the key back with key replicate"
         )
@@ -45,21 +46,21 @@ def _origin(key: Key, origins: KeyOrigins) -> KeyOrigin | None:
     return origins.get(key.identity)
 
 
-def _is_in_backup(origin: KeyOrigin | None, taken: datetime) -> bool | None:
+def _is_in_backup(origin: KeyOrigin | None, backup_time: datetime) -> bool | None:
     if origin is None:
         return None
-    if origin.at < taken:
+    if origin.at < backup_time:
         return True
     if origin.made or origin.imported:
         return False
     return None  # first seen after the backup, but it may be older
 
 
-def _expiry(backup: Backup, taken: datetime, retention_days: int | None) -> str:
+def _expiry(backup: Backup, backup_time: datetime, retention_days: int | None) -> str:
     if backup.never_expires:
         return "does not expire"
     if retention_days:
-        return f"expires on {taken + timedelta(days=retention_days):%Y-%m-%d}"
+        return f"expires on {backup_time + timedelta(days=retention_days):%Y-%m-%d}"
     return "is kept until someone deletes it"
 
 

@@ -28,10 +28,10 @@ def excess_rights(key: Key, wanted: Mapping[str, object]) -> dict[str, bool]:
     """The attributes to set so that a new key has no more rights than `wanted` gives it. It is never trusted."""
     if key.identity.object_class not in HALVES:
         return {}
-    asked = {"trusted": False, **{name: value for name, value in _NARROW.items() if wanted.get(name) is value}}
+    required = {"trusted": False, **{name: value for name, value in _NARROW.items() if wanted.get(name) is value}}
     # A use that a token does not report does not exist there; a protection that it does not report is missing.
     absent = key.unknown & {*USES, "trusted"}
-    return {name: value for name, value in asked.items() if name not in absent and not _has(key, name, value=value)}
+    return {name: value for name, value in required.items() if name not in absent and not _has(key, name, value=value)}
 
 
 def rights_of_spec(spec: KeySpec, object_class: ObjectClass) -> dict[str, bool]:

@@ -44,7 +44,7 @@ def with_reported_attributes(key: Key, reports: Reports) -> Key:
     return replace(key, attributes=key.attributes | true, unknown=key.unknown - true - false)
 
 
-def sharing_check(reports: Reports | Doubt, few: int, guarded: Sequence[str]) -> RuleCheck:
+def sharing_check(reports: Reports | Doubt, share_limit: int, guarded: Sequence[str]) -> RuleCheck:
     """How to check KY-09; `guarded` are labels of keys that need approvals, with `*` and `?`."""
 
     def result_of(key: Key) -> RuleCheckResult:
@@ -57,7 +57,7 @@ def sharing_check(reports: Reports | Doubt, few: int, guarded: Sequence[str]) ->
             return _SHARED
         report = key_reports[0]
         users = sorted(report.shared)
-        if len(users) > few:
+        if len(users) > share_limit:
             return Broken(f"is shared with {len(users)} users: {', '.join(users)}", _unshare(report))
         if _needs_approval(key, guarded):
             return _check_approvals(report)
@@ -83,9 +83,9 @@ def _check_approvals(key: ReportedKey) -> RuleCheckResult:
 def _needs_approval(key: Key, guarded: Sequence[str]) -> bool:
     """Whether the key is a CA key, a trusted key, or in `guarded`."""
     label = text(key.identity.label)
-    named = any(fnmatchcase(label, pattern) for pattern in guarded)
+    is_guarded = any(fnmatchcase(label, pattern) for pattern in guarded)
     is_ca_key = key.identity.object_class in SECRET_CLASSES and is_named_like_ca(key)
-    return named or "trusted" in key.attributes or is_ca_key
+    return is_guarded or "trusted" in key.attributes or is_ca_key
 
 
 def reported_identity(key: ReportedKey) -> Identity | None:
