@@ -25,9 +25,10 @@ LABEL = "hsmctl-canary-"
 """The start of every test key's label."""
 CLEANUP_SECONDS = 30.0
 """Time limit for destroying a test key on all replicas."""
-_LOOK_SECONDS = 0.2
+_POLL_SECONDS = 0.2
 _SEEN_BY_ALL = (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE)
-_MADE, _GONE = "canary-intended", "canary-gone"
+_INTENDED = "canary-intended"
+_GONE = "canary-gone"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,9 +83,9 @@ class Canaries(Service):
         cleared = tuple(self._destroy_leftovers(ready))
         makers = [ready[number % len(ready)] for number in range(min(count, MAX_KEYS))]
         canaries = tuple([self._test_key(maker, ready, seconds) for maker in makers])
-        left = tuple(name.label.decode() for name in self._leftovers(ready))
+        leftovers = tuple(identity.label.decode() for identity in self._leftovers(ready))
         joining = tuple(replica.name for replica in replicas if replica.absent)
-        return CanaryRun(canaries=canaries, cleared=cleared, left=left, joining=joining)
+        return CanaryRun(canaries=canaries, cleared=cleared, left=leftovers, joining=joining)
 
     def _check_user(self, replica: Replica) -> None:
         """Refuse a user who has other keys, because a mistake could destroy them. Every user sees all public keys."""
@@ -92,94 +93,101 @@ class Canaries(Service):
             return
         with self.connection.tokens.open(replica, self.connection.login(replica), self.clock.monotonic() + 30) as token:
             inventory = token.inventory()
-        own = (key.identity for key in inventory.keys if key.identity.object_class not in _SEEN_BY_ALL)
-        others = sum(not identity.label.startswith(LABEL.encode()) for identity in own)
-        if others:
+        identities = (key.identity for key in inventory.keys if key.identity.object_class not in _SEEN_BY_ALL)
+        other_objects = sum(not identity.label.startswith(LABEL.encode()) for identity in identities)
+        if other_objects:
             raise Denied(
                 f"no test key created as {inventory.user}",
-                f"this user can see {counted(others, 'other object')}",
+                f"this user can see {counted(other_objects, 'other object')}",
                 "configure a crypto user that is used only for sync canary",
             )
 
     def _test_key(self, maker: Replica, replicas: Sequence[Replica], seconds: float) -> Canary:
         """Create one test key, wait for its replication and destroy it."""
-        name = Identity(ObjectClass.SECRET, secrets.token_bytes(8), f"{LABEL}{secrets.token_hex(8)}".encode())
-        spec = KeySpec(kind=KeyKind.AES, size="256", label=name.label, key_id=name.key_id)
-        login, began = self.connection.login(maker), self.clock.monotonic()
+        identity = Identity(ObjectClass.SECRET, secrets.token_bytes(8), f"{LABEL}{secrets.token_hex(8)}".encode())
+        spec = KeySpec(kind=KeyKind.AES, size="256", label=identity.label, key_id=identity.key_id)
+        login = self.connection.login(maker)
+        began = self.clock.monotonic()
         where = {"on": maker.name, "place": maker.cluster_id or maker.name}
-        self.journal.append(_MADE, {"label": name.label.hex(), "id": name.key_id.hex(), **where})
+        self.journal.append(_INTENDED, {"label": identity.label.hex(), "id": identity.key_id.hex(), **where})
         try:
             with self.connection.tokens.open(maker, login, began + seconds) as token:
                 token.generate(spec)
-            missing = self._missing(name, replicas, began + seconds)
-            coverage = None if missing else self.use(KeyCoverage).wait(replicas, [name], began + seconds)
-            took = None if missing or (coverage and not coverage.everywhere) else self.clock.monotonic() - began
+            missing = self._missing(identity, replicas, began + seconds)
+            coverage = None
+            took = None
+            if not missing:
+                coverage = self.use(KeyCoverage).wait(replicas, [identity], began + seconds)
+                if coverage is None or coverage.everywhere:
+                    took = self.clock.monotonic() - began
         finally:
-            self._destroy(name, replicas)
+            self._destroy(identity, replicas)
         return Canary(
-            label=name.label.decode(), made_on=maker.name, seconds=took, missing_on=missing, coverage=coverage
+            label=identity.label.decode(), made_on=maker.name, seconds=took, missing_on=missing, coverage=coverage
         )
 
-    def _missing(self, name: Identity, replicas: Sequence[Replica], deadline: float) -> tuple[str, ...]:
+    def _missing(self, identity: Identity, replicas: Sequence[Replica], deadline: float) -> tuple[str, ...]:
         """Wait until every replica lists the key. At the deadline, return the replicas that lack it."""
         while True:
-            left = max(0.5, deadline - self.clock.monotonic())
-            seen = {
+            seconds_left = max(0.5, deadline - self.clock.monotonic())
+            holders = {
                 reading.replica.name
-                for reading in self.use(ReplicaChecks).readings(replicas, seconds=left)
-                if isinstance(reading.outcome, Ok) and _matching(reading.outcome.value, name)
+                for reading in self.use(ReplicaChecks).readings(replicas, seconds=seconds_left)
+                if isinstance(reading.outcome, Ok) and _matching(reading.outcome.value, identity)
             }
-            missing = tuple(replica.name for replica in replicas if replica.name not in seen)
+            missing = tuple(replica.name for replica in replicas if replica.name not in holders)
             if not missing or self.clock.monotonic() >= deadline:
                 return missing
-            self.clock.sleep(_LOOK_SECONDS)
+            self.clock.sleep(_POLL_SECONDS)
 
     def _destroy_leftovers(self, replicas: Sequence[Replica]) -> Iterator[str]:
         """Destroy the test keys of earlier runs; yields their labels."""
-        for name in self._leftovers(replicas):
-            if self._destroy(name, replicas):
-                yield name.label.decode()
+        for identity in self._leftovers(replicas):
+            if self._destroy(identity, replicas):
+                yield identity.label.decode()
 
     def _leftovers(self, replicas: Sequence[Replica]) -> list[Identity]:
         """The journaled test keys that may still exist on these replicas, oldest first."""
         # Older records have no place.
         places = {None, *(replica.cluster_id or replica.name for replica in replicas)}
-        owed: dict[Identity, None] = {}
+        leftovers: dict[Identity, None] = {}
         for record in self.journal.records():
-            if record.get("kind") in (_MADE, _GONE) and record.get("place") in places:
-                name = _named(record)
-                if record["kind"] == _MADE:
-                    owed[name] = None
+            if record.get("kind") in (_INTENDED, _GONE) and record.get("place") in places:
+                identity = _journaled_identity(record)
+                if record["kind"] == _INTENDED:
+                    leftovers[identity] = None
                 else:
-                    owed.pop(name, None)
-        return list(owed)
+                    leftovers.pop(identity, None)
+        return list(leftovers)
 
-    def _destroy(self, name: Identity, replicas: Sequence[Replica]) -> bool:
+    def _destroy(self, identity: Identity, replicas: Sequence[Replica]) -> bool:
         """Destroy the test key on every replica that lists it. Returns whether it existed and is now gone."""
-        gone, found, end = True, False, self.clock.monotonic() + CLEANUP_SECONDS
+        gone = True
+        existed = False
+        end = self.clock.monotonic() + CLEANUP_SECONDS
         for replica in replicas:
             try:
                 halfway = (self.clock.monotonic() + end) / 2  # one that hangs leaves time for the others
                 with self.connection.tokens.open(replica, self.connection.login(replica), halfway) as token:
-                    for key in _matching(token.inventory(), name):
-                        found = True
+                    for key in _matching(token.inventory(), identity):
+                        existed = True
                         token.objects.destroy(key)
             except HsmctlError:
                 gone = False
         gone = gone and not any(
-            isinstance(reading.outcome, Failed) or _matching(reading.outcome.value, name)
+            isinstance(reading.outcome, Failed) or _matching(reading.outcome.value, identity)
             for reading in self.use(ReplicaChecks).readings(replicas, seconds=end - self.clock.monotonic())
         )
         if gone:
-            self.journal.append(_GONE, {"label": name.label.hex(), "id": name.key_id.hex()})
-        return gone and found
+            self.journal.append(_GONE, {"label": identity.label.hex(), "id": identity.key_id.hex()})
+        return gone and existed
 
 
-def _matching(inventory: Inventory, name: Identity) -> list[Key]:
+def _matching(inventory: Inventory, identity: Identity) -> list[Key]:
     """The object with this identity, if there is exactly one."""
-    found = [key for key in inventory.keys if key.identity == name]
-    return found if len(found) == 1 else []
+    keys = [key for key in inventory.keys if key.identity == identity]
+    return keys if len(keys) == 1 else []
 
 
-def _named(record: Mapping[str, object]) -> Identity:
+def _journaled_identity(record: Mapping[str, object]) -> Identity:
     return Identity(ObjectClass.SECRET, bytes.fromhex(str(record["id"])), bytes.fromhex(str(record["label"])))

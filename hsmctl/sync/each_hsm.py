@@ -33,8 +33,8 @@ _AT_ONCE = 6
 """HSMs that are read at the same time; sshd allows ten sessions on a connection (MaxSessions)."""
 _MOST_SINGLE_KEYS = 20
 """If the attributes of more keys differ, an HSM lists those of all keys."""
-_AGAIN = "keys may have changed meanwhile; try again"
-_OTHERWISE = "if this happens again, this client cannot read HSMs individually; use --via login"
+_TRY_AGAIN = "keys may have changed meanwhile; try again"
+_USE_LOGIN = "if this happens again, this client cannot read HSMs individually; use --via login"
 
 
 class EachHsmChecks(Service):
@@ -65,22 +65,24 @@ class EachHsmChecks(Service):
             raise Conflict(cluster.cluster_id, "it has no ACTIVE HSM, or one without an address", "hsmctl hsm list")
         with self.connection.console.open(cluster.cluster_id, host) as console:
             entry = console.configuration().of(cluster.cluster_id)
-            addresses = {hsm.hsm_id: hsm.addresses_for(entry.addresses if entry else ())[0] for hsm in hsms}
+            configured = entry.addresses if entry else ()
+            addresses = {hsm.hsm_id: hsm.addresses_for(configured)[0] for hsm in hsms}
             run = _Run(self, console.isolated(logins), logins, addresses, deadline)
-            whole = run.whole_cluster(console.host)
+            cluster_listing = run.whole_cluster(console.host)
             listings = run.single_hsms(hsms)
-            if why := contradiction(whole, listings):
-                raise Unreachable("the readings contradict each other", why, _AGAIN)
-            columns = zip(hsms, keys_of(whole, listings), strict=True)
+            if why := contradiction(cluster_listing, listings):
+                raise Unreachable("the readings contradict each other", why, _TRY_AGAIN)
+            columns = zip(hsms, keys_of(cluster_listing, listings), strict=True)
             report = compare(
                 [self._reading(cluster, hsm, addresses[hsm.hsm_id], keys, logins[0]) for hsm, keys in columns]
             )
             differing = sorted(differing_replicas(report))
-            for place, again in zip(differing, run.single_hsms([hsms[place] for place in differing]), strict=True):
-                if again != listings[place]:
-                    raise Unreachable(hsms[place].hsm_id, "its second reading differs from the first", _AGAIN)
-        listed = self.plane.clusters([cluster.cluster_id])
-        if {hsm.hsm_id for now in listed for hsm in now.active_hsms} != set(addresses):
+            second_listings = run.single_hsms([hsms[index] for index in differing])
+            for index, second_listing in zip(differing, second_listings, strict=True):
+                if second_listing != listings[index]:
+                    raise Unreachable(hsms[index].hsm_id, "its second reading differs from the first", _TRY_AGAIN)
+        clusters_now = self.plane.clusters([cluster.cluster_id])
+        if {hsm.hsm_id for current in clusters_now for hsm in current.active_hsms} != set(addresses):
             raise Conflict(cluster.cluster_id, "its ACTIVE HSMs changed during the check", "try again")
         scope = replace(report.scope, users=tuple(login.user for login in logins))
         return replace(report, scope=scope, reads=len(logins) * (1 + len(hsms) + len(differing)))
@@ -109,7 +111,7 @@ class _Run:
         self._addresses = addresses
         self._deadline = deadline
         self._sessions = threading.Semaphore(_AT_ONCE)
-        self._turn = threading.Lock()
+        self._login_lock = threading.Lock()
         self._failures: list[HsmctlError] = []
         self._differing: list[str] = []
 
@@ -129,18 +131,19 @@ class _Run:
     def single_hsms(self, hsms: Sequence[Hsm]) -> list[Listing]:
         """The listing of each HSM; raises the first failure."""
         names = [hsm.hsm_id for hsm in hsms]
-        found = {}
+        listings = {}
         for name, outcome in each(names, self._single_hsm, clock=self._clock, deadline=self._deadline):
             if isinstance(outcome, Failed):
                 self._failures.append(outcome.error)
-                with self._turn:  # a login that is under way must be recorded before another check logs in
+                with self._login_lock:  # a login that is under way must be recorded before another check logs in
                     raise self._failures[0]
-            found[name] = outcome.value
-        return [found[name] for name in names]
+            listings[name] = outcome.value
+        return [listings[name] for name in names]
 
     def _single_hsm(self, name: str) -> Listing:
         listings = [self._as_user(name, login) for login in self._logins]
-        return Listing(listings[0].serials, {reference: key for one in listings for reference, key in one.keys.items()})
+        keys = {reference: key for listing in listings for reference, key in listing.keys.items()}
+        return Listing(listings[0].serials, keys)
 
     def _as_user(self, name: str, login: Login) -> Listing:
         with self._sessions:
@@ -156,7 +159,7 @@ class _Run:
                 raise self._failed(name, error) from error
 
     def _log_in(self, name: str, session: ReadingSession, login: Login) -> None:
-        with self._turn:
+        with self._login_lock:
             self._stop_after_failure()
             try:
                 session.log_in(login)
@@ -175,7 +178,8 @@ class _Run:
 
     def _failed(self, name: str, error: HsmctlError) -> HsmctlError:
         """Record a failure, which stops the other readings, and return the first one."""
-        self._failures.append(Unreachable(name, str(error), error.hint if isinstance(error, Denied) else _OTHERWISE))
+        fix = error.hint if isinstance(error, Denied) else _USE_LOGIN
+        self._failures.append(Unreachable(name, str(error), fix))
         return self._failures[0]
 
     def _stop_after_failure(self) -> None:

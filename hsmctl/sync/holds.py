@@ -38,10 +38,11 @@ class ClusterHolds(Service):
             Conflict: the cluster is already on hold; the new reason would replace the old one.
         """
         check_reason(reason)
-        if not self.needs_hold(cluster_id) and (known := self.connection.holds.of(cluster_id)):
-            raise Conflict(
-                f"{cluster_id} is already on hold", f"by {known.set_by}: {known.reason}", "hsmctl sync hold list"
-            )
+        if not self.needs_hold(cluster_id):
+            existing = self.connection.holds.of(cluster_id)
+            if existing:
+                why = f"by {existing.set_by}: {existing.reason}"
+                raise Conflict(f"{cluster_id} is already on hold", why, "hsmctl sync hold list")
         hold = Hold(cluster_id=cluster_id, reason=reason, set_at=self.clock.now(), set_by=getuser())
         self.journal.append("hold-set", {"cluster": cluster_id, "reason": reason})
         self.connection.holds.put(hold)

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
 
 _logger = logging.getLogger(__name__)
-_LOOK_SECONDS = 1.0
+_POLL_SECONDS = 1.0
 _ANSWER_SECONDS = 15.0
 """Time for cloudhsm-cli's last answer after the waiting time."""
 
@@ -48,7 +48,10 @@ class Coverage:
     def line(self) -> str:
         """The result with its mark and the next step."""
         mark = {True: Mark.REPORTED, False: Mark.BAD, None: Mark.UNPROVEN}[self.everywhere]
-        return f"{mark.glyph} {self.says}" + (f"\n  {self.fix}" if self.fix else "")
+        line = f"{mark.glyph} {self.says}"
+        if self.fix:
+            line += f"\n  {self.fix}"
+        return line
 
 
 class KeyCoverage(Service):
@@ -56,16 +59,14 @@ class KeyCoverage(Service):
 
     def wait(self, replicas: Sequence[Replica], keys: Sequence[Identity], deadline: float) -> Coverage | None:
         """Wait until every HSM behind these tokens has the keys; None if the tokens hide no HSMs."""
-        hiding = [each for each in replicas if each.cluster_id or "cloudhsm" in each.address]
-        if not hiding or any(each.address.startswith("tls:") for each in replicas):
+        cluster_tokens = [replica for replica in replicas if replica.cluster_id or "cloudhsm" in replica.address]
+        if not cluster_tokens or any(replica.address.startswith("tls:") for replica in replicas):
             return None
-        replica = hiding[0]
+        replica = cluster_tokens[0]
         if not replica.cluster_id:
-            fix = SET_TOKEN_CLUSTER
-            return _unknown(f"{replica.name} shows a cluster as one token", fix, asked=False)
+            return _unknown(f"{replica.name} shows a cluster as one token", SET_TOKEN_CLUSTER, asked=False)
         if not self.connection.host_names(replica.cluster_id):
-            fix = ADD_CLIENT
-            return _unknown(f"PKCS#11 shows {replica.cluster_id} as one token", fix, asked=False)
+            return _unknown(f"PKCS#11 shows {replica.cluster_id} as one token", ADD_CLIENT, asked=False)
         try:
             with alarm(max(0.0, deadline - self.clock.monotonic()) + _ANSWER_SECONDS, time_limit_error):
                 return self._reported(replica, keys, deadline)
@@ -81,13 +82,14 @@ class KeyCoverage(Service):
                 self.connection.console.open(replica.cluster_id) as console,
                 console.login(login, Role.CRYPTO_USER) as session,
             ):
-                listed, _ = session.keys()
+                reported, _ = session.keys()
         except HsmctlError as error:
             _logger.warning("quorum values of keys were not read: %s", error)
             return frozenset()
-        free = {(key.object_class, key.label) for key in listed if key.use_quorum in (0, 1)}
-        free -= {(key.object_class, key.label) for key in listed if key.use_quorum not in (0, 1)}
-        return frozenset(key for key in keys if (key.object_class, text(key.label)) in free)
+        without_quorum = {(key.object_class, key.label) for key in reported if key.use_quorum in (0, 1)}
+        # A label can be shared: it counts only if none of its keys needs an approval.
+        without_quorum -= {(key.object_class, key.label) for key in reported if key.use_quorum not in (0, 1)}
+        return frozenset(key for key in keys if (key.object_class, text(key.label)) in without_quorum)
 
     def _reported(self, replica: Replica, keys: Sequence[Identity], deadline: float) -> Coverage:
         cluster_id = replica.cluster_id
@@ -96,11 +98,11 @@ class KeyCoverage(Service):
             self.connection.console.open(cluster_id) as console,
             console.login(self.connection.login(replica), Role.CRYPTO_USER) as session,
         ):
-            while keys := [each for each in keys if not _is_full(session, each, check)]:
+            while keys := [key for key in keys if not _is_full(session, key, check)]:
                 if self.clock.monotonic() >= deadline:
                     says = f"not on every HSM in time: cloudhsm-cli reports inconsistent coverage for {keys[0]}"
                     return Coverage(everywhere=False, says=says, fix=check)
-                self.clock.sleep(_LOOK_SECONDS)
+                self.clock.sleep(_POLL_SECONDS)
             connected = len(console.hsms())
         active = len(self.account.anywhere(cluster_id).active_hsms)
         if connected < active:
@@ -111,10 +113,16 @@ class KeyCoverage(Service):
 
 def reported_keys(session: CliSession, identity: Identity) -> list[ReportedKey]:
     """The keys that cloudhsm-cli lists with this class, id and label."""
-    name = {"id": f"0x{identity.key_id.hex()}"} if identity.key_id else {"label": text(identity.label)}
-    keys, _ = session.keys({"class": identity.object_class.value, **name})
-    named = (key for key in keys if key.label.encode(errors="surrogateescape") == identity.label)
-    return [key for key in named if identity.key_id or not from_hex(str(key.attributes.get("id", "")))]
+    filters = {"class": identity.object_class.value}
+    if identity.key_id:
+        filters["id"] = f"0x{identity.key_id.hex()}"
+    else:
+        filters["label"] = text(identity.label)
+    keys, _ = session.keys(filters)
+    with_label = [key for key in keys if key.label.encode(errors="surrogateescape") == identity.label]
+    if identity.key_id:
+        return with_label
+    return [key for key in with_label if not from_hex(str(key.attributes.get("id", "")))]
 
 
 def _is_full(session: CliSession, identity: Identity, fix: str) -> bool:
@@ -123,10 +131,10 @@ def _is_full(session: CliSession, identity: Identity, fix: str) -> bool:
     Raises:
         Conflict: cloudhsm-cli does not say.
     """
-    words = {key.coverage for key in reported_keys(session, identity)}
-    if not words or words - {FULL, INCONSISTENT}:
+    coverages = {key.coverage for key in reported_keys(session, identity)}
+    if not coverages or coverages - {FULL, INCONSISTENT}:
         raise Conflict(str(identity), "cloudhsm-cli does not report its coverage", fix)
-    return words == {FULL}
+    return coverages == {FULL}
 
 
 def _unknown(why: str, fix: str, *, asked: bool = True) -> Coverage:

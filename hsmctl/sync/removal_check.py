@@ -72,7 +72,9 @@ class RemovalCheck(Service):
     def _read(self, planned: Precondition, results: StepResults) -> Precondition:
         cluster = self.account.cluster(results["cluster_id"])
         inputs = LastCopyInputs.of(planned.inputs)
-        risks = self._risks(cluster, inputs.leaving) if has_keys(cluster) else KeyRisks()
+        risks = KeyRisks()
+        if has_keys(cluster):
+            risks = self._risks(cluster, inputs.leaving)
         return with_earlier_waiver(no_last_copy(cluster.cluster_id, risks, inputs), planned)
 
     def _risks(self, cluster: Cluster, hsm_ids: Collection[str]) -> KeyRisks:
@@ -119,21 +121,21 @@ class RemovalCheck(Service):
 
     def _check(self, cluster: Cluster) -> CoverageReport:
         context = self.connection.context_of(cluster)
-        others = {user.lower() for user in context.crypto_users} - {context.user.lower()}
-        every_user = all(is_stored(context.passwords.get(user)) for user in others)
+        other_users = {user.lower() for user in context.crypto_users} - {context.user.lower()}
+        every_user = all(is_stored(context.passwords.get(user)) for user in other_users)
         deadline = self.clock.monotonic() + _SECONDS
         levels = frozenset(EvidenceLevel)
         return self.use(ClusterChecks).check(cluster, levels, deadline=deadline, every_user=every_user)
 
     def _earlier(self, cluster: Cluster, leaving: Collection[str], rechecked: Collection[str]) -> list[KeyAtRisk]:
         history = self.connection.history
-        known = history.problems(cluster.cluster_id)
-        keys = list(at_risk_earlier([problem for problem in known if problem.subject not in rechecked], leaving))
+        problems = history.problems(cluster.cluster_id)
+        keys = list(at_risk_earlier([problem for problem in problems if problem.subject not in rechecked], leaving))
         if rechecked:
             return keys
         checks = history.checks(cluster.cluster_id, self.clock.now() - RECENT)
         hsm_ids = {hsm.hsm_id for hsm in existing_hsms(cluster)}
-        return keys + at_risk_in_history(checks, known, leaving, hsm_ids)
+        return keys + at_risk_in_history(checks, problems, leaving, hsm_ids)
 
 
 def _leaving(step: Step, plan: Plan) -> tuple[str, ...]:

@@ -73,12 +73,12 @@ class KeyRepair(Service):
     def playbook(self) -> Playbook:
         """How to run these plans; each step can be repeated."""
         runners: dict[str, Runner] = {
-            RepairAction.HOLD: Runner(self._hold, self._held),
+            RepairAction.HOLD: Runner(self._hold, self._existing_hold),
             RepairAction.SET_ATTRIBUTE: Runner(self._set, lambda _, __: None),
             RepairAction.SHARE_KEY: Runner(self._share, lambda _, __: None),
             RepairAction.CHECK_KEY: Runner(self._check),
         }
-        runners = {action: replace(each, uses=crypto_user_uses) for action, each in runners.items()}
+        runners = {action: replace(runner, uses=crypto_user_uses) for action, runner in runners.items()}
         preconditions = self.use(ChangePreconditions)
         return Playbook(runners, preconditions.readers, preconditions.looking)
 
@@ -90,18 +90,20 @@ class KeyRepair(Service):
             Conflict: The key does not exist, is not on every HSM, needs approvals, or the HSMs do not differ.
         """
         if value not in REPAIRABLE.get(name, ()):
-            able = "; ".join(f"{each}={'|'.join(values)}" for each, values in REPAIRABLE.items())
-            raise UsageError(f"{name}={value}", "this attribute cannot be repaired", f"possible values: {able}")
-        found = self._repairable_key(cluster, access, key)
-        if name not in found.differing:
-            has = found.attributes.get(name, "no value")
-            raise Conflict(f"{name} of {_named(found)}", f"the HSMs agree: {str(has).lower()}", "hsmctl key set")
-        says = f"set {name} of {_named(found)} to {value} on every HSM"
+            choices = "; ".join(f"{attribute}={'|'.join(values)}" for attribute, values in REPAIRABLE.items())
+            raise UsageError(f"{name}={value}", "this attribute cannot be repaired", f"possible values: {choices}")
+        reported = self._repairable_key(cluster, access, key)
+        if name not in reported.differing:
+            current_value = reported.attributes.get(name, "no value")
+            raise Conflict(
+                f"{name} of {_named(reported)}", f"the HSMs agree: {str(current_value).lower()}", "hsmctl key set"
+            )
+        says = f"set {name} of {_named(reported)} to {value} on every HSM"
         inputs = _AttributeInputs(
-            cluster_id=access.cluster_id, host=access.host, reference=found.reference, name=name, value=value
+            cluster_id=access.cluster_id, host=access.host, reference=reported.reference, name=name, value=value
         )
         step = Step(action=RepairAction.SET_ATTRIBUTE, says=says, effect=Effect.CHANGE, inputs=inputs.stored())
-        return self._plan(cluster, access, found, step)
+        return self._plan(cluster, access, reported, step)
 
     def plan_sharing(self, cluster: Cluster, access: AdminAccess, key: str, user: str, *, shared: bool) -> Plan:
         """Plan to share a key with a user on every HSM, or on none.
@@ -109,25 +111,26 @@ class KeyRepair(Service):
         Raises:
             Conflict: As in `plan_attribute`.
         """
-        user, found = check_name(user), self._repairable_key(cluster, access, key)
-        if found.shared.get(user, FULL) == FULL:
-            says = "with them" if user in found.shared else "not with them"
+        user = check_name(user)
+        reported = self._repairable_key(cluster, access, key)
+        if reported.shared.get(user, FULL) == FULL:
+            sharing = "with them" if user in reported.shared else "not with them"
             raise Conflict(
-                f"sharing {_named(found)} with {user}",
-                f"the HSMs agree: it is shared {says}",
+                f"sharing {_named(reported)} with {user}",
+                f"the HSMs agree: it is shared {sharing}",
                 "hsmctl sync check",
             )
-        what = "share" if shared else "stop sharing"
-        says = f"{what} {_named(found)} with {user} on every HSM"
+        verb = "share" if shared else "stop sharing"
+        says = f"{verb} {_named(reported)} with {user} on every HSM"
         inputs = _SharingInputs(
             cluster_id=access.cluster_id,
             host=access.host,
-            reference=found.reference,
+            reference=reported.reference,
             user=user,
             shared="yes" if shared else "",
         )
         step = Step(action=RepairAction.SHARE_KEY, says=says, effect=Effect.CHANGE, inputs=inputs.stored())
-        return self._plan(cluster, access, found, step)
+        return self._plan(cluster, access, reported, step)
 
     def _repairable_key(self, cluster: Cluster, access: AdminAccess, key: str) -> ReportedKey:
         """The one key with this label or key reference, if it can be repaired.
@@ -135,32 +138,38 @@ class KeyRepair(Service):
         Raises:
             Conflict: There is none, or several, or it is not on every HSM, or changing it needs approvals.
         """
-        only = {"key-reference": key} if key.startswith("0x") else {"label": key}
+        filter_name = "key-reference" if key.startswith("0x") else "label"
         with self._session(access.cluster_id, access.host) as session:
-            keys, _ = session.keys(only)
+            keys, _ = session.keys({filter_name: key})
         if len(keys) != 1:
-            known = ", ".join(each.reference for each in keys) or "none"
+            references = ", ".join(match.reference for match in keys) or "none"
             raise Conflict(
-                f"key {key}", f"user {self._user(access.cluster_id)} sees {known}", "name the key by its reference, 0x…"
+                f"key {key}",
+                f"user {self._user(access.cluster_id)} sees {references}",
+                "name the key by its reference, 0x…",
             )
-        (found,) = keys
-        if found.coverage != FULL:
-            why = f"its coverage is {found.coverage}: hsmctl does not repair key material"
+        (reported,) = keys
+        if reported.coverage != FULL:
+            why = f"its coverage is {reported.coverage}: hsmctl does not repair key material"
             raise Conflict(
-                _named(found), why, f"wait for AWS to copy the key, then run hsmctl sync check {cluster.cluster_id}"
+                _named(reported), why, f"wait for AWS to copy the key, then run hsmctl sync check {cluster.cluster_id}"
             )
-        if found.manage_quorum != 0:
-            needs = "an unknown number of" if found.manage_quorum is None else str(found.manage_quorum)
-            raise Conflict(_named(found), f"changing it needs {needs} approvals", "use cloudhsm-cli on a client host")
-        return found
+        if reported.manage_quorum != 0:
+            approvals = "an unknown number of" if reported.manage_quorum is None else str(reported.manage_quorum)
+            raise Conflict(
+                _named(reported), f"changing it needs {approvals} approvals", "use cloudhsm-cli on a client host"
+            )
+        return reported
 
     def _hold(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "no HSM can be removed until you release the hold"
         self.use(ClusterHolds).put(_ClusterInputs.of(step.inputs).cluster_id, _HOLD_REASON)
         return {"hold": _HOLD_REASON}
 
-    def _held(self, step: Step, _: StepResults) -> StepResults | None:
-        return {"hold": _HOLD_REASON} if self._on_hold(_ClusterInputs.of(step.inputs).cluster_id) else None
+    def _existing_hold(self, step: Step, _: StepResults) -> StepResults | None:
+        if self._on_hold(_ClusterInputs.of(step.inputs).cluster_id):
+            return {"hold": _HOLD_REASON}
+        return None
 
     def _on_hold(self, cluster_id: str) -> bool:
         return not self.use(ClusterHolds).needs_hold(cluster_id)
@@ -176,8 +185,10 @@ class KeyRepair(Service):
         inputs = _SharingInputs.of(step.inputs)
         yield f"logging in as {self._user(inputs.cluster_id)}"
         with self._session(inputs.cluster_id, inputs.host) as session:
-            change = session.share_key if inputs.shared else session.unshare_key
-            change(inputs.reference, inputs.user)
+            if inputs.shared:
+                session.share_key(inputs.reference, inputs.user)
+            else:
+                session.unshare_key(inputs.reference, inputs.user)
         return {}
 
     def _check(self, step: Step, _: StepResults) -> Wait[StepResults]:
@@ -221,14 +232,16 @@ class KeyRepair(Service):
             effect=Effect.WAIT,
             inputs=_KeyInputs(cluster_id=access.cluster_id, host=access.host, reference=key.reference).stored(),
         )
-        first = () if self._on_hold(cluster.cluster_id) else (hold,)
+        steps = [repair, check]
+        if not self._on_hold(cluster.cluster_id):
+            steps.insert(0, hold)
         return Plan(
             title=f"repair {_named(key)}",
             region=cluster.region,
             account=self.account.caller().account,
             made_at=self.clock.now(),
             cluster_id=cluster.cluster_id,
-            steps=(*first, repair, check),
+            steps=tuple(steps),
             preconditions=self.use(ChangePreconditions).preconditions(access, ChangeEffects()),
             noun="sync",
         )

@@ -10,7 +10,7 @@ import logging
 import secrets
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -59,7 +59,9 @@ class ReplicaChecks(Service):
     @cached_property
     def grace(self) -> timedelta:
         """How long a new key may take to reach every HSM; in the lab none is late."""
-        return timedelta(0) if self.connection.in_lab else GRACE
+        if self.connection.in_lab:
+            return timedelta(0)
+        return GRACE
 
     def nonce(self) -> bytes:
         """The random number that the keys of one run use.
@@ -107,7 +109,9 @@ class ReplicaChecks(Service):
         if replica.absent:
             raise Unreachable(replica.name, replica.absent, "hsmctl hsm list")
         with self.connection.tokens.open(replica, logins[replica.name], deadline) as token:
-            return self._prove(token, replica, nonce, deadline) if nonce else token.inventory()
+            if nonce:
+                return self._prove(token, replica, nonce, deadline)
+            return token.inventory()
 
     def signatures(self, nonce: bytes) -> Signatures:
         """The verifier for proofs that were made with this nonce."""
@@ -119,38 +123,41 @@ class ReplicaChecks(Service):
         *,
         seconds: float,
         nonce: bytes | None = None,
-        heard: Callable[[Reading], object] = lambda _: None,
+        on_reading: Callable[[Reading], object] = lambda _: None,
     ) -> Report:
         """Compare replicas. A difference is reported only if it was seen twice.
 
-        With a nonce, the keys that may be used are used. `heard` is called with the first reading of each replica.
+        With a nonce, the keys that may be used are used. `on_reading` gets the first reading of each replica.
         """
         logins = self.logins(replicas)
         began = self.clock.monotonic()
         deadline = began + seconds
         run = _Check(self, replicas, logins, deadline, nonce)
         fan = FanOut(replicas, lambda replica: run.read(replica, nonce), self.clock)
-        twice: frozenset[KeyOnReplica] = frozenset()
+        seen_twice: frozenset[KeyOnReplica] = frozenset()
         for moment in (began + seconds / 2, deadline):
             for index, outcome in fan.outcomes(moment):
-                heard(reading := run.add_first(index, outcome))
+                reading = run.add_first(index, outcome)
+                on_reading(reading)
                 if self.clock.monotonic() < moment:
                     run.foresee(reading)
-            twice |= run.confirmed(twice)
-        return self.remembered(standing(run.report(), twice))
+            seen_twice |= run.confirmed(seen_twice)
+        return self.remembered(standing(run.report(), seen_twice))
 
     def remembered(self, report: Report) -> Report:
         """Mark new keys as healing and record the check. Without a history no key counts as new."""
         now = self.clock.now()
         try:
-            appeared = self.connection.history.appeared(scope(report)) if report.differences and self.grace else {}
-            found = with_new_keys(report, appeared, now, self.grace)
-            if len(found.unreadable) < len(found.readings):
-                self.connection.history.record(past(found, now), frozenset(row.identity for row in found.rows))
+            appeared: Mapping[Identity, datetime] = {}
+            if report.differences and self.grace:
+                appeared = self.connection.history.appeared(scope(report))
+            marked = with_new_keys(report, appeared, now, self.grace)
+            if len(marked.unreadable) < len(marked.readings):
+                self.connection.history.record(past(marked, now), frozenset(row.identity for row in marked.rows))
         except (Unreachable, Conflict) as error:
             _logger.warning("the check was not recorded in the history: %s", error)
             return report
-        return found
+        return marked
 
     def _prove(self, token: Token, replica: Replica, nonce: bytes, deadline: float) -> Inventory:
         """Read the inventory and use the keys that may be used. Which ones is decided before the first use.
@@ -160,20 +167,22 @@ class ReplicaChecks(Service):
         """
         if self.permission.everything:
             return token.prove(nonce)
-        untouched = token.prove(nonce, only=())
-        free = frozenset[Identity]()
+        inventory = token.prove(nonce, only=())
+        without_quorum = frozenset[Identity]()
         if "cloudhsm" in replica.address:
-            free = self.use(KeyCoverage).without_quorum(replica, self.connection.login(replica), usable(untouched))
-        why = refusals(replica, untouched, self.permission, _verifier().certify, free)
-        allowed = usable(untouched) - set(why)
-        needed = len(allowed) / USES_PER_SECOND
-        if self.clock.monotonic() + needed > deadline:
+            without_quorum = self.use(KeyCoverage).without_quorum(
+                replica, self.connection.login(replica), usable(inventory)
+            )
+        reasons = refusals(replica, inventory, self.permission, _verifier().certify, without_quorum)
+        allowed = usable(inventory) - set(reasons)
+        seconds_needed = len(allowed) / USES_PER_SECOND
+        if self.clock.monotonic() + seconds_needed > deadline:
             raise Unreachable(
                 f"{replica.name}: not enough time to use {counted(len(allowed), 'key')}",
-                f"at {USES_PER_SECOND:.0f} keys per second it takes {needed:.0f} s",
+                f"at {USES_PER_SECOND:.0f} keys per second it takes {seconds_needed:.0f} s",
                 "set a longer --timeout",
             )
-        return refused(token.prove(nonce, allowed, USES_PER_SECOND), why)
+        return refused(token.prove(nonce, allowed, USES_PER_SECOND), reasons)
 
 
 def _verifier() -> SignatureVerifier:
@@ -198,20 +207,22 @@ class _Check:
         self._logins = logins
         self._deadline = deadline
         self._nonce = nonce
-        self._found: dict[int, Reading] = {}
+        self._readings: dict[int, Reading] = {}
         self._report: Report | None = None
-        self._asked: list[Replica] = []
+        self._attempts: list[Replica] = []
         self._uses = 0
 
     @cached_property
     def _signatures(self) -> Signatures | None:
         """The verifier of proofs; None in a check without proofs."""
-        return self._reader.signatures(self._nonce) if self._nonce else None
+        if self._nonce:
+            return self._reader.signatures(self._nonce)
+        return None
 
     def read(self, replica: Replica, nonce: bytes | None = None) -> Inventory:
         """Read one replica. Failed attempts count as well."""
         if not replica.absent:
-            self._asked.append(replica)
+            self._attempts.append(replica)
         return self._reader.read(replica, self._logins, self._deadline, nonce)
 
     def add_first(self, index: int, outcome: Outcome[Inventory]) -> Reading:
@@ -227,45 +238,52 @@ class _Check:
 
     def _store(self, index: int, outcome: Outcome[Inventory]) -> Reading:
         self._report = None
-        self._found[index] = Reading(self._replicas[index], outcome)
-        return self._found[index]
+        self._readings[index] = Reading(self._replicas[index], outcome)
+        return self._readings[index]
 
     def report(self) -> Report:
         """Compare the readings so far. A replica without an answer counts as unreadable."""
         if self._report is None:
-            found = [self._found.get(index, Reading(each, late(each))) for index, each in enumerate(self._replicas)]
-            report = compare(self._signatures.settled(found) if self._signatures else found)
-            self._report = replace(report, reads=len(self._asked), uses=self._uses)
+            readings: Sequence[Reading] = [
+                self._readings.get(index, Reading(replica, late(replica)))
+                for index, replica in enumerate(self._replicas)
+            ]
+            if self._signatures:
+                readings = self._signatures.settled(readings)
+            report = compare(readings)
+            self._report = replace(report, reads=len(self._attempts), uses=self._uses)
         return self._report
 
-    def confirmed(self, known: Collection[KeyOnReplica]) -> frozenset[KeyOnReplica]:
+    def confirmed(self, seen_twice: Collection[KeyOnReplica]) -> frozenset[KeyOnReplica]:
         """Read the replicas with differences again, then one replica that holds each key. Returns what is confirmed."""
         report = self.report()
         before = accusations(report)
-        if before <= frozenset(known):
+        if before <= frozenset(seen_twice):
             return frozenset()
         suspects = differing_replicas(report)
-        again = self._read_again(suspects)
-        if not self._read_again(replicas_to_compare(report) - suspects) >= replicas_to_compare(report) - suspects:
+        answered_suspects = self._read_again(suspects)
+        holders = replicas_to_compare(report) - suspects
+        answered_holders = self._read_again(holders)
+        if not holders <= answered_holders:
             return frozenset()
         after = accusations(self.report())
-        return frozenset((name, index) for name, index in before & after if index in again)
+        return frozenset((identity, index) for identity, index in before & after if index in answered_suspects)
 
     def _read_again(self, indexes: Collection[int]) -> frozenset[int]:
         """Read replicas again. Returns the indexes of those that answered, or failed, in time."""
         targets = sorted(indexes)
         fan = FanOut([self._replicas[index] for index in targets], self.read, self._reader.clock)
-        seen = set()
+        answered = set()
         for number, outcome in fan.outcomes(self._deadline):
             if isinstance(outcome, Ok) or self._reader.clock.monotonic() < self._deadline:
                 index = targets[number]
                 self._store(index, self._with_first_proofs(index, outcome))
-                seen.add(index)
-        return frozenset(seen)
+                answered.add(index)
+        return frozenset(answered)
 
     def _with_first_proofs(self, index: int, outcome: Outcome[Inventory]) -> Outcome[Inventory]:
         """The new result with the proofs of the first one."""
-        before = self._found[index].outcome
+        before = self._readings[index].outcome
         if isinstance(outcome, Ok) and isinstance(before, Ok):
             return Ok(with_proofs(outcome.value, before.value))
         return outcome

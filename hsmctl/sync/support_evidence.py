@@ -25,7 +25,7 @@ from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, CoverageFinding, Evid
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.sync.rules.comparison import Report
-from hsmctl.token.rules.key import Identity, Key
+from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Reading
 
 HISTORY = timedelta(days=7)
@@ -55,7 +55,7 @@ class EvidenceFile:
     """Keys in the file: those that differ, or are still changing."""
 
 
-def write(file: Path, report: Report | CoverageReport, made: EvidenceFacts, *, names: bool) -> EvidenceFile:
+def write(file: Path, report: Report | CoverageReport, facts: EvidenceFacts, *, names: bool) -> EvidenceFile:
     """Write the file. `names` includes labels and ids of the keys.
 
     Raises:
@@ -63,27 +63,29 @@ def write(file: Path, report: Report | CoverageReport, made: EvidenceFacts, *, n
         Denied: it cannot be written there.
     """
     if isinstance(report, Report):
-        keys, found = list(_keys(report, names=names)), _comparison(report)
+        keys = list(_keys(report, names=names))
+        check_fields = _comparison(report)
     else:
-        keys, found = list(_reported_keys(report, names=names)), _coverage(report)
-    content = json.dumps(encoded(_document(found, made, keys)), indent=1).encode() + b"\n"
+        keys = list(_reported_keys(report, names=names))
+        check_fields = _coverage(report)
+    content = json.dumps(encoded(_document(check_fields, facts, keys)), indent=1).encode() + b"\n"
     write_output(file, EVIDENCE_FILE, content)
     return EvidenceFile(sha256=hashlib.sha256(content).hexdigest(), keys=len(keys))
 
 
 def _document(
-    found: Mapping[str, object], made: EvidenceFacts, keys: Sequence[Mapping[str, object]]
+    check_fields: Mapping[str, object], facts: EvidenceFacts, keys: Sequence[Mapping[str, object]]
 ) -> Mapping[str, object]:
     return {
         "schema": _SCHEMA,
         "hsmctl": __version__,
-        "made_at": made.at,
-        "environment": made.environment,
-        "region": made.region or None,
-        "clusters": [_cluster(each) for each in made.clusters],
-        **found,
+        "made_at": facts.at,
+        "environment": facts.environment,
+        "region": facts.region or None,
+        "clusters": [_cluster(cluster) for cluster in facts.clusters],
+        **check_fields,
         "keys": keys,
-        "history": [_past(check) for check in made.history],
+        "history": [_past_check(check) for check in facts.history],
     }
 
 
@@ -110,45 +112,54 @@ def _coverage(report: CoverageReport) -> Mapping[str, object]:
         "connected": evidence.connected,
         "replicas": [
             {
-                "name": each.hsm_id,
-                "group": each.zone or None,
+                "name": hsm.hsm_id,
+                "group": hsm.zone or None,
                 "address": None,
-                "keys": each.keys,
+                "keys": hsm.keys,
                 "error": None,
-                "users": each.users,
-                "key_counts": counts.get(each.hsm_id, ()),
+                "users": hsm.users,
+                "key_counts": counts.get(hsm.hsm_id, ()),
             }
-            for each in report.hsms
+            for hsm in report.hsms
         ],
-        "other_problems": [_located(each) for each in report.problems if each.kind is not EvidenceKind.KEY],
+        "other_problems": [_location(problem) for problem in report.problems if problem.kind is not EvidenceKind.KEY],
     }
 
 
 def _reported_keys(report: CoverageReport, *, names: bool) -> Iterator[Mapping[str, object]]:
     """The keys that cloudhsm-cli reports as inconsistent, numbered; the halves of a pair are two."""
-    listed = {key.reference: key for key in report.evidence.keys or ()}
-    found = ((each, listed[reference]) for each in report.problems for reference in each.references)
-    for number, (finding, key) in enumerate(found, 1):
+    keys_by_reference = {key.reference: key for key in report.evidence.keys or ()}
+    problem_keys = (
+        (finding, keys_by_reference[reference]) for finding in report.problems for reference in finding.references
+    )
+    for number, (finding, key) in enumerate(problem_keys, 1):
+        name_fields = {}
+        if names:
+            name_fields = {"label": key.label.encode(errors="replace"), "id": _key_id(key)}
         yield {
             "key": number,
-            **({"label": key.label.encode(errors="replace"), "id": _key_id(key)} if names else {}),
+            **name_fields,
             "class": key.object_class,
             "algorithm": key.key_type,
-            "cells": {name: Cell.MISSING if name in finding.hsms else Cell.UNPROVEN for name in report.evidence.active},
+            "cells": {hsm_id: _cell(finding, hsm_id) for hsm_id in report.evidence.active},
             "drift": key.differing,
             "held": {},
             "reference": key.reference,
             "coverage": key.coverage,
-            **_located(finding),
-            "evidence": [each for each in finding.clues if each.source in ("CloudWatch", "audit log")],
+            **_location(finding),
+            "evidence": [clue for clue in finding.clues if clue.source in ("CloudWatch", "audit log")],
         }
+
+
+def _cell(finding: CoverageFinding, hsm_id: str) -> Cell:
+    return Cell.MISSING if hsm_id in finding.hsms else Cell.UNPROVEN
 
 
 def _key_id(key: ReportedKey) -> str:
     return str(key.attributes.get("id", "")).removeprefix("0x")
 
 
-def _located(finding: CoverageFinding) -> Mapping[str, object]:
+def _location(finding: CoverageFinding) -> Mapping[str, object]:
     return {
         "kind": finding.kind,
         "cause": finding.cause or None,
@@ -161,13 +172,20 @@ def _located(finding: CoverageFinding) -> Mapping[str, object]:
 
 def _replica(reading: Reading) -> Mapping[str, object]:
     """One replica: the number of its keys, or why it could not be read."""
-    replica, outcome = reading.replica, reading.outcome
+    replica = reading.replica
+    outcome = reading.outcome
+    key_count = None
+    error = None
+    if isinstance(outcome, Failed):
+        error = str(outcome.error).removeprefix(f"{replica.name}: ")
+    else:
+        key_count = len(outcome.value.keys)
     return {
         "name": replica.name,
         "group": replica.group or None,
         "address": replica.address or None,
-        "keys": None if isinstance(outcome, Failed) else len(outcome.value.keys),
-        "error": str(outcome.error).removeprefix(f"{replica.name}: ") if isinstance(outcome, Failed) else None,
+        "keys": key_count,
+        "error": error,
     }
 
 
@@ -196,14 +214,17 @@ def _keys(report: Report, *, names: bool) -> Iterator[Mapping[str, object]]:
     """The keys that differ or are still changing, numbered."""
     replicas = [reading.replica.name for reading in report.readings]
     for number, row in enumerate((*report.differences, *report.unsettled), 1):
+        name_fields = {}
+        if names:
+            name_fields = {"label": row.identity.label, "id": row.identity.key_id}
         yield {
             "key": number,
-            **(_named(row.identity) if names else {}),
+            **name_fields,
             "class": row.identity.object_class,
             "algorithm": row.algorithm,
             "cells": dict(zip(replicas, row.cells, strict=True)),
             "drift": row.drift,
-            "held": dict(zip(replicas, map(_held, _holdings(row)), strict=True)),
+            "held": dict(zip(replicas, map(_holding, _holdings(row)), strict=True)),
         }
 
 
@@ -211,23 +232,25 @@ def _holdings(row: ComparedKey) -> Sequence[tuple[Key, ...]]:
     return row.holdings or [() for _ in row.cells]
 
 
-def _held(held: tuple[Key, ...]) -> list[Mapping[str, object]]:
+def _holding(holding: tuple[Key, ...]) -> list[Mapping[str, object]]:
     """What one replica holds: attributes, and a short hash that shows which copies are equal."""
     return [
         {
             "attributes": sorted(key.attributes),
             "not_told": sorted(key.unknown),
-            "fingerprint": None if key.material is None else hashlib.sha256(key.material.digest).hexdigest()[:8],
+            "fingerprint": _short_hash(key),
         }
-        for key in held
+        for key in holding
     ]
 
 
-def _named(name: Identity) -> Mapping[str, object]:
-    return {"label": name.label, "id": name.key_id}
+def _short_hash(key: Key) -> str | None:
+    if key.material is None:
+        return None
+    return hashlib.sha256(key.material.digest).hexdigest()[:8]
 
 
-def _past(check: PastCheck) -> Mapping[str, object]:
+def _past_check(check: PastCheck) -> Mapping[str, object]:
     """An earlier check without the names of its keys."""
     return {
         "at": check.at,

@@ -74,7 +74,7 @@ def _run(
     tell: Callable[[Reading | Report], None],
 ) -> None:
     """Run the check and report each first reading, then the result."""
-    tell(connection.use(ReplicaChecks).check(replicas, seconds=seconds, nonce=nonce, heard=tell))
+    tell(connection.use(ReplicaChecks).check(replicas, seconds=seconds, nonce=nonce, on_reading=tell))
 
 
 def concluded(connection: Connection, report: Report) -> tuple[CheckSummary, tuple[PastCheck, ...]]:

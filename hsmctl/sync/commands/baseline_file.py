@@ -45,30 +45,34 @@ def load(path: Path) -> Baseline:
         raise UsageError(str(path), f"not a valid baseline file: {reading_fault(error)}", _HINT) from error
 
 
-def save(path: Path, found: Baseline) -> None:
+def save(path: Path, baseline: Baseline) -> None:
     """Write a baseline file, readable only by its owner.
 
     Raises:
         HsmctlError: as `write_output`.
     """
-    document = {"schema": _SCHEMA, "taken_at": encoded(found.taken_at), "keys": list(_entries(found))}
+    document = {"schema": _SCHEMA, "taken_at": encoded(baseline.taken_at), "keys": list(_entries(baseline))}
     write_output(path, BASELINE_FILE, json.dumps(document, indent=1).encode() + b"\n")
 
 
-def _entries(found: Baseline) -> Iterator[Mapping[str, object]]:
-    for name, materials in found.keys.items():
-        prints = [{"kind": one.kind.value, "by": one.by, "digest": one.digest.hex()} for one in sorted(materials)]
+def _entries(baseline: Baseline) -> Iterator[Mapping[str, object]]:
+    for identity, materials in baseline.keys.items():
+        fingerprints = [
+            {"kind": material.kind.value, "by": material.by, "digest": material.digest.hex()}
+            for material in sorted(materials)
+        ]
         yield {
-            "class": name.object_class.value,
-            "id": name.key_id.hex(),
-            "label": name.label.hex(),
-            "fingerprints": prints,
+            "class": identity.object_class.value,
+            "id": identity.key_id.hex(),
+            "label": identity.label.hex(),
+            "fingerprints": fingerprints,
         }
 
 
-def _key(raw: Mapping[str, Any]) -> tuple[Identity, frozenset[Material]]:
-    name = Identity(ObjectClass(raw["class"]), bytes.fromhex(raw["id"]), bytes.fromhex(raw["label"]))
-    prints = (
-        Material(MaterialKind(one["kind"]), bytes.fromhex(one["digest"]), str(one["by"])) for one in raw["fingerprints"]
+def _key(entry: Mapping[str, Any]) -> tuple[Identity, frozenset[Material]]:
+    identity = Identity(ObjectClass(entry["class"]), bytes.fromhex(entry["id"]), bytes.fromhex(entry["label"]))
+    fingerprints = (
+        Material(MaterialKind(fingerprint["kind"]), bytes.fromhex(fingerprint["digest"]), str(fingerprint["by"]))
+        for fingerprint in entry["fingerprints"]
     )
-    return name, frozenset(prints)
+    return identity, frozenset(fingerprints)

@@ -52,85 +52,104 @@ def canary_sync(session: Session, cluster: str | None, count: int, deadline: flo
         raise Denied("sync canary", "the context does not allow test keys", toml_hint("allow them", "canary"))
     session.check_account(cluster)
     replicas = session.replicas(cluster)
-    own = [replica for replica in replicas if replica.cluster_id == cluster] or replicas
-    found = connection.use(Canaries).run(own, count=count, seconds=deadline)
-    answer = _document(found)
+    of_cluster = [replica for replica in replicas if replica.cluster_id == cluster] or replicas
+    run = connection.use(Canaries).run(of_cluster, count=count, seconds=deadline)
+    answer = _document(run)
     return session.show(CANARY, answer, code=answer.exit)
 
 
-def _document(found: CanaryRun) -> SyncCanary:
-    slow = [canary for canary in found.canaries if canary.late]
-    unknown = [each.coverage for each in found.canaries if each.coverage and each.coverage.everywhere is None]
-    failed = found.left or any(coverage.asked for coverage in unknown)
-    code = ExitCode.NO if slow else ExitCode.PARTIAL if failed else ExitCode.OK
-    says = [f"{counted(len(found.canaries), 'test key')} created"]
+def _document(run: CanaryRun) -> SyncCanary:
+    slow = [canary for canary in run.canaries if canary.late]
+    unknown = [canary.coverage for canary in run.canaries if canary.coverage and canary.coverage.everywhere is None]
+    failed = run.left or any(coverage.asked for coverage in unknown)
+    if slow:
+        code = ExitCode.NO
+    elif failed:
+        code = ExitCode.PARTIAL
+    else:
+        code = ExitCode.OK
+    says = [f"{counted(len(run.canaries), 'test key')} created"]
     if slow:
         says.append(f"{len(slow)} did not reach every HSM in time")
     elif unknown:
         says.append(unknown[0].says)
     else:
-        says.append(f"on every {'ACTIVE ' if found.joining else ''}HSM within {_slowest(found):.1f} s")
-    says += [f"{len(found.left)} not destroyed"] if found.left else []
+        hsm = "ACTIVE HSM" if run.joining else "HSM"
+        says.append(f"on every {hsm} within {_slowest(run):.1f} s")
+    if run.left:
+        says.append(f"{len(run.left)} not destroyed")
     return SyncCanary(
         says="; ".join(says),
         exit=code,
-        canaries=found.canaries,
-        cleared=found.cleared,
-        left=found.left,
+        canaries=run.canaries,
+        cleared=run.cleared,
+        left=run.left,
     )
 
 
-def _slowest(found: CanaryRun) -> float:
-    return max((canary.seconds or 0.0 for canary in found.canaries), default=0.0)
+def _slowest(run: CanaryRun) -> float:
+    return max((canary.seconds or 0.0 for canary in run.canaries), default=0.0)
 
 
-def _lines(found: SyncCanary, page: Page) -> Iterator[str]:
-    reported = [canary.coverage for canary in found.canaries if canary.coverage]
-    if any(coverage.everywhere is None for coverage in reported) and found.exit != ExitCode.NO:
+def _lines(answer: SyncCanary, page: Page) -> Iterator[str]:
+    coverages = [canary.coverage for canary in answer.canaries if canary.coverage]
+    if any(coverage.everywhere is None for coverage in coverages) and answer.exit != ExitCode.NO:
         mark = Mark.UNPROVEN
+    elif answer.exit:
+        mark = Mark.BAD
+    elif coverages:
+        mark = Mark.REPORTED
     else:
-        mark = Mark.BAD if found.exit else Mark.REPORTED if reported else Mark.PROVED
-    yield f"{mark.glyph} {found.says}"
-    yield from dict.fromkeys(f"  {coverage.fix}" for coverage in reported if coverage.fix)
-    yield from (f"  destroyed {label} left by an earlier run" for label in found.cleared)
+        mark = Mark.PROVED
+    yield f"{mark.glyph} {answer.says}"
+    yield from dict.fromkeys(f"  {coverage.fix}" for coverage in coverages if coverage.fix)
+    yield from (f"  destroyed {label} left by an earlier run" for label in answer.cleared)
     yield from (
-        f"{Mark.ATTENTION.glyph} {label} could not be destroyed; the next run will retry" for label in found.left
+        f"{Mark.ATTENTION.glyph} {label} could not be destroyed; the next run will retry" for label in answer.left
     )
     columns: tuple[Column[Canary], ...] = (
         Column(title="KEY", cell=lambda row: row.label),
         Column(title="CREATED ON", cell=lambda row: row.made_on),
-        Column(
-            title="ON EVERY HSM AFTER",
-            cell=lambda row: "–" if row.seconds is None else f"{row.seconds:.1f} s",
-            right=True,
-        ),
+        Column(title="ON EVERY HSM AFTER", cell=_duration, right=True),
         Column(title="MISSING ON", cell=lambda row: ", ".join(row.missing_on), shrinks=True),
     )
     yield ""
-    yield from table(columns, found.canaries, wide=page.wide, width=page.width)
+    yield from table(columns, answer.canaries, wide=page.wide, width=page.width)
 
 
-def _check(found: SyncCanary) -> Check:
-    level = {ExitCode.OK: Level.OK, ExitCode.NO: Level.CRITICAL}.get(ExitCode(found.exit), Level.WARNING)
-    figures = {"canaries": len(found.canaries), "left": len(found.left)}
-    cases = [
-        Case(
-            labels={"canary": str(number), "made_on": row.made_on},
-            level=Level.CRITICAL if row.late else level if row.seconds is None else Level.OK,
-            says=row.coverage.says if row.coverage else ", ".join(row.missing_on),
-            seconds={} if row.seconds is None else {"everywhere": row.seconds},
-        )
-        for number, row in enumerate(found.canaries, 1)
-    ]
-    return Check(level=level, says=found.says, figures=figures, cases=cases)
+def _duration(canary: Canary) -> str:
+    if canary.seconds is None:
+        return "–"
+    return f"{canary.seconds:.1f} s"
+
+
+def _check(answer: SyncCanary) -> Check:
+    level = {ExitCode.OK: Level.OK, ExitCode.NO: Level.CRITICAL}.get(ExitCode(answer.exit), Level.WARNING)
+    figures = {"canaries": len(answer.canaries), "left": len(answer.left)}
+    cases = [_case(number, canary, level) for number, canary in enumerate(answer.canaries, 1)]
+    return Check(level=level, says=answer.says, figures=figures, cases=cases)
+
+
+def _case(number: int, canary: Canary, run_level: Level) -> Case:
+    level = run_level
+    seconds = {}
+    if canary.seconds is not None:
+        level = Level.OK
+        seconds["everywhere"] = canary.seconds
+    if canary.late:
+        level = Level.CRITICAL
+    says = ", ".join(canary.missing_on)
+    if canary.coverage:
+        says = canary.coverage.says
+    return Case(labels={"canary": str(number), "made_on": canary.made_on}, level=level, says=says, seconds=seconds)
 
 
 CANARY: View[SyncCanary] = View(
     schema="sync.canary@1",
     document=SyncCanary,
     lines=_lines,
-    names=lambda found: [row.label for row in found.canaries],
-    items=lambda found: found.canaries,
+    names=lambda answer: [row.label for row in answer.canaries],
+    items=lambda answer: answer.canaries,
     check=_check,
 )
 

@@ -142,33 +142,36 @@ def diff_sync(session: Session, first: str, second: str, deadline: float, *, dee
     """
     names = (session.place(first), session.place(second))
     command = shlex.join(("sync", "diff", first, second))
-    report = checked(
-        session,
-        None,
-        names,
-        deadline,
-        lambda: deep_nonce(session.connection, command, yes=yes) if deep else None,
-        session.age(),
-    )
-    sides = tuple([each for each in report.readings if _of_side(each, name)] for name in names)
-    found = compare_sides(names, (sides[0], sides[1]))
-    known, warnings = _facts(session, names, sides, deadline)
-    answer = _document(found, sides, known, deep=deep)
+
+    def nonce() -> bytes | None:
+        if not deep:
+            return None
+        return deep_nonce(session.connection, command, yes=yes)
+
+    report = checked(session, None, names, deadline, nonce, session.age())
+    sides = tuple([reading for reading in report.readings if _of_side(reading, name)] for name in names)
+    difference = compare_sides(names, (sides[0], sides[1]))
+    settings, warnings = _facts(session, names, sides, deadline)
+    answer = _document(difference, sides, settings, deep=deep)
     return session.show(DIFF, answer, warnings=tuple(warnings), code=answer.exit)
 
 
 def _of_side(reading: Reading, name: str) -> bool:
     replica = reading.replica
-    return name in (replica.name, replica.cluster_id) or ("=" in name and replica.name == name.partition("=")[0])
+    if name in (replica.name, replica.cluster_id):
+        return True
+    return "=" in name and replica.name == name.partition("=")[0]  # NAME=ADDRESS
 
 
 def _cluster(name: str, side: Sequence[Reading]) -> str:
     """The id of the cluster that this side is; empty if it is one HSM or another token."""
-    cluster_ids = {each.replica.cluster_id for each in side}
+    cluster_ids = {reading.replica.cluster_id for reading in side}
     if name in cluster_ids:
         return name
-    alone = len(side) == 1 and side[0].replica.name.startswith("hsm-")
-    return cluster_ids.pop() if len(cluster_ids) == 1 and not alone else ""
+    is_single_hsm = len(side) == 1 and side[0].replica.name.startswith("hsm-")
+    if len(cluster_ids) == 1 and not is_single_hsm:
+        return cluster_ids.pop()
+    return ""
 
 
 def _facts(
@@ -178,7 +181,8 @@ def _facts(
     first, second = map(_cluster, names, sides)
     if not (first and second):
         return (), ()
-    connection, warnings = session.connection, list[str]()
+    connection = session.connection
+    warnings = list[str]()
     settings: dict[str, ClusterSettings] = {first: {}, second: {}}
 
     def read(cluster_id: str) -> tuple[ClusterSettings, tuple[str, ...]]:
@@ -191,38 +195,41 @@ def _facts(
         if isinstance(outcome, Failed):
             warnings.append(f"{cluster_id}: {outcome.error}")
         else:
-            settings[cluster_id], why = outcome.value
-            warnings += [f"{cluster_id}: {reason}" for reason in why]
+            settings[cluster_id], failures = outcome.value
+            warnings += [f"{cluster_id}: {reason}" for reason in failures]
     return compare_settings(settings[first], settings[second]), warnings
 
 
 def _document(
-    found: Difference, sides: Sequence[Sequence[Reading]], known: Sequence[ComparedSetting], *, deep: bool
+    difference: Difference, sides: Sequence[Sequence[Reading]], settings: Sequence[ComparedSetting], *, deep: bool
 ) -> SyncDiff:
-    first, second = (_side(reading, side, found) for reading, side in zip(found.report.readings, sides, strict=True))
-    keys = tuple(map(_key, found.report.differences))
-    unlike, unknown = (sum(fact.same is word for fact in known) for word in (False, None))
+    first, second = (
+        _side(reading, side, difference) for reading, side in zip(difference.report.readings, sides, strict=True)
+    )
+    keys = tuple(map(_key, difference.report.differences))
+    unlike = sum(setting.same is False for setting in settings)
+    unknown = sum(setting.same is None for setting in settings)
     return SyncDiff(
-        says=_says(found, unlike, unknown),
-        exit=_exit(found.report.exit_code, unlike, unknown + len(first.unread) + len(second.unread)),
+        says=_says(difference, unlike, unknown),
+        exit=_exit(difference.report.exit_code, unlike, unknown + len(first.unread) + len(second.unread)),
         first=first,
         second=second,
-        common=len(found.report.rows) - len(keys),
-        same=len(found.same),
-        proved=sum(row.proved for row in found.same),
+        common=len(difference.report.rows) - len(keys),
+        same=len(difference.same),
+        proved=sum(row.proved for row in difference.same),
         deep=deep,
-        not_compared=tuple(map(_uncompared, found.uncompared)),
+        not_compared=tuple(map(_uncompared, difference.uncompared)),
         keys=keys,
         facts=tuple(
             FactRow(
-                kind=each.kind,
-                what=each.name,
-                first=each.first,
-                second=each.second,
-                same=each.same,
-                grade=each.grade,
+                kind=setting.kind,
+                what=setting.name,
+                first=setting.first,
+                second=setting.second,
+                same=setting.same,
+                grade=setting.grade,
             )
-            for each in known
+            for setting in settings
         ),
     )
 
@@ -231,36 +238,43 @@ def _exit(keys: ExitCode, unlike: int, unknown: int) -> ExitCode:
     """The exit code of the keys, unless another comparison is worse."""
     if unlike and keys in (ExitCode.OK, ExitCode.PARTIAL):
         return ExitCode.NO
-    return ExitCode.PARTIAL if unknown and keys is ExitCode.OK else keys
+    if unknown and keys is ExitCode.OK:
+        return ExitCode.PARTIAL
+    return keys
 
 
-def _says(found: Difference, unlike: int, unknown: int) -> str:
+def _says(difference: Difference, different_settings: int, unknown_settings: int) -> str:
     """The result with its numbers, in one line."""
-    if found.report.unreadable:
-        return found.report.words
-    first, second = (reading.replica.name for reading in found.report.readings)
+    if difference.report.unreadable:
+        return difference.report.words
+    first, second = (reading.replica.name for reading in difference.report.readings)
     counts = {
-        f"only on {first}": len(found.only_first),
-        f"only on {second}": len(found.only_second),
-        "different": len(found.unlike),
+        f"only on {first}": len(difference.only_first),
+        f"only on {second}": len(difference.only_second),
+        "different": len(difference.unlike),
     }
     says = [f"{counted(count, 'key')} {words}" for words, count in counts.items() if count]
-    for count, words in ((unlike, "different"), (unknown, "unknown")):
-        says += [f"{counted(count, 'other setting')} {words}"] if count else []
-    for rows, words in ((found.same, "the same"), (found.uncompared, "not compared")):
-        says += [f"{counted(len(rows), 'key')} {words}"] if rows else []
+    if different_settings:
+        says.append(f"{counted(different_settings, 'other setting')} different")
+    if unknown_settings:
+        says.append(f"{counted(unknown_settings, 'other setting')} unknown")
+    if difference.same:
+        says.append(f"{counted(len(difference.same), 'key')} the same")
+    if difference.uncompared:
+        says.append(f"{counted(len(difference.uncompared), 'key')} not compared")
     return "; ".join(says) or "no keys on either side"
 
 
-def _side(reading: Reading, side: Sequence[Reading], found: Difference) -> SideRow:
-    name, outcome = reading.replica.name, reading.outcome
+def _side(reading: Reading, side: Sequence[Reading], difference: Difference) -> SideRow:
+    name = reading.replica.name
+    outcome = reading.outcome
     keys = None if isinstance(outcome, Failed) else len(outcome.value.keys)
     return SideRow(
         name=name,
-        replicas=tuple(each.replica.name for each in side),
+        replicas=tuple(part.replica.name for part in side),
         keys=keys,
-        torn=name in found.torn,
-        unread=tuple(f"{each.replica}: {each.outcome.error.why}" for each in side if isinstance(each.outcome, Failed)),
+        torn=name in difference.torn,
+        unread=tuple(f"{part.replica}: {part.outcome.error.why}" for part in side if isinstance(part.outcome, Failed)),
     )
 
 
@@ -275,89 +289,116 @@ def _uncompared(row: ComparedKey) -> UncomparedKeyRow:
 
 
 def _key(row: ComparedKey) -> DifferentKeyRow:
-    identity, places = row.identity, ("only second", "only first")
-    missing = row.cells.index(Cell.MISSING) if Cell.MISSING in row.cells else None
+    identity = row.identity
+    renamed = str(row.renamed) if row.renamed else None
     return DifferentKeyRow(
         object_class=identity.object_class,
         label=text(identity.label),
         label_bytes=identity.label,
         key_id=identity.key_id,
         algorithm=row.algorithm,
-        found=row.worst if missing is None else places[missing],
+        found=_difference_word(row),
         drift=row.drift,
-        renamed=str(row.renamed) if row.renamed else None,
+        renamed=renamed,
         grade=grade(row),
     )
 
 
-def _lines(found: SyncDiff, page: Page) -> Iterator[str]:
-    yield f"{_mark(found).glyph} {found.says}"
-    if found.same and (found.deep or page.wide):
-        yield f"  {found.proved:,} verified cryptographically, {found.same - found.proved:,} by check value or modulus"
-    yield from _uncompared_lines(found, page)
-    for side in (found.first, found.second):
+def _difference_word(row: ComparedKey) -> str:
+    first, second = row.cells
+    if first is Cell.MISSING:
+        return "only second"
+    if second is Cell.MISSING:
+        return "only first"
+    return row.worst
+
+
+def _lines(diff: SyncDiff, page: Page) -> Iterator[str]:
+    yield f"{_mark(diff).glyph} {diff.says}"
+    if diff.same and (diff.deep or page.wide):
+        yield f"  {diff.proved:,} verified cryptographically, {diff.same - diff.proved:,} by check value or modulus"
+    yield from _uncompared_lines(diff, page)
+    for side in (diff.first, diff.second):
         yield from (f"{Mark.UNREADABLE.glyph} could not read {line}" for line in side.unread)
         if side.torn:
             yield f"{Mark.ATTENTION.glyph} the HSMs of {side.name} differ: hsmctl sync check {shell_word(side.name)}"
-    if found.keys:
+    if diff.keys:
         yield ""
-        yield from _key_table(found, page)
-    if _clone_lacks_keys(found):
+        yield from _key_table(diff, page)
+    if _clone_lacks_keys(diff):
         yield ""
-        ends = f"--from {shell_word(found.first.name)} --to {shell_word(found.second.name)}"
+        ends = f"--from {shell_word(diff.first.name)} --to {shell_word(diff.second.name)}"
         yield f"To copy what the clone lacks: hsmctl key copy --replicate {ends}"
-    if unlike := [fact for fact in found.facts if page.wide or not fact.same]:
+    if shown_facts := [fact for fact in diff.facts if page.wide or not fact.same]:
         yield ""
-        yield from _fact_table(found, unlike, page)
+        yield from _fact_table(diff, shown_facts, page)
 
 
-def _clone_lacks_keys(found: SyncDiff) -> bool:
+def _clone_lacks_keys(diff: SyncDiff) -> bool:
     """Whether the sides are clusters with one cluster certificate, and the second lacks keys of the first."""
-    clones = any(fact.kind == SettingKind.CA and fact.same and fact.first != ABSENT for fact in found.facts)
-    return clones and any(row.found == "only first" and not row.renamed for row in found.keys)
+    are_clones = any(fact.kind == SettingKind.CA and fact.same and fact.first != ABSENT for fact in diff.facts)
+    return are_clones and any(row.found == "only first" and not row.renamed for row in diff.keys)
 
 
-def _mark(found: SyncDiff) -> Mark:
-    if found.exit:
-        return Mark.BAD if found.exit == ExitCode.NO else Mark.UNREADABLE
-    return Mark.UNPROVEN if found.not_compared else Mark.PROVED if 0 < found.same == found.proved else Mark.REPORTED
+def _mark(diff: SyncDiff) -> Mark:
+    if diff.exit == ExitCode.NO:
+        return Mark.BAD
+    if diff.exit:
+        return Mark.UNREADABLE
+    if diff.not_compared:
+        return Mark.UNPROVEN
+    if 0 < diff.same == diff.proved:
+        return Mark.PROVED
+    return Mark.REPORTED
 
 
-def _uncompared_lines(found: SyncDiff, page: Page) -> Iterator[str]:
+def _uncompared_lines(diff: SyncDiff, page: Page) -> Iterator[str]:
     """The keys that were not compared, one line for each reason."""
-    for why, count in Counter(row.why for row in found.not_compared).most_common():
-        names = [brief(row.label) or f"id:{row.key_id.hex()}" for row in found.not_compared if row.why == why]
-        yield f"  {count:,} not compared ({', '.join(names) if page.wide else some(names)}): {why}"
-    if found.not_compared and not found.deep:
+    for why, count in Counter(row.why for row in diff.not_compared).most_common():
+        names = [_key_name(row) for row in diff.not_compared if row.why == why]
+        shown_names = ", ".join(names) if page.wide else some(names)
+        yield f"  {count:,} not compared ({shown_names}): {why}"
+    if diff.not_compared and not diff.deep:
         yield "  To compare them by using each key once, add --deep"
 
 
-def _key_table(found: SyncDiff, page: Page) -> list[str]:
-    sides = {"only first": f"only on {found.first.name}", "only second": f"only on {found.second.name}"}
+def _key_name(row: DifferentKeyRow | UncomparedKeyRow) -> str:
+    return brief(row.label) or f"id:{row.key_id.hex()}"
+
+
+def _key_table(diff: SyncDiff, page: Page) -> list[str]:
+    sides = {"only first": f"only on {diff.first.name}", "only second": f"only on {diff.second.name}"}
     columns: tuple[Column[DifferentKeyRow], ...] = (
-        Column(title="KEY", cell=lambda row: brief(row.label) or f"id:{row.key_id.hex()}", shrinks=True),
+        Column(title="KEY", cell=_key_name, shrinks=True),
         Column(title="TYPE", cell=lambda row: row.algorithm or "–"),
         Column(title="CLASS", cell=lambda row: row.object_class),
         Column(title="ID", cell=lambda row: row.key_id.hex() or "–", wide=True),
-        Column(title="FOUND", cell=lambda row: _found(row, sides), shrinks=True),
+        Column(title="FOUND", cell=lambda row: _finding(row, sides), shrinks=True),
         Column(title="EVIDENCE", cell=lambda row: row.grade),
     )
-    return table(columns, found.keys, wide=page.wide, width=page.width)
+    return table(columns, diff.keys, wide=page.wide, width=page.width)
 
 
-def _found(row: DifferentKeyRow, sides: Mapping[str, str]) -> str:
-    where = sides.get(row.found, row.found)
-    other = f", where it is named {brief(row.renamed)}" if row.renamed else ""
-    return f"different {', '.join(row.drift)}" if row.found == Cell.ATTRIBUTES else f"{where}{other}"
+def _finding(row: DifferentKeyRow, sides: Mapping[str, str]) -> str:
+    if row.found == Cell.ATTRIBUTES:
+        return f"different {', '.join(row.drift)}"
+    says = sides.get(row.found, row.found)
+    if row.renamed:
+        says += f", where it is named {brief(row.renamed)}"
+    return says
 
 
-def _fact_table(found: SyncDiff, rows: Sequence[FactRow], page: Page) -> list[str]:
+def _fact_grade(row: FactRow) -> str:
+    return "unknown" if row.same is None else row.grade
+
+
+def _fact_table(diff: SyncDiff, rows: Sequence[FactRow], page: Page) -> list[str]:
     columns: tuple[Column[FactRow], ...] = (
         Column(title="", cell=lambda row: _MARKS[row.same].glyph),
         Column(title="WHAT", cell=lambda row: f"{row.kind} {row.what}"),
-        Column(title=found.first.name.upper(), cell=lambda row: row.first or "unknown", shrinks=True),
-        Column(title=found.second.name.upper(), cell=lambda row: row.second or "unknown", shrinks=True),
-        Column(title="EVIDENCE", cell=lambda row: "unknown" if row.same is None else row.grade),
+        Column(title=diff.first.name.upper(), cell=lambda row: row.first or "unknown", shrinks=True),
+        Column(title=diff.second.name.upper(), cell=lambda row: row.second or "unknown", shrinks=True),
+        Column(title="EVIDENCE", cell=_fact_grade),
     )
     return table(columns, rows, wide=page.wide, width=page.width)
 
@@ -369,8 +410,8 @@ DIFF: View[SyncDiff] = View(
     schema="sync.diff@1",
     document=SyncDiff,
     lines=_lines,
-    names=lambda found: [row.label for row in found.keys],
-    items=lambda found: found.keys,
+    names=lambda diff: [row.label for row in diff.keys],
+    items=lambda diff: diff.keys,
 )
 
 verbs = (diff_sync,)

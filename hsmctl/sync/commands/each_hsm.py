@@ -15,29 +15,36 @@ from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
 
 _MOST_SECONDS = 180.0
 """The time limit if none is typed."""
-_OWN_PART = 2 / 3
+_PART_FOR_HSMS = 2 / 3
 """The part of the time limit for reading single HSMs; the rest is for the other evidence."""
 _EXPERIMENTAL = "--via each-hsm is experimental: it has not been tried on AWS"
 
 
-def check_each_hsm(session: Session, cluster: str | None, wanted: EvidenceOptions, seconds: float | None) -> int:
+def check_each_hsm(session: Session, cluster_name: str | None, options: EvidenceOptions, seconds: float | None) -> int:
     """Check a cluster, print the result and return the exit code."""
-    if wanted.replicas:
+    if options.replicas:
         fix = "leave out --replica, --deep, --require, --min-copies and the baseline options"
         raise UsageError("--via each-hsm", "it only compares the key listings of one cluster", fix)
-    connection, limit = session.connection, seconds or _MOST_SECONDS
-    until = connection.clock.monotonic() + limit - session.age()
-    found = within(lambda: find_cluster(session, cluster), "the cluster", clock=connection.clock, deadline=until)
+    connection = session.connection
+    limit = seconds or _MOST_SECONDS
+    deadline = connection.clock.monotonic() + limit - session.age()
+    cluster = within(
+        lambda: find_cluster(session, cluster_name), "the cluster", clock=connection.clock, deadline=deadline
+    )
     try:
-        left = (until - connection.clock.monotonic()) * _OWN_PART
-        report = connection.use(EachHsmChecks).check(found, wanted.client, seconds=left)
+        seconds_for_hsms = (deadline - connection.clock.monotonic()) * _PART_FOR_HSMS
+        report = connection.use(EachHsmChecks).check(cluster, options.client, seconds=seconds_for_hsms)
     except HsmctlError as error:
         warning = f"Could not read the HSMs individually, so this result is for the cluster as a whole. Cause: {error}"
-        warning += f". Fix: {error.hint}" if error.hint else ""
-        return check_evidence(session, cluster, frozenset(EvidenceLevel), wanted, seconds, (warning,))
-    for user in report.scope.users[: 1 if report.differences else None]:  # a problem is stored once
+        if error.hint:
+            warning += f". Fix: {error.hint}"
+        return check_evidence(session, cluster_name, frozenset(EvidenceLevel), options, seconds, (warning,))
+    users = report.scope.users
+    if report.differences:
+        users = users[:1]  # a problem is stored once
+    for user in users:
         remember_comparison(connection.history, report, user, connection.clock.now())
-    answer = document(report, CheckRequirements(full_scope=wanted.full_scope), None, connection.aws.requests)
+    answer = document(report, CheckRequirements(full_scope=options.full_scope), None, connection.aws.requests)
     answer = replace(answer, reads_limit=len(report.scope.users) * (1 + 2 * len(report.readings)))
     warnings = (*answer.warnings, _EXPERIMENTAL)
-    return session.show(CHECK, answer, region=found.region, warnings=warnings, code=answer.exit)
+    return session.show(CHECK, answer, region=cluster.region, warnings=warnings, code=answer.exit)

@@ -66,22 +66,25 @@ def evidence_sync(
     Keys are numbered and users are not named. The file contains no certificate, no key value and no account id.
     """
     report: Report | CoverageReport
-    if asked := levels(session.connection.context, EvidenceOptions(via=via), cluster):
-        one, report = checked_cluster(session, cluster, asked, None, deadline if typed("deadline") else None)
-        clusters = [one]
+    if evidence_levels := levels(session.connection.context, EvidenceOptions(via=via), cluster):
+        typed_seconds = deadline if typed("deadline") else None
+        described_cluster, report = checked_cluster(session, cluster, evidence_levels, None, typed_seconds)
+        clusters = [described_cluster]
     else:
-        known = _clusters(session, (deadline - session.age()) / 2)  # first, because a frozen HSM uses all the time
+        all_clusters = _clusters(
+            session, (deadline - session.age()) / 2
+        )  # first, because a frozen HSM uses all the time
         report = checked(session, cluster, (), deadline, spent=session.age())
         ids = {reading.replica.cluster_id for reading in report.readings} | {cluster}
-        clusters = [each for each in known if each.cluster_id in ids]
-    found = write(file.absolute(), report, _facts(session, clusters), names=with_names)
-    written = SyncEvidence(
-        file=str(file), sha256=found.sha256, verdict=report.verdict, keys=found.keys, names=with_names
+        clusters = [candidate for candidate in all_clusters if candidate.cluster_id in ids]
+    written = write(file.absolute(), report, _facts(session, clusters), names=with_names)
+    answer = SyncEvidence(
+        file=str(file), sha256=written.sha256, verdict=report.verdict, keys=written.keys, names=with_names
     )
     warnings: tuple[str, ...] = ()
     if isinstance(report, CoverageReport):
         warnings = tuple(f"the file is incomplete: {why}" for why in report.evidence.failures.values())
-    return session.show(EVIDENCE, written, warnings=warnings)
+    return session.show(EVIDENCE, answer, warnings=warnings)
 
 
 def _facts(session: Session, clusters: Sequence[Cluster]) -> EvidenceFacts:

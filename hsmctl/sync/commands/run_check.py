@@ -42,25 +42,31 @@ def checked(
         return session.replicas(cluster, names)
 
     replicas = within(find, "AWS", clock=connection.clock, deadline=deadline)
-    left = max(0.0, deadline - connection.clock.monotonic())
+    seconds_left = max(0.0, deadline - connection.clock.monotonic())
 
-    def heard(reading: Reading) -> None:
+    def show_progress(reading: Reading) -> None:
         if session.out.interactive:
             session.out.say(progress(reading))
 
-    report = connection.use(ReplicaChecks).check(replicas, seconds=left, nonce=nonce(), heard=heard)
+    report = connection.use(ReplicaChecks).check(
+        replicas, seconds=seconds_left, nonce=nonce(), on_reading=show_progress
+    )
     if connection.in_lab and not names:
-        user = connection.context_of(replicas[0].cluster_id if replicas else cluster).user
+        cluster_id = replicas[0].cluster_id if replicas else cluster
+        user = connection.context_of(cluster_id).user
         remember_comparison(connection.history, report, user, connection.clock.now())
     return report
 
 
 def remember_comparison(history: History, report: Report, user: str, now: datetime) -> None:
     """Store the result of a comparison of all HSMs of one cluster, read one by one as this crypto user."""
-    if not report.unreadable and not report.unsettled:
-        found = tuple(comparison_findings(report, scope(report), user))
-        notes = [KnownProblem(CHECK, now, "")] if found else []
-        remember(history, scope(report), {KEYS: (), keys_of(user): found, CHECK: ()}, now, notes)
+    if report.unreadable or report.unsettled:
+        return
+    findings = tuple(comparison_findings(report, scope(report), user))
+    notes = []
+    if findings:
+        notes.append(KnownProblem(CHECK, now, ""))
+    remember(history, scope(report), {KEYS: (), keys_of(user): findings, CHECK: ()}, now, notes)
 
 
 def deep_nonce(connection: Connection, command: str, *, yes: bool) -> bytes:
@@ -73,10 +79,10 @@ def deep_nonce(connection: Connection, command: str, *, yes: bool) -> bytes:
     context = connection.context
     nonce = connection.use(ReplicaChecks).nonce()
     if context.kind is not ContextKind.LAB and not yes:
-        named = ", ".join(context.deep_allow)
+        patterns = ", ".join(context.deep_allow)
         raise UsageError(
             f"{command} --deep",
-            f"it uses each key named {named} once on every HSM or token; HSMs log each use and may count it",
+            f"it uses each key named {patterns} once on every HSM or token; HSMs log each use and may count it",
             f"hsmctl {command} --deep --yes",
         )
     return nonce

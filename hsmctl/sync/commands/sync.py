@@ -110,40 +110,40 @@ def check_sync(
 
     To compare two clusters or tokens use `sync diff`, to check continuously `sync watch`.
     """
-    replicas = any((names, deep, require, min_copies, then, keep))
-    wanted = EvidenceOptions(via=via, client=client, full_scope=bool(require_scope), replicas=replicas)
+    needs_replicas = any((names, deep, require, min_copies, then, keep))
+    options = EvidenceOptions(via=via, client=client, full_scope=bool(require_scope), replicas=needs_replicas)
+    typed_seconds = deadline if typed("deadline") else None
     if via == "each-hsm":
-        return check_each_hsm(session, cluster, wanted, deadline if typed("deadline") else None)
-    if asked := levels(session.connection.context, wanted, cluster):
-        return check_evidence(session, cluster, asked, wanted, deadline if typed("deadline") else None)
+        return check_each_hsm(session, cluster, options, typed_seconds)
+    if evidence_levels := levels(session.connection.context, options, cluster):
+        return check_evidence(session, cluster, evidence_levels, options, typed_seconds)
+
+    def nonce() -> bytes | None:
+        if not deep:
+            return None
+        return deep_nonce(session.connection, "sync check", yes=yes)
+
     earlier = load(then) if then else None
-    report = checked(
-        session,
-        cluster,
-        names,
-        deadline,
-        lambda: deep_nonce(session.connection, "sync check", yes=yes) if deep else None,
-        spent=session.age(),
-    )
-    drift = _since(earlier, report)
-    if keep and then and drift and not drift.kept and keep.exists() and keep.samefile(then):
-        session.out.say(
-            f"warning: {keep} was not updated, because keys are missing or changed; to accept that, omit --baseline"
-        )
-    elif keep:
-        _save(keep, report, session)
-    demand = CheckRequirements(proved=bool(require), full_scope=bool(require_scope), copies=min_copies or 0)
-    answer = document(report, demand, drift, session.connection.aws.requests)
-    if wants_evidence(session.connection.context, wanted):
+    report = checked(session, cluster, names, deadline, nonce, spent=session.age())
+    baseline_changes = _since(earlier, report)
+    if keep:
+        keys_changed = baseline_changes is not None and not baseline_changes.kept
+        if keys_changed and then and keep.exists() and keep.samefile(then):
+            session.out.say(
+                f"warning: {keep} was not updated, because keys are missing or changed; to accept that, omit --baseline"
+            )
+        else:
+            _save(keep, report, session)
+    requirements = CheckRequirements(proved=bool(require), full_scope=bool(require_scope), copies=min_copies or 0)
+    answer = document(report, requirements, baseline_changes, session.connection.aws.requests)
+    if wants_evidence(session.connection.context, options):
         until = None
-        if typed("deadline"):
-            until = session.connection.clock.monotonic() + deadline - session.age()
+        if typed_seconds is not None:
+            until = session.connection.clock.monotonic() + typed_seconds - session.age()
         answer = with_clusters(answer, check_token_clusters(session, cluster, client, until), session)
     code = session.show(CHECK, answer, warnings=answer.warnings, code=answer.exit)
     if via == LAB_NODE and report.verdict in (SyncVerdict.INCOMPLETE, SyncVerdict.UNKNOWN):
-        # Keys that are changing need only time; for any other gap, the evidence of the cluster names the cause.
-        again = ("--via", LAB_NODE) if report.unsettled and not report.unreadable else ()
-        session.suggest("sync", "check", next((each.replica.cluster_id for each in report.readings), ""), *again)
+        _suggest_next_check(session, report)
     return code
 
 
@@ -165,8 +165,19 @@ noun = Noun(
 )
 
 
+def _suggest_next_check(session: Session, report: Report) -> None:
+    """Keys that are changing need only time; for any other gap, the evidence of the cluster names the cause."""
+    cluster_id = next((reading.replica.cluster_id for reading in report.readings), "")
+    if report.unsettled and not report.unreadable:
+        session.suggest("sync", "check", cluster_id, "--via", LAB_NODE)
+    else:
+        session.suggest("sync", "check", cluster_id)
+
+
 def _since(earlier: Baseline | None, report: Report) -> BaselineChanges | None:
-    return since(earlier, report.readings) if earlier else None
+    if earlier:
+        return since(earlier, report.readings)
+    return None
 
 
 def _save(file: Path, report: Report, session: Session) -> None:
@@ -176,8 +187,8 @@ def _save(file: Path, report: Report, session: Session) -> None:
         Unreachable: a replica could not be read, so the baseline would lack the keys that only it holds.
     """
     if report.unreadable:
-        silent = ", ".join(reading.replica.name for reading in report.unreadable)
+        names = ", ".join(reading.replica.name for reading in report.unreadable)
         raise Unreachable(
-            "--save-baseline", f"{silent} could not be read", "try again when every HSM and token can be read"
+            "--save-baseline", f"{names} could not be read", "try again when every HSM and token can be read"
         )
     save(file, baseline(report.readings, session.connection.clock.now()))

@@ -50,35 +50,45 @@ def baseline(readings: Sequence[Reading], taken_at: datetime) -> Baseline:
     return Baseline(taken_at=taken_at, keys=_materials(readings))
 
 
-def since(then: Baseline, readings: Sequence[Reading]) -> BaselineChanges:
+def since(earlier: Baseline, readings: Sequence[Reading]) -> BaselineChanges:
     """Compare the readings with a baseline."""
-    now = _materials(readings)
-    changed = (name for name in then.keys.keys() & now.keys() if _other(then.keys[name], now[name]))
+    current = _materials(readings)
+    changed = (
+        name for name in earlier.keys.keys() & current.keys() if _is_another_value(earlier.keys[name], current[name])
+    )
     return BaselineChanges(
-        taken_at=then.taken_at,
-        gone=tuple(sorted(then.keys.keys() - now.keys(), key=_by_label)),
+        taken_at=earlier.taken_at,
+        gone=tuple(sorted(earlier.keys.keys() - current.keys(), key=_by_label)),
         changed=tuple(sorted(changed, key=_by_label)),
-        new=len(now.keys() - then.keys.keys()),
-        not_compared=sum(not _comparable(then.keys[name], now[name]) for name in then.keys.keys() & now.keys()),
+        new=len(current.keys() - earlier.keys.keys()),
+        not_compared=sum(
+            not _comparable(earlier.keys[name], current[name]) for name in earlier.keys.keys() & current.keys()
+        ),
     )
 
 
 def _materials(readings: Sequence[Reading]) -> Mapping[Identity, Materials]:
-    found: dict[Identity, set[Material]] = {}
-    for reading in readings:
-        for key in reading.outcome.value.keys if isinstance(reading.outcome, Ok) else ():
-            if not key.session:
-                found.setdefault(key.identity, set()).update([key.material] if key.material else [])
-    return {name: frozenset(materials) for name, materials in found.items()}
+    materials_by_key: dict[Identity, set[Material]] = {}
+    inventories = [reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)]
+    for inventory in inventories:
+        for key in inventory.keys:
+            if key.session:
+                continue
+            materials = materials_by_key.setdefault(key.identity, set())
+            if key.material:
+                materials.add(key.material)
+    return {identity: frozenset(materials) for identity, materials in materials_by_key.items()}
 
 
-def _other(then: Materials, now: Materials) -> bool:
+def _is_another_value(earlier: Materials, current: Materials) -> bool:
     """Whether the fingerprints can be compared and none of them is the same."""
-    return _comparable(then, now) and then.isdisjoint(now)
+    return _comparable(earlier, current) and earlier.isdisjoint(current)
 
 
-def _comparable(then: Materials, now: Materials) -> bool:
-    return bool({(one.kind, one.by) for one in then} & {(one.kind, one.by) for one in now})
+def _comparable(earlier: Materials, current: Materials) -> bool:
+    return bool(
+        {(material.kind, material.by) for material in earlier} & {(material.kind, material.by) for material in current}
+    )
 
 
 def _by_label(identity: Identity) -> tuple[bytes, str, bytes]:

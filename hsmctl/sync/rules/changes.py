@@ -48,16 +48,22 @@ def changes(before: Report | None, after: Report) -> tuple[SyncChange, ...]:
 
 
 def _verdict(before: Report | None, after: Report) -> Iterator[SyncChange]:
-    was = None if before is None else str(before.verdict)
-    if was != after.verdict:
-        yield SyncChange(kind=SyncChangeKind.VERDICT, subject="", before=was, after=after.verdict, says=after.words)
+    old_verdict = None if before is None else str(before.verdict)
+    if old_verdict != after.verdict:
+        yield SyncChange(
+            kind=SyncChangeKind.VERDICT, subject="", before=old_verdict, after=after.verdict, says=after.words
+        )
 
 
 def _replicas(before: Report | None, after: Report) -> Iterator[SyncChange]:
     """Replicas that became readable or unreadable, were added or were removed."""
-    was, now = _states(before) if before else {}, _states(after)
-    for name in {**was, **now}:
-        old, new = was.get(name, "readable" if before is None else ABSENT), now.get(name, ABSENT)
+    old_states = _states(before) if before else {}
+    new_states = _states(after)
+    # A first check reports only the replicas that cannot be read.
+    assumed_state = "readable" if before is None else ABSENT
+    for name in {**old_states, **new_states}:
+        old = old_states.get(name, assumed_state)
+        new = new_states.get(name, ABSENT)
         if old != new:
             says = _why(after, name)
             yield SyncChange(kind=SyncChangeKind.REPLICA, subject=name, before=old, after=new, says=says)
@@ -67,55 +73,55 @@ def _keys(before: Report | None, after: Report) -> Iterator[SyncChange]:
     """Keys that were added, removed, or got another state."""
     if before is not None:
         yield from _listed(before, after)
-    was, now = _wrong(before) if before else {}, _wrong(after)
-    held = {row.identity for row in after.rows}
-    for place in {**was, **now}:
-        name, replica = place
-        old, new = was.get(place, FINE), now.get(place, FINE)
-        if old != new and name in held:
+    old_cells = _wrong_cells(before) if before else {}
+    new_cells = _wrong_cells(after)
+    listed_keys = {row.identity for row in after.rows}
+    for key_on_replica in {**old_cells, **new_cells}:
+        name, replica = key_on_replica
+        old = old_cells.get(key_on_replica, FINE)
+        new = new_cells.get(key_on_replica, FINE)
+        if old != new and name in listed_keys:
             yield SyncChange(kind=SyncChangeKind.KEY, subject=_title(name), replica=replica, before=old, after=new)
 
 
 def _listed(before: Report, after: Report) -> Iterator[SyncChange]:
     """Keys that are new, or no longer listed. While a replica is unreadable, such a key may still exist there."""
-    was, now = ({row.identity for row in report.rows} for report in (before, after))
-    for name in sorted(now - was):
+    old_keys = {row.identity for row in before.rows}
+    new_keys = {row.identity for row in after.rows}
+    for name in sorted(new_keys - old_keys):
         yield SyncChange(kind=SyncChangeKind.KEY, subject=_title(name), before=ABSENT, after="listed")
-    gone = "not seen" if after.unreadable else ABSENT
-    for name in sorted(was - now):
-        yield SyncChange(kind=SyncChangeKind.KEY, subject=_title(name), before="listed", after=gone)
+    unlisted_state = "not seen" if after.unreadable else ABSENT
+    for name in sorted(old_keys - new_keys):
+        yield SyncChange(kind=SyncChangeKind.KEY, subject=_title(name), before="listed", after=unlisted_state)
 
 
-def _wrong(report: Report) -> Mapping[tuple[Identity, str], str]:
+def _wrong_cells(report: Report) -> Mapping[tuple[Identity, str], str]:
     """The state of every key that differs or is changing, by key and replica."""
     names = [reading.replica.name for reading in report.readings]
     return {
         (row.identity, name): cell
         for row in (*report.differences, *report.unsettled)
         for name, cell in zip(names, row.cells, strict=True)
-        if cell in _NEWS
+        if cell in _REPORTED_CELLS
     }
 
 
-_NEWS = (Cell.MISSING, Cell.DIFFERENT, Cell.ATTRIBUTES, Cell.CHANGING, Cell.HEALING)
+_REPORTED_CELLS = (Cell.MISSING, Cell.DIFFERENT, Cell.ATTRIBUTES, Cell.CHANGING, Cell.HEALING)
 
 
 def _states(report: Report) -> Mapping[str, str]:
-    return {
-        reading.replica.name: "unreadable" if isinstance(reading.outcome, Failed) else "readable"
-        for reading in report.readings
-    }
+    states = {}
+    for reading in report.readings:
+        states[reading.replica.name] = "unreadable" if isinstance(reading.outcome, Failed) else "readable"
+    return states
 
 
 def _why(report: Report, name: str) -> str:
-    return next(
-        (
-            str(one.outcome.error)
-            for one in report.unreadable
-            if one.replica.name == name and isinstance(one.outcome, Failed)
-        ),
-        "",
-    )
+    """Why this replica could not be read; empty if it could."""
+    for reading in report.unreadable:
+        if reading.replica.name == name and isinstance(reading.outcome, Failed):
+            return str(reading.outcome.error)
+    return ""
 
 
 def _title(name: Identity) -> str:

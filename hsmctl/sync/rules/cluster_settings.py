@@ -50,7 +50,9 @@ class ComparedSetting:
     @property
     def same(self) -> bool | None:
         """Whether both sides are equal; None if unknown."""
-        return None if None in (self.first, self.second) else self.first == self.second
+        if None in (self.first, self.second):
+            return None
+        return self.first == self.second
 
 
 def compare_settings(first: ClusterSettings, second: ClusterSettings) -> tuple[ComparedSetting, ...]:
@@ -68,31 +70,38 @@ def _facts(
         yield ComparedSetting(kind=kind, name=name, first=_value(first, name), second=_value(second, name))
 
 
-def _value(things: Mapping[str, str] | None, name: str) -> str | None:
-    return None if things is None else things.get(name, ABSENT)
+def _value(values: Mapping[str, str] | None, name: str) -> str | None:
+    if values is None:
+        return None
+    return values.get(name, ABSENT)
 
 
-def settings_of(cluster: Cluster, told: ClusterEvidence) -> ClusterSettings:
+def settings_of(cluster: Cluster, evidence: ClusterEvidence) -> ClusterSettings:
     """The values of a cluster from AWS, and from a client host as far as it answered."""
-    certificate = cluster.certificates.cluster
-    users, values, anchors = told.users, told.values, told.anchors
-    days = cluster.backup_retention_days
-    return {
-        SettingKind.CLUSTER: {
-            "HSM type": cluster.hsm_type,
-            "mode": cluster.mode,
-            "network type": cluster.network_type,
-            "active HSMs": str(len(cluster.active_hsms)),
-            "backups kept": ABSENT if days is None else f"{days} days",
-        },
-        SettingKind.CA: {"certificate": fingerprint(certificate) if certificate else ABSENT},
-        SettingKind.USER: None if users is None else {user.name: _user(user) for user in users},
-        SettingKind.QUORUM: None if values is None else {name: _approvals(value) for name, value in values.items()},
-        SettingKind.ANCHOR: None
-        if anchors is None
-        else {fingerprint(each.certificate): each.coverage for each in anchors},
-        SettingKind.MTLS: {"enforcement": told.enforcement} if told.enforcement else None,
+    retention = ABSENT
+    if cluster.backup_retention_days is not None:
+        retention = f"{cluster.backup_retention_days} days"
+    certificate = ABSENT
+    if cluster.certificates.cluster:
+        certificate = fingerprint(cluster.certificates.cluster)
+    settings: dict[SettingKind, Mapping[str, str] | None] = dict.fromkeys(SettingKind)
+    settings[SettingKind.CLUSTER] = {
+        "HSM type": cluster.hsm_type,
+        "mode": cluster.mode,
+        "network type": cluster.network_type,
+        "active HSMs": str(len(cluster.active_hsms)),
+        "backups kept": retention,
     }
+    settings[SettingKind.CA] = {"certificate": certificate}
+    if evidence.users is not None:
+        settings[SettingKind.USER] = {user.name: _user(user) for user in evidence.users}
+    if evidence.values is not None:
+        settings[SettingKind.QUORUM] = {name: _approvals(value) for name, value in evidence.values.items()}
+    if evidence.anchors is not None:
+        settings[SettingKind.ANCHOR] = {fingerprint(anchor.certificate): anchor.coverage for anchor in evidence.anchors}
+    if evidence.enforcement:
+        settings[SettingKind.MTLS] = {"enforcement": evidence.enforcement}
+    return settings
 
 
 def fingerprint(certificate: str) -> str:
@@ -106,9 +115,11 @@ def fingerprint(certificate: str) -> str:
 
 def _user(user: HsmUser) -> str:
     """The role, MFA status and approver status of a user."""
-    more = {"MFA required": user.mfa, "approver": user.quorum}
-    return ", ".join([user.role, *(f"{name} {word}" for name, word in more.items() if word)])
+    registrations = {"MFA required": user.mfa, "approver": user.quorum}
+    return ", ".join([user.role, *(f"{name} {word}" for name, word in registrations.items() if word)])
 
 
 def _approvals(value: int | None) -> str:
-    return "inconsistent" if value is None else str(value)
+    if value is None:
+        return "inconsistent"
+    return str(value)

@@ -66,22 +66,25 @@ def row(identity: Identity, holdings: Sequence[Holding | None], ignored: frozens
 
     Attributes that are `ignored` are not compared.
     """
-    present = [held for held in holdings if held]
+    present = [holding for holding in holdings if holding]
     first = present[0]
     if present.count(first) == len(present):
-        return _row(identity, holdings, [first], [_worth(first, material=True, proof=True)] * len(present))
-    judged, drift = _judge(present, ignored)
-    return _row(identity, holdings, present, judged, drift)
+        return _row(identity, holdings, [first], [_equal_cell(first, material=True, proof=True)] * len(present))
+    holder_cells, drift = _judge(present, ignored)
+    return _row(identity, holdings, present, holder_cells, drift)
 
 
 def equal_row(key: Key, readable: tuple[bool, ...]) -> ComparedKey:
     """The result of `row` for a key that every readable replica holds once, with the same values."""
-    worth = _key_worth(key, material=True, proof=True)
+    cell = _key_cell(key, material=True, proof=True)
+    reasons: tuple[str, ...] = ()
+    if key.proof and cell is not Cell.PROVED:
+        reasons = _reasons([(key,)])
     return ComparedKey(
         identity=key.identity,
         algorithm=key.algorithm,
-        cells=_equal_cells(worth, readable),
-        reasons=_reasons([(key,)]) if key.proof and worth is not Cell.PROVED else (),
+        cells=_equal_cells(cell, readable),
+        reasons=reasons,
         copies=readable.count(True),
     )
 
@@ -94,36 +97,42 @@ def _equal_cells(cell: Cell, readable: tuple[bool, ...]) -> tuple[Cell, ...]:
 def _row(
     identity: Identity,
     holdings: Sequence[Holding | None],
-    telling: Sequence[Holding],
-    judged: Sequence[Cell],
+    distinct_holdings: Sequence[Holding],
+    holder_cells: Sequence[Cell],
     drift: tuple[str, ...] = (),
 ) -> ComparedKey:
-    """Build the row. `judged` has a cell for each replica that holds the key, `telling` the distinct holdings."""
-    cells = _cells(holdings, judged)
+    """Build the row. `holder_cells` has a cell for each replica that holds the key."""
+    cells = _cells(holdings, holder_cells)
     worst = _worst(cells)
-    settled = _RANK[worst] > _RANK[Cell.HEALING]
+    kept_holdings: tuple[Holding, ...] = ()
+    reasons: tuple[str, ...] = ()
+    if _RANK[worst] <= _RANK[Cell.HEALING]:
+        kept_holdings = tuple(holding or () for holding in holdings)
+    elif worst is not Cell.PROVED:
+        reasons = _reasons(distinct_holdings)
     return ComparedKey(
         identity=identity,
-        algorithm=max((key.algorithm for held in telling for key in held), key=len),
+        algorithm=max((key.algorithm for holding in distinct_holdings for key in holding), key=len),
         cells=cells,
-        holdings=() if settled else tuple(held or () for held in holdings),
-        reasons=_reasons(telling) if settled and worst is not Cell.PROVED else (),
+        holdings=kept_holdings,
+        reasons=reasons,
         drift=drift,
-        copies=len(judged) - judged.count(Cell.DIFFERENT),
-        shared=max(map(len, telling)),
+        copies=len(holder_cells) - holder_cells.count(Cell.DIFFERENT),
+        shared=max(map(len, distinct_holdings)),
     )
 
 
-def _cells(holdings: Sequence[Holding | None], judged: Sequence[Cell]) -> tuple[Cell, ...]:
+def _cells(holdings: Sequence[Holding | None], holder_cells: Sequence[Cell]) -> tuple[Cell, ...]:
     """The cells of all replicas, with the missing and unreadable ones inserted."""
-    if len(judged) == len(holdings):
-        cells = tuple(judged)
-    else:
-        findings = iter(judged)
-        cells = tuple(
-            Cell.UNREADABLE if held is None else next(findings) if held else Cell.MISSING for held in holdings
-        )
-    return _CELLS.setdefault(cells, cells)
+    cells = list(holder_cells)
+    if len(cells) < len(holdings):
+        for index, holding in enumerate(holdings):
+            if holding is None:
+                cells.insert(index, Cell.UNREADABLE)
+            elif not holding:
+                cells.insert(index, Cell.MISSING)
+    row_cells = tuple(cells)
+    return _CELLS.setdefault(row_cells, row_cells)
 
 
 _CELLS: dict[tuple[Cell, ...], tuple[Cell, ...]] = {}
@@ -138,25 +147,29 @@ def order(row: ComparedKey) -> str:
 
 def _judge(holdings: Sequence[Holding], ignored: frozenset[str]) -> tuple[list[Cell], tuple[str, ...]]:
     """The cell of each holding of one identity, in order, and the attributes in which they differ."""
-    forms, materials, proofs = usual_forms(holdings), usual_materials(holdings), usual_proofs(holdings)
-    usual, drift = usual_attributes(holdings, ignored)
+    forms = usual_forms(holdings)
+    materials = usual_materials(holdings)
+    proofs = usual_proofs(holdings)
+    attributes, drift = usual_attributes(holdings, ignored)
     cells = []
-    for held, form, material, proof, common in zip(holdings, forms, materials, proofs, usual, strict=True):
+    for holding, form, material, proof, usual_attribute_set in zip(
+        holdings, forms, materials, proofs, attributes, strict=True
+    ):
         if not form or material is False or proof is False:
             cells.append(Cell.DIFFERENT)
-        elif not common:
+        elif not usual_attribute_set:
             cells.append(Cell.ATTRIBUTES)
         else:
-            cells.append(_worth(held, material=material is True, proof=proof is True))
+            cells.append(_equal_cell(holding, material=material is True, proof=proof is True))
     return cells, drift
 
 
-def _worth(held: Holding, *, material: bool, proof: bool) -> Cell:
+def _equal_cell(holding: Holding, *, material: bool, proof: bool) -> Cell:
     """How well an equal holding is known: as well as its least known key."""
-    return min((_key_worth(key, material=material, proof=proof) for key in held), key=_RANK.__getitem__)
+    return min((_key_cell(key, material=material, proof=proof) for key in holding), key=_RANK.__getitem__)
 
 
-def _key_worth(key: Key, *, material: bool, proof: bool) -> Cell:
+def _key_cell(key: Key, *, material: bool, proof: bool) -> Cell:
     """PROVED by a use of the key or by its public bytes, REPORTED by attributes."""
     if proof and key.proof and key.proof.kind is ProofKind.DIGEST:
         return Cell.PROVED
@@ -167,10 +180,13 @@ def _key_worth(key: Key, *, material: bool, proof: bool) -> Cell:
 
 def _reasons(holdings: Sequence[Holding]) -> tuple[str, ...]:
     """Why a key is not proved although it was used."""
-    proofs = [key.proof for held in holdings for key in held if key.proof]
-    told = dict.fromkeys(proof.reason for proof in proofs if proof.reason)
-    answered = any(proof.kind is ProofKind.DIGEST for proof in proofs)
-    return tuple(told) or (("the HSMs or tokens used different mechanisms",) if answered else ())
+    proofs = [key.proof for holding in holdings for key in holding if key.proof]
+    reasons = dict.fromkeys(proof.reason for proof in proofs if proof.reason)
+    if reasons:
+        return tuple(reasons)
+    if any(proof.kind is ProofKind.DIGEST for proof in proofs):
+        return ("the HSMs or tokens used different mechanisms",)
+    return ()
 
 
 @lru_cache(maxsize=4096)
@@ -180,44 +196,50 @@ def _worst(cells: tuple[Cell, ...]) -> Cell:
 
 def _judged_rank(cell: Cell) -> int:
     """The rank of a cell in a row; an unreadable replica comes last, so that it never decides."""
-    return len(_RANK) if cell is Cell.UNREADABLE else _RANK[cell]
+    if cell is Cell.UNREADABLE:
+        return len(_RANK)
+    return _RANK[cell]
 
 
 def with_renamed(rows: Sequence[ComparedKey]) -> list[ComparedKey]:
     """The rows, with `renamed` set if a key of the same value exists exactly on the replicas that lack this one."""
-    left_over: dict[_LeftOver, list[Identity]] = {}
+    names_by_candidate: dict[_PartlyMissing, list[Identity]] = {}
     for row in rows:
-        if found := _left_over(row):
-            left_over.setdefault(found, []).append(row.identity)
-    pairs = {
-        one[0]: other[0]
-        for found, one in left_over.items()
-        if len(one) == len(other := left_over.get(found.mirrored, [])) == 1
-    }
-    return [replace(row, renamed=pairs[row.identity]) if row.identity in pairs else row for row in rows]
+        if candidate := _partly_missing(row):
+            names_by_candidate.setdefault(candidate, []).append(row.identity)
+    other_name: dict[Identity, Identity] = {}
+    for candidate, names in names_by_candidate.items():
+        mirrored_names = names_by_candidate.get(candidate.mirrored, [])
+        if len(names) == 1 and len(mirrored_names) == 1:
+            other_name[names[0]] = mirrored_names[0]
+    marked_rows = list(rows)
+    for index, row in enumerate(rows):
+        if row.identity in other_name:
+            marked_rows[index] = replace(row, renamed=other_name[row.identity])
+    return marked_rows
 
 
-class _LeftOver(NamedTuple):
+class _PartlyMissing(NamedTuple):
     """A key that is missing on some replicas: its value, and the replicas that have and lack it."""
 
     made_of: tuple[ObjectClass, str, Material]
-    there: frozenset[int]
+    present: frozenset[int]
     missing: frozenset[int]
 
     @property
-    def mirrored(self) -> _LeftOver:
+    def mirrored(self) -> _PartlyMissing:
         """The same key value, with the replicas exchanged."""
-        return self._replace(there=self.missing, missing=self.there)
+        return self._replace(present=self.missing, missing=self.present)
 
 
-def _left_over(row: ComparedKey) -> _LeftOver | None:
+def _partly_missing(row: ComparedKey) -> _PartlyMissing | None:
     """The row as a candidate for pairing; None if it is not missing anywhere, or not one key with one fingerprint."""
     if row.worst is not Cell.MISSING or row.shared > 1:
         return None
-    keys = {key.material: key for held in row.holdings for key in held}
+    keys = {key.material: key for holding in row.holdings for key in holding}
     material = next(iter(keys))
     if len(keys) > 1 or material is None:
         return None
-    there = frozenset(place for place, held in enumerate(row.holdings) if held)
-    missing = frozenset(place for place, cell in enumerate(row.cells) if cell is Cell.MISSING)
-    return _LeftOver((row.identity.object_class, keys[material].algorithm, material), there, missing)
+    present = frozenset(index for index, holding in enumerate(row.holdings) if holding)
+    missing = frozenset(index for index, cell in enumerate(row.cells) if cell is Cell.MISSING)
+    return _PartlyMissing((row.identity.object_class, keys[material].algorithm, material), present, missing)

@@ -28,14 +28,16 @@ def comparison_findings(report: Report, cluster_id: str, user: str) -> Iterator[
     """One finding for each key that differs; `user` listed the keys."""
     for row in report.differences:
         hsms = tuple(
-            each.replica.name for each, cell in zip(report.readings, row.cells, strict=True) if cell is row.worst
+            reading.replica.name for reading, cell in zip(report.readings, row.cells, strict=True) if cell is row.worst
         )
-        name, says = str(row.identity), f"{_WORDS[row.worst]} {some_hsms(hsms)}"
+        name = str(row.identity)
+        says = f"{_WORDS[row.worst]} {some_hsms(hsms)}"
+        severity = EvidenceSeverity.ATTRIBUTES if row.worst is Cell.ATTRIBUTES else EvidenceSeverity.DRIFT
         yield CoverageFinding(
             EvidenceKind.KEY,
             name,
             says,
-            EvidenceSeverity.ATTRIBUTES if row.worst is Cell.ATTRIBUTES else EvidenceSeverity.DRIFT,
+            severity,
             EvidenceLevel.LOGIN,
             headline=f"Key {brief(name)} {says}",
             cause=row.worst,

@@ -27,35 +27,39 @@ KeyOnReplica = tuple[Identity, int]
 def accusations(report: Report) -> frozenset[KeyOnReplica]:
     """Every difference in the report."""
     return frozenset(
-        (row.identity, place) for row in report.differences for place, cell in enumerate(row.cells) if cell in ERRORS
+        (row.identity, index) for row in report.differences for index, cell in enumerate(row.cells) if cell in ERRORS
     )
 
 
 def differing_replicas(report: Report) -> frozenset[int]:
     """The indexes of the replicas with differences; they are read again first."""
-    return frozenset(place for _, place in accusations(report))
+    return frozenset(index for _, index in accusations(report))
 
 
 def replicas_to_compare(report: Report) -> frozenset[int]:
     """For each key that differs, the index of the first replica that holds it correctly; these are read again last."""
-    found = (_first_in_order(row) for row in report.differences)
-    return frozenset(place for place in found if place is not None)
+    indexes = (_first_holder(row) for row in report.differences)
+    return frozenset(index for index in indexes if index is not None)
 
 
 def with_proofs(second: Inventory, first: Inventory) -> Inventory:
     """The second inventory with the proofs from the first one, so that no key is used twice."""
-    answers = {(key.identity, key.material): key.proof for key in first.keys if key.proof}
-    keys = (replace(key, proof=answers.get((key.identity, key.material))) for key in second.keys)
-    return replace(second, keys=tuple(keys)) if answers else second
+    proofs = {(key.identity, key.material): key.proof for key in first.keys if key.proof}
+    keys = (replace(key, proof=proofs.get((key.identity, key.material))) for key in second.keys)
+    if proofs:
+        return replace(second, keys=tuple(keys))
+    return second
 
 
-def standing(report: Report, twice: Collection[KeyOnReplica]) -> Report:
+def standing(report: Report, seen_twice: Collection[KeyOnReplica]) -> Report:
     """The report, with every difference that was seen only once marked as changing."""
 
-    def settle(row: ComparedKey, place: int, cell: Cell) -> Cell:
-        return Cell.CHANGING if cell in ERRORS and (row.identity, place) not in twice else cell
+    def settle(row: ComparedKey, index: int, cell: Cell) -> Cell:
+        if cell in ERRORS and (row.identity, index) not in seen_twice:
+            return Cell.CHANGING
+        return cell
 
-    return _recast(report, settle)
+    return _with_cells(report, settle)
 
 
 def with_new_keys(report: Report, appeared: Mapping[Identity, datetime], now: datetime, grace: timedelta) -> Report:
@@ -65,25 +69,30 @@ def with_new_keys(report: Report, appeared: Mapping[Identity, datetime], now: da
     """
 
     def heal(row: ComparedKey, _: int, cell: Cell) -> Cell:
-        born = appeared.get(row.identity)
-        young = born is not None and now - born < grace
-        return Cell.HEALING if cell is Cell.MISSING and young else cell
+        appeared_at = appeared.get(row.identity)
+        is_new = appeared_at is not None and now - appeared_at < grace
+        if cell is Cell.MISSING and is_new:
+            return Cell.HEALING
+        return cell
 
-    return _recast(report, heal)
+    return _with_cells(report, heal)
 
 
-def _first_in_order(row: ComparedKey) -> int | None:
+def _first_holder(row: ComparedKey) -> int | None:
     """The index of the first replica that holds the key without a difference."""
-    good = (place for place, cell in enumerate(row.cells) if cell not in ERRORS and row.holdings[place])
-    return next(good, None)
+    holders = (index for index, cell in enumerate(row.cells) if cell not in ERRORS and row.holdings[index])
+    return next(holders, None)
 
 
-def _recast(report: Report, recast: Callable[[ComparedKey, int, Cell], Cell]) -> Report:
+def _with_cells(report: Report, new_cell: Callable[[ComparedKey, int, Cell], Cell]) -> Report:
     """The report with changed cells in the rows that differ."""
     differences = report.differences
+    if not differences:
+        return report
     rows = [
-        replace(row, cells=tuple(recast(row, place, cell) for place, cell in enumerate(row.cells)))
+        replace(row, cells=tuple(new_cell(row, index, cell) for index, cell in enumerate(row.cells)))
         for row in differences
     ]
-    again = judged(report.readings, [*rows, *report.rows[len(differences) :]]) if rows else report
-    return replace(again, reads=report.reads, uses=report.uses)
+    equal_rows = report.rows[len(differences) :]  # the differences are sorted first
+    new_report = judged(report.readings, [*rows, *equal_rows])
+    return replace(new_report, reads=report.reads, uses=report.uses)

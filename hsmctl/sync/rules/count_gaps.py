@@ -44,13 +44,16 @@ def count_gaps(samples: Samples, hsm_ids: Sequence[str]) -> CountGaps | None:
         return None
     at, counts = minutes[-1]
     gaps = _behind(counts)
-    first = next((place + 1 for place in reversed(range(len(minutes))) if _behind(minutes[place][1]) != gaps), 0)
+    first = _start_of_last_run([_behind(minute_counts) for _, minute_counts in minutes])
+    before = None
+    if first > 0:
+        _, before = minutes[first - 1]
     return CountGaps(
         at=at,
         counts=counts,
         gaps=gaps,
         since=minutes[first][0],
-        before=minutes[first - 1][1] if first else None,
+        before=before,
         steady_since=max(_unchanged_since(samples[hsm_id]) for hsm_id in hsm_ids),
     )
 
@@ -63,7 +66,7 @@ def gap_series(samples: Samples, hsm_ids: Sequence[str]) -> Mapping[str, tuple[S
 
 def recent(samples: Samples, now: datetime) -> Samples:
     """The values of the last 15 minutes."""
-    return {hsm_id: [each for each in values if now - each.at <= SETTLED] for hsm_id, values in samples.items()}
+    return {hsm_id: [sample for sample in values if now - sample.at <= SETTLED] for hsm_id, values in samples.items()}
 
 
 def latest(samples: Samples) -> Mapping[str, int]:
@@ -73,7 +76,7 @@ def latest(samples: Samples) -> Mapping[str, int]:
 
 def differs_throughout(samples: Samples) -> bool:
     """Whether two HSMs differed during the whole period. A short difference is normal after a key was created."""
-    spans = [[each.value for each in values] for values in samples.values() if values]
+    spans = [[sample.value for sample in values] for values in samples.values() if values]
     return bool(spans) and max(min(span) for span in spans) > min(max(span) for span in spans)
 
 
@@ -82,17 +85,22 @@ def odd_ones(counts: Mapping[str, int]) -> str:
     holders: dict[int, list[str]] = {}
     for hsm_id, number in sorted(counts.items()):
         holders.setdefault(number, []).append(hsm_id)
-    *odd, (common, others) = sorted(holders.items(), key=lambda each: (len(each[1]), each[0]))
-    rest = others[0] if len(others) == 1 else f"the {len(others)} others"
-    return "; ".join([*(f"{number:,} on {', '.join(names)}" for number, names in odd), f"{common:,} on {rest}"])
+    *rare_counts, usual_count = sorted(holders, key=lambda count: (len(holders[count]), count))
+    parts = [f"{count:,} on {', '.join(holders[count])}" for count in rare_counts]
+    others = holders[usual_count]
+    if len(others) == 1:
+        parts.append(f"{usual_count:,} on {others[0]}")
+    else:
+        parts.append(f"{usual_count:,} on the {len(others)} others")
+    return "; ".join(parts)
 
 
 def _common_minutes(samples: Samples, hsm_ids: Sequence[str]) -> list[tuple[datetime, Mapping[str, int]]]:
     """Values arrive late, and not at once. Only those of the same minute can be compared."""
     minutes: dict[datetime, dict[str, int]] = {}
     for hsm_id in hsm_ids:
-        for each in samples.get(hsm_id, ()):
-            minutes.setdefault(each.at.replace(second=0, microsecond=0), {})[hsm_id] = int(each.value)
+        for sample in samples.get(hsm_id, ()):
+            minutes.setdefault(sample.at.replace(second=0, microsecond=0), {})[hsm_id] = int(sample.value)
     return [(at, minutes[at]) for at in sorted(minutes) if len(minutes[at]) == len(hsm_ids)]
 
 
@@ -101,6 +109,13 @@ def _behind(counts: Mapping[str, int]) -> Mapping[str, int]:
     return {hsm_id: highest - count for hsm_id, count in counts.items()}
 
 
-def _unchanged_since(values: Sequence[Sample]) -> datetime:
-    first = next((place + 1 for place in reversed(range(len(values))) if values[place].value != values[-1].value), 0)
-    return values[first].at
+def _unchanged_since(samples: Sequence[Sample]) -> datetime:
+    return samples[_start_of_last_run([sample.value for sample in samples])].at
+
+
+def _start_of_last_run(values: Sequence[object]) -> int:
+    """The index from which on all values equal the last one."""
+    start = len(values) - 1
+    while start > 0 and values[start - 1] == values[-1]:
+        start -= 1
+    return start

@@ -49,8 +49,8 @@ class Difference:
     @property
     def uncompared(self) -> tuple[ComparedKey, ...]:
         """Keys on both sides of which only name, type and attributes could be compared."""
-        both = (row for row in self.report.rows if Cell.UNREADABLE not in row.cells)
-        return tuple(row for row in both if row.worst is Cell.UNPROVEN)
+        readable_rows = (row for row in self.report.rows if Cell.UNREADABLE not in row.cells)
+        return tuple(row for row in readable_rows if row.worst is Cell.UNPROVEN)
 
 
 def compare_sides(names: tuple[str, str], sides: tuple[Sequence[Reading], Sequence[Reading]]) -> Difference:
@@ -63,23 +63,25 @@ def compare_sides(names: tuple[str, str], sides: tuple[Sequence[Reading], Sequen
 def grade(row: ComparedKey) -> Grade:
     """The grade of a difference: proved by public key bytes or by using the keys, otherwise reported."""
     keys = [key for held in row.holdings for key in held]
-    shown = any(key.material and key.material.kind is MaterialKind.PUBLIC for key in keys)
-    used = all(key.proof and key.proof.kind is ProofKind.DIGEST for key in keys)
-    return Grade.PROVED if row.worst is Cell.DIFFERENT and (shown or used) else Grade.REPORTED
+    has_public_bytes = any(key.material and key.material.kind is MaterialKind.PUBLIC for key in keys)
+    all_used = all(key.proof and key.proof.kind is ProofKind.DIGEST for key in keys)
+    if row.worst is Cell.DIFFERENT and (has_public_bytes or all_used):
+        return Grade.PROVED
+    return Grade.REPORTED
 
 
 def _merged(name: str, readings: Sequence[Reading]) -> Reading:
     """One reading for a whole side, with each key as the first replica that holds it lists it."""
-    read = [reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)]
+    inventories = [reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)]
     cluster_id = readings[0].replica.cluster_id if readings else ""
     side = Replica(name=name, cluster_id=cluster_id)
-    if not read:
-        return Reading(side, next(one.outcome for one in readings if isinstance(one.outcome, Failed)))
-    held: dict[Identity, tuple[Key, ...]] = {}
-    for inventory in read:
-        fresh: dict[Identity, tuple[Key, ...]] = {}
+    if not inventories:
+        return Reading(side, next(reading.outcome for reading in readings if isinstance(reading.outcome, Failed)))
+    holdings: dict[Identity, tuple[Key, ...]] = {}
+    for inventory in inventories:
+        replica_holdings: dict[Identity, tuple[Key, ...]] = {}
         for key in inventory.keys:
-            fresh[key.identity] = (*fresh.get(key.identity, ()), key)
-        held = {**fresh, **held}
-    keys = tuple(key for holding in held.values() for key in holding)
-    return Reading(side, Ok(replace(read[0], keys=keys)))
+            replica_holdings[key.identity] = (*replica_holdings.get(key.identity, ()), key)
+        holdings = {**replica_holdings, **holdings}
+    keys = tuple(key for holding in holdings.values() for key in holding)
+    return Reading(side, Ok(replace(inventories[0], keys=keys)))

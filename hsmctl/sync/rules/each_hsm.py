@@ -28,44 +28,61 @@ class Listing(NamedTuple):
     """By key-reference. For one HSM, only keys whose attributes differ have more than their label."""
 
 
-def contradiction(whole: Listing, hsms: Sequence[Listing]) -> str:
+def contradiction(cluster: Listing, hsms: Sequence[Listing]) -> str:
     """Why the listings of the HSMs cannot be believed; empty if they can."""
-    if sorted(serial for hsm in hsms for serial in hsm.serials) != sorted(whole.serials):
+    if sorted(serial for hsm in hsms for serial in hsm.serials) != sorted(cluster.serials):
         return "the serial numbers of the individual HSMs do not match the cluster's"
     for hsm in hsms:
-        for reference in hsm.keys.keys() - whole.keys.keys():
+        for reference in hsm.keys.keys() - cluster.keys.keys():
             return f"{_named(hsm.keys[reference])} is not in the listing of the cluster"
-    for reference, key in whole.keys.items():
+    for reference, key in cluster.keys.items():
         copies = [hsm.keys[reference] for hsm in hsms if reference in hsm.keys]
-        if not copies or key.coverage != (FULL if len(copies) == len(hsms) else INCONSISTENT):
+        expected_coverage = FULL if len(copies) == len(hsms) else INCONSISTENT
+        if not copies or key.coverage != expected_coverage:
             return f"{_named(key)} has the coverage {key.coverage}, but {len(copies)} of {len(hsms)} HSMs list it"
-        if key.differing and len({as_key(each) for each in copies}) == 1:
+        if key.differing and len({as_key(copy) for copy in copies}) == 1:
             return f"{_named(key)} differs in {', '.join(key.differing)}, but the individual HSMs do not show where"
-        if not key.differing and any(each.label != key.label for each in copies):
+        if not key.differing and any(copy.label != key.label for copy in copies):
             return f"{_named(key)} has a different label on an individual HSM"
     return ""
 
 
-def keys_of(whole: Listing, hsms: Sequence[Listing]) -> list[tuple[Key, ...]]:
+def keys_of(cluster: Listing, hsms: Sequence[Listing]) -> list[tuple[Key, ...]]:
     """The keys of each HSM. Attributes that the cluster reports as equal everywhere come from its listing."""
-    equal = {reference: as_key(key) for reference, key in whole.keys.items() if not key.differing}
-    return [tuple(equal.get(reference) or as_key(key) for reference, key in hsm.keys.items()) for hsm in hsms]
+    equal_keys = {reference: as_key(key) for reference, key in cluster.keys.items() if not key.differing}
+    return [tuple(equal_keys.get(reference) or as_key(key) for reference, key in hsm.keys.items()) for hsm in hsms]
 
 
 def as_key(key: ReportedKey) -> Key:
     """A key of `key list --verbose`. Its fingerprint is its check value, so it never counts as proved."""
-    attributes, curve = key.attributes, str(key.attributes.get("curve", ""))
-    secret, check = key.object_class == ObjectClass.SECRET, _bytes(key.check_value)
-    size = attributes.get("key-length-bytes" if secret else "modulus-size-bits")
-    object_class = ObjectClass(key.object_class) if key.object_class in tuple(ObjectClass) else ObjectClass.OTHER
+    attributes = key.attributes
+    curve = str(key.attributes.get("curve", ""))
+    object_class = ObjectClass.OTHER
+    if key.object_class in tuple(ObjectClass):
+        object_class = ObjectClass(key.object_class)
     return Key(
         identity=Identity(object_class, _bytes(str(attributes.get("id", ""))), key.label.encode(errors="replace")),
         key_type=_TYPES.get(key.key_type, key.key_type.upper()),
-        bits=size * (8 if secret else 1) if isinstance(size, int) else None,
+        bits=_bits(key),
         curve=_CURVES.get(curve, curve) or None,
         attributes=frozenset(name.replace("-", "_") for name, value in attributes.items() if value is True),
-        material=Material(MaterialKind.CHECK_VALUE, check, "cloudhsm-cli") if check else None,
+        material=_material(key),
     )
+
+
+def _bits(key: ReportedKey) -> int | None:
+    if key.object_class == ObjectClass.SECRET:
+        length = key.attributes.get("key-length-bytes")
+        return length * 8 if isinstance(length, int) else None
+    bits = key.attributes.get("modulus-size-bits")
+    return bits if isinstance(bits, int) else None
+
+
+def _material(key: ReportedKey) -> Material | None:
+    check_value = _bytes(key.check_value)
+    if not check_value:
+        return None
+    return Material(MaterialKind.CHECK_VALUE, check_value, "cloudhsm-cli")
 
 
 def _bytes(value: str) -> bytes:

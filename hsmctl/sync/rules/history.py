@@ -12,6 +12,7 @@ from hsmctl.state.rules.past_check import PastCheck, PastProblem, PastReplica
 from hsmctl.sync.rules.compared_key import ERRORS, UNSETTLED
 from hsmctl.sync.rules.comparison import Report
 from hsmctl.token.rules.key import Identity
+from hsmctl.token.rules.replica import Reading
 
 _SPARKS = "▁▂▃▄▅▆▇█"
 _UNREADABLE = "×"
@@ -64,7 +65,7 @@ def past(report: Report, at: datetime) -> PastCheck:
         replicas=tuple(
             PastReplica(
                 name=reading.replica.name,
-                keys=len(reading.outcome.value.keys) if isinstance(reading.outcome, Ok) else None,
+                keys=_key_count(reading),
                 wrong=wrong[reading.replica.name],
             )
             for reading in report.readings
@@ -76,18 +77,18 @@ def past(report: Report, at: datetime) -> PastCheck:
 def summary(checks: Sequence[PastCheck]) -> Summary:
     """Summarize checks, given oldest first."""
     began: datetime | None = None
-    healed = []
+    durations = []
     for check in checks:
         if not check.well:
             began = began or check.at
         elif began is not None:
-            healed.append(check.at - began)
+            durations.append(check.at - began)
             began = None
     return Summary(
         checks=len(checks),
         well=sum(check.well for check in checks),
         open_since=began,
-        healed=tuple(sorted(healed)),
+        healed=tuple(sorted(durations)),
         flapping=tuple(_flapping(checks)),
     )
 
@@ -98,17 +99,36 @@ def sparks(checks: Sequence[PastCheck]) -> Iterator[Spark]:
     names = dict.fromkeys(replica.name for check in newest for replica in check.replicas)
     most = max((replica.wrong for check in newest for replica in check.replicas), default=0)
     for name in names:
-        found = [next((each for each in check.replicas if each.name == name), None) for check in newest]
-        marks = [
-            " " if each is None else _UNREADABLE if each.keys is None else _spark(each.wrong, most) for each in found
-        ]
-        wrong = tuple(None if each is None or each.keys is None else each.wrong for each in found)
-        yield Spark(replica=name, marks="".join(marks), wrong=wrong)
+        entries = [_entry(check, name) for check in newest]
+        marks = "".join(_mark(entry, most) for entry in entries)
+        yield Spark(replica=name, marks=marks, wrong=tuple(_wrong_keys(entry) for entry in entries))
 
 
-def _spark(wrong: int, most: int) -> str:
-    """The lowest mark if no key is wrong, otherwise at least the second one."""
-    return _SPARKS[0] if not wrong else _SPARKS[max(1, round(wrong / most * (len(_SPARKS) - 1)))]
+def _key_count(reading: Reading) -> int | None:
+    if isinstance(reading.outcome, Ok):
+        return len(reading.outcome.value.keys)
+    return None
+
+
+def _entry(check: PastCheck, name: str) -> PastReplica | None:
+    return next((replica for replica in check.replicas if replica.name == name), None)
+
+
+def _wrong_keys(replica: PastReplica | None) -> int | None:
+    if replica is None or replica.keys is None:
+        return None
+    return replica.wrong
+
+
+def _mark(replica: PastReplica | None, most: int) -> str:
+    """One character of a sparkline. The lowest bar is only for a replica without a wrong key."""
+    if replica is None:
+        return " "
+    if replica.keys is None:
+        return _UNREADABLE
+    if not replica.wrong:
+        return _SPARKS[0]
+    return _SPARKS[max(1, round(replica.wrong / most * (len(_SPARKS) - 1)))]
 
 
 def _troubles(report: Report) -> Iterator[PastProblem]:
@@ -121,10 +141,10 @@ def _troubles(report: Report) -> Iterator[PastProblem]:
 
 def _flapping(checks: Sequence[PastCheck]) -> Iterator[tuple[str, int]]:
     """The keys that became wrong at least twice."""
-    turned: Counter[Identity] = Counter()
-    bad: frozenset[Identity] = frozenset()
+    times_wrong: Counter[Identity] = Counter()
+    wrong_before: frozenset[Identity] = frozenset()
     for check in checks:
-        now = frozenset(trouble.identity for trouble in check.troubles)
-        turned.update(now - bad)
-        bad = now
-    yield from ((str(name), times) for name, times in turned.most_common() if times > 1)
+        wrong_now = frozenset(trouble.identity for trouble in check.troubles)
+        times_wrong.update(wrong_now - wrong_before)
+        wrong_before = wrong_now
+    yield from ((str(name), times) for name, times in times_wrong.most_common() if times > 1)

@@ -18,9 +18,12 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, Certainty, Clue, ClusterEvidence, minute
 from hsmctl.sync.rules.count_gaps import SETTLED, CountGaps, count_gaps, odd_ones
 
-MISSING, LOST, HALF_DELETED = "missing", "lost", "half deleted"
+MISSING = "missing"
+LOST = "lost"
+HALF_DELETED = "half deleted"
 _CREATES = frozenset({"CN_GENERATE_KEY", "CN_GENERATE_KEY_PAIR", "CN_UNWRAP_KEY", "CN_CREATE_OBJECT", "CN_DERIVE_KEY"})
-_INSERT, _TOMBSTONE = "CN_INSERT_MASKED_OBJECT_USER", "CN_TOMBSTONE_OBJECT"
+_INSERT = "CN_INSERT_MASKED_OBJECT_USER"
+_TOMBSTONE = "CN_TOMBSTONE_OBJECT"
 _FRESH = timedelta(minutes=5)
 """The age up to which counts describe the present."""
 _SAME_TIME = timedelta(minutes=5)
@@ -109,7 +112,8 @@ class KeyLocator:
 
     def _suspects(self, logged: _Logged, counts: CountGaps | None) -> tuple[set[str], set[str], bool]:
         """The HSMs that lack the key, the candidates, and whether the first are certain."""
-        evidence, deleted = self._evidence, set(logged.deleted)
+        evidence = self._evidence
+        deleted = set(logged.deleted)
         behind = {hsm_id for hsm_id, gap in counts.gaps.items() if gap} if counts else set()
         if not evidence.sees_every_hsm:
             return deleted, behind | logged.failed, False
@@ -142,13 +146,15 @@ class KeyLocator:
 
     def _is_steady(self) -> bool:
         """Whether a check of 15 minutes ago or more listed the same keys, and no count has changed since."""
-        counts, now = self._counts, self._evidence.at
+        counts = self._counts
+        now = self._evidence.at
         if counts is None or now is None or now - counts.at > _FRESH:
             return False
         return any(counts.steady_since < at and not self._is_new(at) for at in self._evidence.listed_at)
 
     def _count_clue(self, used: CountGaps | None) -> Clue:
-        counts, source = self._counts, "CloudWatch"
+        counts = self._counts
+        source = "CloudWatch"
         if counts is None:
             return Clue("The counts are incomplete", "Not every HSM has a recent key count.", source)
         behind = [gap for gap in counts.gaps.values() if gap]
@@ -211,13 +217,17 @@ def _events(logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[int, _Events]:
 
 
 def _read(events: _Events) -> _Logged:
-    created, last, failed = None, dict[str, AuditEntry](), set[str]()
+    created = None
+    last = dict[str, AuditEntry]()
+    failed = set[str]()
     for hsm_id, entry in events:
         if entry.code != SUCCESS:
             failed |= {hsm_id} if entry.opcode == _INSERT else set()
             continue
         if entry.opcode in _CREATES:  # handles are used again
-            created, last, failed = (hsm_id, entry), {}, set()
+            created = (hsm_id, entry)
+            last = {}
+            failed = set()
         last[hsm_id] = entry
     deleted = {hsm_id: entry.at for hsm_id, entry in last.items() if entry.opcode == _TOMBSTONE}
     holders = frozenset(last.keys() - deleted.keys())

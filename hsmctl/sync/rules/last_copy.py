@@ -27,7 +27,7 @@ UNCHECKED_WAIVER = "--allow-unequal"
 _ABSENT = (MISSING, LOST, HALF_DELETED)
 _SAME_VALUE = ("attributes", "sharing")
 """The causes with which every HSM has the key's value."""
-_NAMED = 3
+_MOST_NAMED_KEYS = 3
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -70,9 +70,9 @@ def at_risk_now(report: CoverageReport, leaving: Collection[str]) -> list[KeyAtR
     return [KeyAtRisk(finding.name, finding.sentence) for finding in risky]
 
 
-def at_risk_earlier(known: Sequence[KnownProblem], leaving: Collection[str]) -> Iterator[KeyAtRisk]:
+def at_risk_earlier(problems: Sequence[KnownProblem], leaving: Collection[str]) -> Iterator[KeyAtRisk]:
     """The same for stored problems. HSMs may have joined since, so none is taken to have a key."""
-    for problem in known:
+    for problem in problems:
         if not problem.says or problem.subject.partition(" ")[0] != KEYS:
             continue
         finding = stored_finding(problem)
@@ -82,15 +82,17 @@ def at_risk_earlier(known: Sequence[KnownProblem], leaving: Collection[str]) -> 
 
 
 def at_risk_in_history(
-    checks: Sequence[PastCheck], known: Sequence[KnownProblem], leaving: Collection[str], hsm_ids: Collection[str]
+    checks: Sequence[PastCheck], problems: Sequence[KnownProblem], leaving: Collection[str], hsm_ids: Collection[str]
 ) -> list[KeyAtRisk]:
     """The same for the last check of keys if its problems are not stored here, as with a colleague's check."""
     last = next((check for check in reversed(checks) if check.keys), None)
-    if last is None or last.well or any(problem.at >= last.at for problem in known):
+    if last is None or last.well or any(problem.at >= last.at for problem in problems):
         return []
     when = f"the sync check of {instant(last.at)}"
     if not last.replicas:
-        return [KeyAtRisk(last.at.isoformat(), f"{when}: {last.says}")] if last.verdict == "not in sync" else []
+        if last.verdict == "not in sync":
+            return [KeyAtRisk(last.at.isoformat(), f"{when}: {last.says}")]
+        return []
     troubles = [trouble for trouble in last.troubles if trouble.replica in hsm_ids]
     lacking = {(trouble.identity, trouble.replica) for trouble in troubles if trouble.cell is Cell.MISSING}
     names = (
@@ -133,8 +135,8 @@ def no_last_copy(cluster_id: str, risks: KeyRisks, inputs: LastCopyInputs) -> Pr
     )
     check = f"hsmctl sync check {cluster_id}"
     if risks.keys:
-        sentences = [key.says for key in risks.keys[:_NAMED]]
-        if more := len(risks.keys[_NAMED:]):
+        sentences = [key.says for key in risks.keys[:_MOST_NAMED_KEYS]]
+        if more := len(risks.keys[_MOST_NAMED_KEYS:]):
             sentences.append(f"and {more:,} more")
         fix = f"follow the steps of {check}, or {LAST_COPY_WAIVER} REASON if you accept losing these keys"
         return replace(base, why="; ".join(sentences), fix=fix, waiver=LAST_COPY_WAIVER)
@@ -151,15 +153,17 @@ def no_last_copy(cluster_id: str, risks: KeyRisks, inputs: LastCopyInputs) -> Pr
     return replace(base, holds=True, why=risks.basis)
 
 
-def with_earlier_waiver(now: Precondition, planned: Precondition) -> Precondition:
+def with_earlier_waiver(repeated: Precondition, planned: Precondition) -> Precondition:
     """The repeated check, waived if the operator's reason was given for what it finds now."""
-    if now.met:
-        return now
-    accepted = {*LastCopyInputs.of(planned.inputs).keys}
-    if planned.waived and {*LastCopyInputs.of(now.inputs).keys} <= accepted:
-        return now.waived_by(planned.waived)
-    fix = f"resume when hsmctl sync check passes, or abandon the operation and start again with {now.waiver} REASON"
-    return replace(now, fix=fix)
+    if repeated.met:
+        return repeated
+    accepted_keys = {*LastCopyInputs.of(planned.inputs).keys}
+    if planned.waived and {*LastCopyInputs.of(repeated.inputs).keys} <= accepted_keys:
+        return repeated.waived_by(planned.waived)
+    fix = (
+        f"resume when hsmctl sync check passes, or abandon the operation and start again with {repeated.waiver} REASON"
+    )
+    return replace(repeated, fix=fix)
 
 
 def _is_at_risk(finding: CoverageFinding, leaving: Collection[str], remaining: Collection[str]) -> bool:
@@ -170,5 +174,7 @@ def _is_at_risk(finding: CoverageFinding, leaving: Collection[str], remaining: C
     if {*leaving} <= {*finding.hsms}:
         return False
     # Without an HSM that is known to lack the key, the evidence says nothing about the others.
-    holders = {*remaining} - {*finding.hsms, *finding.candidates} if finding.hsms else set()
+    if not finding.hsms:
+        return True
+    holders = {*remaining} - {*finding.hsms, *finding.candidates}
     return not holders

@@ -51,18 +51,19 @@ def mismatched(keys: Iterable[Key]) -> tuple[Identity, ...]:
 
     Names can be shared, so a key is only checked if exactly one public key has this id or label.
     """
-    halves: dict[bytes, set[bytes]] = {}
-    private: list[tuple[Identity, bytes]] = []
+    public_digests: dict[bytes, set[bytes]] = {}
+    private_digests: list[tuple[Identity, bytes]] = []
     for key in keys:
         if key.material and key.identity.object_class is ObjectClass.PUBLIC and key.key_type == "RSA":
-            halves.setdefault(_name(key.identity), set()).add(key.material.digest)
+            public_digests.setdefault(_name(key.identity), set()).add(key.material.digest)
         elif key.material and key.material.kind is MaterialKind.MODULUS:
-            private.append((key.identity, key.material.digest))
-    return tuple(
-        identity
-        for identity, digest in private
-        if len(found := halves.get(_name(identity), set())) == 1 and digest not in found
-    )
+            private_digests.append((key.identity, key.material.digest))
+    identities = []
+    for identity, digest in private_digests:
+        partners = public_digests.get(_name(identity), set())
+        if len(partners) == 1 and digest not in partners:
+            identities.append(identity)
+    return tuple(identities)
 
 
 def _remarks(report: Report) -> Iterator[Remark]:
@@ -70,38 +71,44 @@ def _remarks(report: Report) -> Iterator[Remark]:
     if shared:
         says = "several keys have the same class, id and label: a program that searches for one can get any of them"
         yield Remark(kind=RemarkKind.SHARED, says=says, keys=shared)
-    read = [(reading.replica, reading.outcome.value) for reading in report.readings if isinstance(reading.outcome, Ok)]
-    if read and (odd := mismatched(read[0][1].keys)):
-        yield Remark(
-            kind=RemarkKind.PAIR,
-            says="the public key with the same id or label does not belong to this private key",
-            keys=odd,
-        )
-    yield from _capacity(read)
+    inventories = [
+        (reading.replica, reading.outcome.value) for reading in report.readings if isinstance(reading.outcome, Ok)
+    ]
+    if inventories:
+        _, first_inventory = inventories[0]
+        if mismatched_keys := mismatched(first_inventory.keys):
+            says = "the public key with the same id or label does not belong to this private key"
+            yield Remark(kind=RemarkKind.PAIR, says=says, keys=mismatched_keys)
+    yield from _capacity(inventories)
     if report.sessions:
         says = f"{report.sessions:,} session keys are not compared"
         yield Remark(kind=RemarkKind.SESSION, says=says)
 
 
-def _capacity(read: Sequence[tuple[Replica, Inventory]]) -> Iterator[Remark]:
+def _capacity(inventories: Sequence[tuple[Replica, Inventory]]) -> Iterator[Remark]:
     """A remark on the fullest HSM, if it is nearly full."""
-    known = [(replica, inventory) for replica, inventory in read if replica.hsm_type]
-    if not known:
+    hsms = [(replica, inventory) for replica, inventory in inventories if replica.hsm_type]
+    if not hsms:
         return
-    replica, inventory = max(known, key=lambda one: _held(one[1]))
-    most = limits(replica.hsm_type)
+    replica, inventory = max(hsms, key=lambda hsm: _key_count(hsm[1]))
+    hsm_limits = limits(replica.hsm_type)
     asymmetric = sum(key.identity.object_class in _HALVES for key in inventory.keys)
-    for held, limit, noun in ((_held(inventory), most.keys, "keys"), (asymmetric, most.asymmetric, "asymmetric keys")):
-        if held >= FULL * limit:
-            says = f"{replica} holds {held:,} of {limit:,} {noun} ({held * 100 // limit} %)"
+    for count, limit, noun in (
+        (_key_count(inventory), hsm_limits.keys, "keys"),
+        (asymmetric, hsm_limits.asymmetric, "asymmetric keys"),
+    ):
+        if count >= FULL * limit:
+            says = f"{replica} holds {count:,} of {limit:,} {noun} ({count * 100 // limit} %)"
             yield Remark(kind=RemarkKind.CAPACITY, says=says)
 
 
 _HALVES = (ObjectClass.PUBLIC, ObjectClass.PRIVATE)
 
 
-def _held(inventory: Inventory) -> int:
-    return len(inventory.keys) if inventory.total is None else inventory.total
+def _key_count(inventory: Inventory) -> int:
+    if inventory.total is None:
+        return len(inventory.keys)
+    return inventory.total
 
 
 def _name(identity: Identity) -> bytes:

@@ -68,7 +68,7 @@ def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
             hsms=tuple(details["hsms"]),
             candidates=tuple(details["candidates"]),
             certainty=Certainty(details["certainty"]),
-            since=datetime.fromisoformat(details["since"]) if details["since"] else None,
+            since=_time(details["since"]),
             effect=details["effect"],
             references=tuple(details["references"]),
             facts=tuple((name, value) for name, value in details["facts"]),
@@ -79,6 +79,12 @@ def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
         )
     except (KeyError, TypeError, ValueError):
         return None
+
+
+def _time(text: str | None) -> datetime | None:
+    if not text:
+        return None
+    return datetime.fromisoformat(text)
 
 
 def _clue_details(clue: Clue) -> dict[str, object]:

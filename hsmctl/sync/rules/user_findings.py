@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.base.text_format import shell_word
@@ -40,15 +41,17 @@ _WORDS = {
 def user_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     """The findings about users."""
     troubled = [user for user in evidence.users or () if user.troubles]
-    changes = missed(evidence.logs) if troubled else ()
+    if not troubled:
+        return
+    changes = missed(evidence.logs)
     for user in troubled:
-        yield _finding(user, evidence, [each for each in changes if each.user.lower() == user.name])
+        yield _finding(user, evidence, [change for change in changes if change.user.lower() == user.name])
 
 
 def explains_user_counts(evidence: ClusterEvidence) -> bool:
     """Whether the listed users are enough to explain every difference in the counts."""
-    free = evidence.counts.get(USER_METRIC, {}).values()
-    return max(free, default=0) - min(free, default=0) <= _absent(evidence)
+    free_slots = evidence.counts.get(USER_METRIC, {}).values()
+    return max(free_slots, default=0) - min(free_slots, default=0) <= _missing_users(evidence)
 
 
 def missed_clue(change: MissedChange) -> Clue:
@@ -57,46 +60,59 @@ def missed_clue(change: MissedChange) -> Clue:
     return Clue("An HSM missed a change", says, "audit log")
 
 
-def _absent(evidence: ClusterEvidence) -> int:
+def _missing_users(evidence: ClusterEvidence) -> int:
     return sum(Trouble.COVERAGE in user.troubles for user in evidence.users or ())
 
 
 def _finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[MissedChange]) -> CoverageFinding:
     troubles = user.troubles
-    known = troubles != (Trouble.UNKNOWN,)
     hsms, since, clues = _located(user, evidence, changes)
-    says = " and ".join(_WORDS[each] for each in troubles)
+    says = " and ".join(_WORDS[trouble] for trouble in troubles)
+    certainty = Certainty.UNKNOWN
     if hsms:
-        says = says.replace(
-            " on at least one HSM", f", probably on {some_hsms(hsms)} ({len(hsms)} of {len(evidence.active)})", 1
-        )
-    steps = tuple(_repairs(user, evidence.cluster_id)) if known else ()
-    effect = "Its logins can fail." if Trouble.LOCKED not in troubles else "It cannot log in."
-    if troubles == (Trouble.QUORUM,):
-        effect = "Its approvals can be rejected."
-    if user.name in evidence.failed_logins:
-        effect += " Its keys were not checked."
-    listed = f"role {user.role}, locked {user.locked}, cluster-coverage {user.coverage}"
-    more = "".join(f", {name} {word}" for name, word in (("MFA", user.mfa), ("quorum", user.quorum)) if word)
-    return CoverageFinding(
+        certainty = Certainty.PROBABLE
+        where = f", probably on {some_hsms(hsms)} ({len(hsms)} of {len(evidence.active)})"
+        says = says.replace(" on at least one HSM", where, 1)
+    finding = CoverageFinding(
         EvidenceKind.USER,
         user.name,
         ", ".join(troubles),
-        EvidenceSeverity.DRIFT if known else EvidenceSeverity.UNSEEN,
+        EvidenceSeverity.UNSEEN,
         EvidenceLevel.HOST,
-        repair=steps[0].command if steps else "",
         headline=f"User {user.name} {says}",
         cause=troubles[0],
         hsms=hsms,
-        certainty=Certainty.PROBABLE if hsms else Certainty.UNKNOWN,
+        certainty=certainty,
         since=since,
-        effect=effect if known else "",
-        clues=(
-            Clue(f"{evidence.host or 'The client host'} lists the user", f"{listed}{more}.", "cloudhsm-cli"),
-            *clues,
-        ),
-        steps=steps,
+        clues=(_listing_clue(user, evidence), *clues),
     )
+    if troubles == (Trouble.UNKNOWN,):
+        return finding
+    steps = tuple(_repairs(user, evidence.cluster_id))
+    return replace(
+        finding, severity=EvidenceSeverity.DRIFT, repair=steps[0].command, effect=_effect(user, evidence), steps=steps
+    )
+
+
+def _effect(user: HsmUser, evidence: ClusterEvidence) -> str:
+    if user.troubles == (Trouble.QUORUM,):
+        effect = "Its approvals can be rejected."
+    elif Trouble.LOCKED in user.troubles:
+        effect = "It cannot log in."
+    else:
+        effect = "Its logins can fail."
+    if user.name in evidence.failed_logins:
+        effect += " Its keys were not checked."
+    return effect
+
+
+def _listing_clue(user: HsmUser, evidence: ClusterEvidence) -> Clue:
+    says = f"role {user.role}, locked {user.locked}, cluster-coverage {user.coverage}"
+    if user.mfa:
+        says += f", MFA {user.mfa}"
+    if user.quorum:
+        says += f", quorum {user.quorum}"
+    return Clue(f"{evidence.host or 'The client host'} lists the user", f"{says}.", "cloudhsm-cli")
 
 
 def _located(
@@ -106,19 +122,31 @@ def _located(
     clues = tuple(map(missed_clue, changes))
     since = changes[-1].at if changes else None
     if Trouble.COVERAGE in user.troubles:
-        free = evidence.counts.get(USER_METRIC, {})
-        if evidence.sees_every_hsm and free.keys() >= {*evidence.active} and explains_user_counts(evidence):
-            emptier = tuple(sorted(name for name in free if free[name] - min(free.values()) == _absent(evidence)))
-            if emptier:
-                clue = Clue("The HSMs have different numbers of users", f"Free slots: {odd_ones(free)}.", "CloudWatch")
-                return emptier, since, (clue, *clues)
+        hsms = _hsms_without_users(evidence)
+        if not hsms:
+            return (), since, clues
+        says = f"Free slots: {odd_ones(evidence.counts[USER_METRIC])}."
+        return hsms, since, (Clue("The HSMs have different numbers of users", says, "CloudWatch"), *clues)
+    if {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE}.isdisjoint(user.troubles):
         return (), since, clues
-    if {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE} & {*user.troubles} and (locks := _locks(user, evidence.logs)):
-        says = f"{some_hsms(sorted(locks))} logged {_ATTEMPTS} failed logins in a row."
-        somewhere = Trouble.LOCKED_SOMEWHERE in user.troubles and len(locks) < len(evidence.active)
-        clue = Clue("Logins failed", says, "audit log")
-        return tuple(sorted(locks)) if somewhere else (), min(locks.values()), (clue, *clues)
-    return (), since, clues
+    locks = _locks(user, evidence.logs)
+    if not locks:
+        return (), since, clues
+    hsms = ()
+    if Trouble.LOCKED_SOMEWHERE in user.troubles and len(locks) < len(evidence.active):
+        hsms = tuple(sorted(locks))
+    says = f"{some_hsms(sorted(locks))} logged {_ATTEMPTS} failed logins in a row."
+    return hsms, min(locks.values()), (Clue("Logins failed", says, "audit log"), *clues)
+
+
+def _hsms_without_users(evidence: ClusterEvidence) -> tuple[str, ...]:
+    """The HSMs that have one more free slot for each user who is missing somewhere; none if the counts cannot tell."""
+    free_slots = evidence.counts.get(USER_METRIC, {})
+    every_hsm_counted = evidence.sees_every_hsm and free_slots.keys() >= {*evidence.active}
+    if not every_hsm_counted or not explains_user_counts(evidence):
+        return ()
+    slots_without_users = min(free_slots.values(), default=0) + _missing_users(evidence)
+    return tuple(sorted(hsm_id for hsm_id, slots in free_slots.items() if slots == slots_without_users))
 
 
 def _locks(user: HsmUser, logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[str, datetime]:
@@ -126,16 +154,20 @@ def _locks(user: HsmUser, logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[s
     locks = {}
     for hsm_id, log in logs.items():
         failures: list[datetime] = []
-        for entry in sorted(log, key=lambda each: each.sequence):
+        for entry in sorted(log, key=lambda logged: logged.sequence):
             if entry.user.lower() == user.name and entry.opcode in ("CN_LOGIN", "CN_CHANGE_PSWD"):
-                failures = [] if entry.code == SUCCESS else [*failures, entry.at][:_ATTEMPTS]
+                if entry.code == SUCCESS:
+                    failures = []
+                elif len(failures) < _ATTEMPTS:
+                    failures.append(entry.at)
         if len(failures) == _ATTEMPTS and not any(gaps(log)):
             locks[hsm_id] = failures[-1]
     return locks
 
 
 def _repairs(user: HsmUser, cluster_id: str) -> Iterator[NextStep]:
-    name, troubles = shell_word(user.name), set(user.troubles)
+    name = shell_word(user.name)
+    troubles = set(user.troubles)
     repair = f"hsmctl user repair {name} --cluster {cluster_id}"
     if Trouble.ROLE in troubles:
         for role in (Role.CRYPTO_USER, Role.ADMIN):
