@@ -51,10 +51,10 @@ class NetProbes(Service):
                 client: stack.enter_context(closing(_HostConnection(self.connection, client, deadline)))
                 for client in clients
             }
-            ask = self._probe_by_channel if method is ProbeMethod.CHANNEL else self._probe_by_command
+            probe_all = self._probe_by_channel if method is ProbeMethod.CHANNEL else self._probe_by_command
             results: list[tuple[ProbePair, Outcome[ProbeResult]]] = []
             try:
-                for result in ask(hosts, targets, cluster_id, deadline):
+                for result in probe_all(hosts, targets, cluster_id, deadline):
                     results.append(result)
                     yield result
             finally:  # also what arrived before an interruption
@@ -71,7 +71,10 @@ class NetProbes(Service):
 
         if not differs_by_cluster(self.context):
             return self.use(TlsProber)
-        return TlsProber(self.clock, self.connection.context_of(cluster_id).customer_ca if cluster_id else None)
+        customer_ca = None
+        if cluster_id:
+            customer_ca = self.connection.context_of(cluster_id).customer_ca
+        return TlsProber(self.clock, customer_ca)
 
     def _probe_by_channel(
         self, hosts: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], cluster_id: str, deadline: float
@@ -92,8 +95,11 @@ class NetProbes(Service):
             return self._prober(cluster_id).probe_by_command(hosts[client].host(), targets, deadline)
 
         for client, outcome in each(tuple(hosts), work, clock=self.clock, deadline=deadline):
-            for place, target in enumerate(targets):
-                yield ProbePair(client, target), outcome if isinstance(outcome, Failed) else Ok(outcome.value[place])
+            for index, target in enumerate(targets):
+                if isinstance(outcome, Failed):
+                    yield ProbePair(client, target), outcome
+                else:
+                    yield ProbePair(client, target), Ok(outcome.value[index])
 
 
 class _HostConnection:
@@ -112,9 +118,9 @@ class _HostConnection:
         """The connected client host; a failed connection is not tried again."""
         with self._lock:
             if self._outcome is None:
-                limit = min(self._deadline, self._clock.monotonic() + CONNECT_SECONDS)
+                connect_deadline = min(self._deadline, self._clock.monotonic() + CONNECT_SECONDS)
                 try:
-                    self._outcome = Ok(self._hosts.connect(self._client, limit))
+                    self._outcome = Ok(self._hosts.connect(self._client, connect_deadline))
                 except HsmctlError as error:
                     self._outcome = Failed(error)
         if isinstance(self._outcome, Failed):
@@ -133,7 +139,7 @@ class _HostConnection:
 def _pairs(clients: Sequence[str], targets: Sequence[ProbeTarget]) -> tuple[ProbePair, ...]:
     """All pairs, in an order that keeps many clients from connecting to one HSM at the same time."""
     return tuple(
-        ProbePair(client, targets[(place + turn) % len(targets)])
+        ProbePair(client, targets[(client_index + turn) % len(targets)])
         for turn in range(len(targets))
-        for place, client in enumerate(clients)
+        for client_index, client in enumerate(clients)
     )

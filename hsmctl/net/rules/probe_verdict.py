@@ -6,6 +6,7 @@ is blocked is unknown, never reachable.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -35,20 +36,26 @@ class Combined:
 
 def combine(static: str | None, probe: ProbeResult | None) -> Combined:
     """Combine both verdicts; `static` is a value of `NetVerdict`, or None if there is no static verdict."""
-    believed = NetVerdict.UNKNOWN if static is None else NetVerdict(static)
-    met = _Outcome.NOTHING if probe is None else _outcome(probe)
-    if met is _Outcome.NOTHING:
-        why = f"the probe returned no result: {probe.detail or probe.answer}" if probe else "not probed"
-        return Combined(believed, Agreement.STATIC_DECIDES, why)
-    if believed is NetVerdict.UNKNOWN:
-        doubt = (
-            "the AWS configuration was not checked"
-            if static is None
-            else "the AWS configuration could only be checked in part"
-        )
-        return Combined(_PROBE_ONLY[met], Agreement.PROBE_DECIDES, f"{_SENTENCES[met]}; {doubt}")
-    verdict, agreement, sentence = _COMBINED[believed, met]
-    return Combined(verdict, agreement, _SENTENCES[met] + (", " if sentence.startswith("as ") else ". ") + sentence)
+    predicted = NetVerdict.UNKNOWN
+    if static is not None:
+        predicted = NetVerdict(static)
+    if probe is None:
+        return Combined(predicted, Agreement.STATIC_DECIDES, "not probed")
+    outcome = _outcome(probe)
+    if outcome is _Outcome.NOTHING:
+        why = f"the probe returned no result: {probe.detail or probe.answer}"
+        return Combined(predicted, Agreement.STATIC_DECIDES, why)
+    observation = _SENTENCES[outcome]
+    if predicted is NetVerdict.UNKNOWN:
+        if static is None:
+            doubt = "the AWS configuration was not checked"
+        else:
+            doubt = "the AWS configuration could only be checked in part"
+        return Combined(_PROBE_ONLY[outcome], Agreement.PROBE_DECIDES, f"{observation}; {doubt}")
+    verdict, agreement, explanation = _COMBINED[predicted, outcome]
+    if explanation is None:
+        return Combined(verdict, agreement, f"{observation}, as the configuration predicts")
+    return Combined(verdict, agreement, f"{observation}. {explanation}")
 
 
 def probe_alone(probe: ProbeResult) -> tuple[NetVerdict, str] | None:
@@ -63,19 +70,19 @@ class _Outcome(StrEnum):
     """Probe results with the same meaning for the path."""
 
     SERVER = "server"
-    STRANGER = "stranger"
+    NOT_AN_HSM = "not an HSM"
     STALLED = "stalled"
     REFUSED = "refused"
     LOST = "lost"
-    SOMETIMES = "sometimes"
+    INTERMITTENT = "intermittent"
     NOTHING = "nothing"
 
 
 _ANSWERS = {
     ProbeAnswer.OPEN_TLS_SERVER: _Outcome.SERVER,
     ProbeAnswer.OPEN: _Outcome.SERVER,
-    ProbeAnswer.OPEN_TLS_UNTRUSTED: _Outcome.STRANGER,
-    ProbeAnswer.OPEN_NO_TLS: _Outcome.STRANGER,
+    ProbeAnswer.OPEN_TLS_UNTRUSTED: _Outcome.NOT_AN_HSM,
+    ProbeAnswer.OPEN_NO_TLS: _Outcome.NOT_AN_HSM,
     ProbeAnswer.OPEN_TLS_TIMED_OUT: _Outcome.STALLED,
     ProbeAnswer.REFUSED: _Outcome.REFUSED,
     ProbeAnswer.TIMED_OUT: _Outcome.LOST,
@@ -87,38 +94,40 @@ _ANSWERS = {
 
 def _outcome(probe: ProbeResult) -> _Outcome:
     """What a result means for the path; failed attempts matter more than a successful one between them."""
-    met = _ANSWERS[probe.answer]
-    return _Outcome.SOMETIMES if met is _Outcome.SERVER and probe.intermittent else met
+    outcome = _ANSWERS[probe.answer]
+    if outcome is _Outcome.SERVER and probe.intermittent:
+        return _Outcome.INTERMITTENT
+    return outcome
 
 
 _SENTENCES = {
     _Outcome.SERVER: "connected",
-    _Outcome.STRANGER: "the server does not look like an HSM",
+    _Outcome.NOT_AN_HSM: "the server does not look like an HSM",
     _Outcome.STALLED: "connected, but the TLS handshake timed out",
     _Outcome.REFUSED: "connection refused",
     _Outcome.LOST: "could not connect",
-    _Outcome.SOMETIMES: "some connections open and some do not",
+    _Outcome.INTERMITTENT: "some connections open and some do not",
 }
 _PROBE_ONLY = {
     _Outcome.SERVER: NetVerdict.REACHABLE,
-    _Outcome.STRANGER: NetVerdict.UNKNOWN,
+    _Outcome.NOT_AN_HSM: NetVerdict.UNKNOWN,
     _Outcome.STALLED: NetVerdict.BLOCKED,
     _Outcome.REFUSED: NetVerdict.BLOCKED,
     _Outcome.LOST: NetVerdict.BLOCKED,
-    _Outcome.SOMETIMES: NetVerdict.DEGRADED,
+    _Outcome.INTERMITTENT: NetVerdict.DEGRADED,
 }
 
 _ANALYSIS_WRONG = "The configuration predicts a blocked path; please report this with the output of hsmctl net collect"
 _INTERCEPTED = "It may be another service or a proxy; compare the certificate's fingerprint"
 _PACKETS_LOST = "The HSM hangs or large packets are dropped; check the HSM, the path MTU and ICMP filtering"
 
-_COMBINED = {
+_COMBINED: Mapping[tuple[NetVerdict, _Outcome], tuple[NetVerdict, Agreement, str | None]] = {
     (NetVerdict.REACHABLE, _Outcome.SERVER): (
         NetVerdict.REACHABLE,
         Agreement.AGREES,
-        "as the configuration predicts",
+        None,
     ),
-    (NetVerdict.REACHABLE, _Outcome.STRANGER): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
+    (NetVerdict.REACHABLE, _Outcome.NOT_AN_HSM): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
     (NetVerdict.REACHABLE, _Outcome.STALLED): (
         NetVerdict.BLOCKED,
         Agreement.CONTRADICTS,
@@ -135,7 +144,7 @@ _COMBINED = {
         "The AWS configuration allows it; check the client's firewall, its routes (ip route get) and "
         "on-premises firewalls",
     ),
-    (NetVerdict.REACHABLE, _Outcome.SOMETIMES): (
+    (NetVerdict.REACHABLE, _Outcome.INTERMITTENT): (
         NetVerdict.DEGRADED,
         Agreement.CONTRADICTS,
         "The AWS configuration allows all of them; check redundant paths outside AWS",
@@ -145,7 +154,7 @@ _COMBINED = {
         Agreement.AGREES,
         "The configuration predicts intermittent failures, but none occurred",
     ),
-    (NetVerdict.DEGRADED, _Outcome.STRANGER): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
+    (NetVerdict.DEGRADED, _Outcome.NOT_AN_HSM): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
     (NetVerdict.DEGRADED, _Outcome.STALLED): (NetVerdict.BLOCKED, Agreement.CONTRADICTS, _PACKETS_LOST),
     (NetVerdict.DEGRADED, _Outcome.REFUSED): (
         NetVerdict.BLOCKED,
@@ -157,20 +166,20 @@ _COMBINED = {
         Agreement.CONTRADICTS,
         "The configuration predicts that some connections succeed",
     ),
-    (NetVerdict.DEGRADED, _Outcome.SOMETIMES): (
+    (NetVerdict.DEGRADED, _Outcome.INTERMITTENT): (
         NetVerdict.DEGRADED,
         Agreement.AGREES,
-        "as the configuration predicts",
+        None,
     ),
     (NetVerdict.BLOCKED, _Outcome.SERVER): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _ANALYSIS_WRONG),
-    (NetVerdict.BLOCKED, _Outcome.STRANGER): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
+    (NetVerdict.BLOCKED, _Outcome.NOT_AN_HSM): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
     (NetVerdict.BLOCKED, _Outcome.STALLED): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _ANALYSIS_WRONG),
     (NetVerdict.BLOCKED, _Outcome.REFUSED): (
         NetVerdict.BLOCKED,
         Agreement.CONTRADICTS,
         "The configuration predicts a timeout; a firewall rejects the connection, or the prediction is wrong",
     ),
-    (NetVerdict.BLOCKED, _Outcome.LOST): (NetVerdict.BLOCKED, Agreement.AGREES, "as the configuration predicts"),
-    (NetVerdict.BLOCKED, _Outcome.SOMETIMES): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _ANALYSIS_WRONG),
+    (NetVerdict.BLOCKED, _Outcome.LOST): (NetVerdict.BLOCKED, Agreement.AGREES, None),
+    (NetVerdict.BLOCKED, _Outcome.INTERMITTENT): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _ANALYSIS_WRONG),
 }
-"""The result for each static verdict and probe result: verdict, agreement and reason."""
+"""The result for each static verdict and probe result: verdict, agreement, and an explanation if one is needed."""
