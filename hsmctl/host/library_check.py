@@ -66,10 +66,10 @@ class LibraryCheck:
             Unreachable: the library does not serve the cluster. Nothing was sent, and another token may serve it.
         """
         cluster_id = replica.cluster_id or replica.expected_cluster
-        checked = (replica.address, cluster_id)
-        if cluster_id and self._valid_until.get(checked, float("-inf")) < self._clock.monotonic():
+        check_key = (replica.address, cluster_id)
+        if cluster_id and self._valid_until.get(check_key, float("-inf")) < self._clock.monotonic():
             self._check(replica, cluster_id, deadline)
-            self._valid_until[checked] = self._clock.monotonic() + _VALID_SECONDS
+            self._valid_until[check_key] = self._clock.monotonic() + _VALID_SECONDS
         with self._gate(replica, login, deadline):
             yield
 
@@ -104,23 +104,23 @@ class LibraryCheck:
             # Keys must stay usable while AWS's API is not.
             _logger.warning("cannot check that %s serves %s: %s", library, cluster_id, error)
             return
-        judged = serving(configuration, cluster, clusters)
-        if not judged.serves:
-            refusal = not_served(cluster, [(host, judged)])
+        verdict = serving(configuration, cluster, clusters)
+        if not verdict.serves:
+            refusal = not_served(cluster, [(host, verdict)])
             raise Unreachable(f"cannot read {cluster_id} through {library}", refusal.why, refusal.hint)
 
     def _configuration(self, host: str, module: ModuleAddress, deadline: float) -> ClientConfiguration | None:
         """The library's configuration; None if there is none and the library is not CloudHSM's, such as a proxy."""
         folders = {entry.name: entry.config_folder for entry in self._context.clients}
-        usual = f"{folders.get(host) or CLI_FOLDER}/cloudhsm-pkcs11.cfg"
-        paths = f"{module.environment.get(_OTHER_FILE, '')}\n{usual}\n"
+        usual_path = f"{folders.get(host) or CLI_FOLDER}/cloudhsm-pkcs11.cfg"
+        paths = f"{module.environment.get(_OTHER_FILE, '')}\n{usual_path}\n"
         with closing(self._hosts().connect(host, deadline)) as machine:
-            done = HostFiles(machine, self._clock).run(_READ, paths.encode())
-        if done.status == 0:
-            return parse_configuration(f"the library's configuration on {host}", done.stdout.decode(errors="replace"))
+            run = HostFiles(machine, self._clock).run(_READ, paths.encode())
+        if run.status == 0:
+            return parse_configuration(f"the library's configuration on {host}", run.stdout.decode(errors="replace"))
         if not is_cloudhsm_library(module.path):
             return None
-        why = done.stderr.decode(errors="replace").strip().removeprefix("cat: ")
+        why = run.stderr.decode(errors="replace").strip().removeprefix("cat: ")
         raise Unreachable(f"cannot tell which cluster the library on {host} serves", why, _NO_FILE)
 
 

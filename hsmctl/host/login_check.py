@@ -32,7 +32,7 @@ class LockedUserCheck:
         self._console = console
         self._gate = gate
         self._clock = clock
-        self._looked: set[tuple[str, str]] = set()
+        self._checked_users: set[tuple[str, str]] = set()
 
     @contextmanager
     def gate(self, replica: Replica, login: Login, deadline: float) -> Iterator[None]:
@@ -42,18 +42,18 @@ class LockedUserCheck:
             Denied: the user is locked or differs between HSMs, or the next gate refuses. Nothing was sent.
             Conflict: there is no such user, or it is not a crypto user.
         """
-        if replica.cluster_id and (replica.cluster_id, login.user) not in self._looked:
+        if replica.cluster_id and (replica.cluster_id, login.user) not in self._checked_users:
             self._check(replica.cluster_id, login.user, deadline)
-            self._looked.add((replica.cluster_id, login.user))
+            self._checked_users.add((replica.cluster_id, login.user))
         with self._gate(replica, login, deadline):
             yield
 
     def _check(self, cluster_id: str, name: str, deadline: float) -> None:
         """Refuse a login that would count as a failed attempt. Without an answer, log a warning and allow it."""
         now = self._clock.monotonic()
-        half = now + max(0.0, deadline - now) / 2  # the login needs the other half
+        half_time = now + max(0.0, deadline - now) / 2  # the login needs the other half
         try:
-            users = within(lambda: self._users(cluster_id), "user list", clock=self._clock, deadline=half)
+            users = within(lambda: self._users(cluster_id), "user list", clock=self._clock, deadline=half_time)
         except HsmctlError as error:
             _logger.warning("cannot check whether user %s is locked; attempts left: unknown (%s)", name, error)
             return

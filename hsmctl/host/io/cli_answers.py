@@ -18,7 +18,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from hsmctl.base.errors import HsmctlError, Unreachable
+from hsmctl.base.errors import DeviceError, HsmctlError, Unreachable
 from hsmctl.host.rules.cli_messages import as_error
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, approvals
@@ -58,8 +58,9 @@ class CliAnswer:
     @property
     def says(self) -> str:
         """The text of the answer, or its member `message`."""
-        said = self.data if isinstance(self.data, str) else self.members.get("message")
-        return said if isinstance(said, str) else ""
+        if isinstance(self.data, str):
+            return self.data
+        return _text(self.members, "message")
 
 
 def answer(what: str, stdout: str, stderr: str = "") -> CliAnswer:
@@ -70,25 +71,33 @@ def answer(what: str, stdout: str, stderr: str = "") -> CliAnswer:
         HsmctlError: the command failed; the type depends on its message.
     """
     envelope = next(envelopes(stdout), None) or next(envelopes(stderr), None)
-    envelope = envelope or next(envelopes(re.sub(_MESSAGE, "", cleaned(stdout))), None)  # one inside the answer
+    if envelope is None:  # a log line may have been printed into the middle of the answer
+        envelope = next(envelopes(re.sub(_MESSAGE, "", cleaned(stdout))), None)
     if envelope is None:
         raise _without_envelope(what, stdout, stderr)
-    code, data = envelope["error_code"], envelope.get("data")
+    code = envelope["error_code"]
+    data = envelope.get("data")
     if isinstance(code, bool) or not isinstance(code, int):
         raise Unreachable(f"{what}: unreadable answer", f"error_code is {code!r}", UNKNOWN_FORMAT)
     if code != 0:
-        raise as_error(what, _sentence(data) or f"error_code {code}")
+        raise as_error(what, _failure_message(data) or f"error_code {code}")
     return CliAnswer(data)
 
 
 def envelopes(text: str) -> Iterator[dict[str, Any]]:
     """Every JSON object with an error_code in a text, in order."""
-    plain, end, broken = cleaned(text), 0, 0
-    while broken < _MOST_BROKEN and (start := _OBJECT.search(plain, end)):
-        found, end = _object_at(plain, start.start())
-        broken += found is None
-        if isinstance(found, dict) and "error_code" in found:
-            yield found
+    plain = cleaned(text)
+    end = 0
+    broken = 0
+    while broken < _MOST_BROKEN:
+        start = _OBJECT.search(plain, end)
+        if start is None:
+            return
+        document, end = _object_at(plain, start.start())
+        if document is None:
+            broken += 1
+        elif isinstance(document, dict) and "error_code" in document:
+            yield document
 
 
 def cleaned(text: str) -> str:
@@ -98,36 +107,42 @@ def cleaned(text: str) -> str:
 
 def without_log(text: str) -> str:
     """A cleaned text without log lines and panics."""
-    return _BETWEEN_ANSWERS.sub(r"\1", text) if LOG_START.search(text) else text
+    if LOG_START.search(text):
+        return _BETWEEN_ANSWERS.sub(r"\1", text)
+    return text
 
 
-def _object_at(text: str, place: int) -> tuple[object, int]:
+def _object_at(text: str, index: int) -> tuple[object, int]:
     """The JSON value that begins at this index, and the index after it; None if there is none."""
     try:
-        return _DECODER.raw_decode(text, place)
+        return _DECODER.raw_decode(text, index)
     except (ValueError, RecursionError):
-        return None, place + 1
+        return None, index + 1
 
 
-def _sentence(data: object) -> str:
+def _failure_message(data: object) -> str:
     """The message of a failure."""
     if isinstance(data, str):
         return data
-    return "" if data is None else json.dumps(data)
+    if data is None:
+        return ""
+    return json.dumps(data)
 
 
 def _without_envelope(what: str, stdout: str, stderr: str) -> HsmctlError:
     """The error of a command that printed no JSON. The cause is its configuration, connection or arguments."""
     text = cleaned(f"{stderr}\n{stdout}")
-    said = [line.strip() for line in (without_log(text).strip() or text).splitlines() if line.strip()]
-    early = _EARLY.search("\n".join(said))
-    if early:
-        return as_error(what, early[1].strip().strip('"'))
-    if not said:
+    lines = [line.strip() for line in (without_log(text).strip() or text).splitlines() if line.strip()]
+    early_error = _EARLY.search("\n".join(lines))
+    if early_error:
+        return as_error(what, early_error[1].strip().strip('"'))
+    if not lines:
         return Unreachable(what, "it printed nothing", "hsmctl client check")
-    error = as_error(what, " ".join(said[:5]))
+    error = as_error(what, " ".join(lines[:5]))
     # Without JSON the command has not reached an HSM, so it cannot be an error of the device.
-    return error if error.exit_code != 7 else Unreachable(what, error.why, "hsmctl client check")
+    if not isinstance(error, DeviceError):
+        return error
+    return Unreachable(what, error.why, "hsmctl client check")
 
 
 _logger = logging.getLogger(__name__)
@@ -142,7 +157,7 @@ def hsms(answer: CliAnswer) -> tuple[HsmInfo, ...]:
             model=_text(entry, "model"),
             firmware=".".join(filter(None, (_text(entry, f"firmware-version-{part}") for part in ("major", "minor")))),
             fips=_text(entry, "fips-state"),
-            more=_rest(entry, _HSM),
+            more=_unknown_members(entry, _HSM),
         )
         for entry in _entries(answer, "hsms")
     )
@@ -155,10 +170,10 @@ def users(answer: CliAnswer) -> tuple[HsmUser, ...]:
             name=_required(entry, "username", "users").lower(),
             role=_text(entry, "role") or UNKNOWN,
             locked=_flag(entry.get("locked")),
-            mfa=_factor(entry.get("mfa")),
-            quorum=_factor(entry.get("quorum")),
+            mfa=_factor_status(entry.get("mfa")),
+            quorum=_factor_status(entry.get("quorum")),
             coverage=_text(entry, "cluster-coverage") or UNKNOWN,
-            more=_rest(entry, _USER),
+            more=_unknown_members(entry, _USER),
         )
         for entry in _entries(answer, "users")
     )
@@ -188,7 +203,7 @@ def quorum_tokens(answer: CliAnswer) -> tuple[QuorumToken, ...]:
             seconds=_number(entry.get("token-timeout-seconds")),
             coverage=_text(entry, "cluster-coverage"),
             key_reference=_text(entry, "key-reference"),
-            more=_rest(entry, _TOKEN),
+            more=_unknown_members(entry, _TOKEN),
         )
         for entry in _entries(answer, "tokens")
     )
@@ -205,10 +220,16 @@ def open_tokens(ask: Callable[[str], CliAnswer]) -> tuple[QuorumToken, ...] | No
 
 def quorum_values(answer: CliAnswer) -> dict[str, int | None]:
     """`quorum token-sign list-quorum-values`: the approvals that each service needs; None if it is not a number."""
-    values = {name: _number(value) for name, value in answer.members.items()}
-    if not values:
+    if not answer.members:
         raise _unreadable("quorum values")
-    return {name: None if value is None else approvals(value) for name, value in values.items()}
+    return {service: _approvals_needed(value) for service, value in answer.members.items()}
+
+
+def _approvals_needed(value: object) -> int | None:
+    number = _number(value)
+    if number is None:
+        return None
+    return approvals(number)
 
 
 def token_path(answer: CliAnswer) -> str:
@@ -221,7 +242,8 @@ def token_path(answer: CliAnswer) -> str:
 
 def reported_key(entry: Mapping[str, Any]) -> ReportedKey:
     """One entry of `key list`. An admin sees only reference and label."""
-    info, attributes = (_members(entry, name) for name in ("key-info", "attributes"))
+    info = _members(entry, "key-info")
+    attributes = _members(entry, "attributes")
     quorum = _members(info, "key-quorum-values")
     return ReportedKey(
         reference=_required(entry, "key-reference", "matched_keys"),
@@ -237,7 +259,7 @@ def reported_key(entry: Mapping[str, Any]) -> ReportedKey:
         manage_quorum=_number(quorum.get("manage-key-quorum-value", 0)),
         use_quorum=_number(quorum.get("use-key-quorum-value")),
         token=_flag(attributes.get("token")) != "false",
-        more=_rest(entry, _KEY),
+        more=_unknown_members(entry, _KEY),
     )
 
 
@@ -252,15 +274,18 @@ class KeyPages:
 
     def take(self, answer: CliAnswer) -> str | None:
         """Add a page and return the token of the next one; None after the last."""
-        fresh = 0
+        new_keys = 0
         for entry in _entries(answer, "matched_keys"):
             reference = _required(entry, "key-reference", "matched_keys")
-            fresh += reference not in self.entries
+            if reference not in self.entries:
+                new_keys += 1
             self.entries[reference] = entry
         self.total = _number(answer.members.get("total_key_count"))
         token = answer.members.get("next_token")
         # A page without new keys ends the list, even if it names a next page: otherwise it might never end.
-        return str(token) if token not in (None, "") and fresh else None
+        if token not in (None, "") and new_keys:
+            return str(token)
+        return None
 
     @property
     def complete(self) -> bool:
@@ -283,7 +308,7 @@ def _anchor(entry: Mapping[str, Any]) -> Anchor:
         reference=_required(entry, "certificate-reference", "trust_anchors"),
         certificate=_text(entry, "certificate"),
         coverage=_text(entry, "cluster-coverage") or UNKNOWN,
-        more=_rest(entry, _ANCHOR),
+        more=_unknown_members(entry, _ANCHOR),
     )
 
 
@@ -293,10 +318,10 @@ def _entries(answer: CliAnswer, name: str) -> Iterator[Mapping[str, Any]]:
     Raises:
         Unreachable: there is no such list, or it contains other values.
     """
-    found = answer.members.get(name)
-    if not isinstance(found, list) or not all(isinstance(entry, dict) for entry in found):
+    entries = answer.members.get(name)
+    if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
         raise _unreadable(name)
-    return iter(found)
+    return iter(entries)
 
 
 def _members(entry: Mapping[str, Any], name: str) -> Mapping[str, Any]:
@@ -309,8 +334,8 @@ def _coverages(users: object) -> dict[str, str]:
     """Coverage by user; missing values become `unknown`."""
     if not isinstance(users, list):
         return {}
-    named = [each for each in users if isinstance(each, dict)]
-    return {_text(each, "username") or UNKNOWN: _text(each, "key-coverage") or UNKNOWN for each in named}
+    entries = [entry for entry in users if isinstance(entry, dict)]
+    return {_text(entry, "username") or UNKNOWN: _text(entry, "key-coverage") or UNKNOWN for entry in entries}
 
 
 def _required(entry: Mapping[str, Any], name: str, where: str) -> str:
@@ -329,17 +354,27 @@ def _flag(value: object) -> str:
     """A boolean that may be a string: true, false, inconsistent, or another word."""
     if isinstance(value, bool):
         return str(value).lower()
-    return value.lower() if isinstance(value, str) and value else UNKNOWN
+    if isinstance(value, str) and value:
+        return value.lower()
+    return UNKNOWN
 
 
-def _factor(value: object) -> str:
+def _factor_status(value: object) -> str:
     """The status of MFA or of a quorum registration. Older releases leave the member out; that means none."""
     if value in (None, []):
         return ""
     if not isinstance(value, list):
         return UNKNOWN
-    found = {str(entry.get("status", UNKNOWN)) if isinstance(entry, dict) else UNKNOWN for entry in value}
-    return found.pop() if len(found) == 1 else "inconsistent"
+    statuses = {_status(entry) for entry in value}
+    if len(statuses) == 1:
+        return statuses.pop()
+    return INCONSISTENT
+
+
+def _status(entry: object) -> str:
+    if isinstance(entry, dict):
+        return str(entry.get("status", UNKNOWN))
+    return UNKNOWN
 
 
 def _number(value: object) -> int | None:
@@ -348,12 +383,14 @@ def _number(value: object) -> int | None:
         value = value.get("value")
     if isinstance(value, str) and value.isascii() and value.isdigit() and len(value) < 20:
         return int(value)
-    return value if isinstance(value, int) and not isinstance(value, bool) else None
+    if isinstance(value, int) and not isinstance(value, bool):
+        return value
+    return None
 
 
-def _rest(entry: Mapping[str, Any], known: Collection[str]) -> Mapping[str, object]:
+def _unknown_members(entry: Mapping[str, Any], known_names: Collection[str]) -> Mapping[str, object]:
     """The unknown members, unchanged."""
-    return {name: value for name, value in entry.items() if name not in known}
+    return {name: value for name, value in entry.items() if name not in known_names}
 
 
 def _unreadable(what: str) -> Unreachable:

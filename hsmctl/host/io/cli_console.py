@@ -79,7 +79,7 @@ class CliConsole:
     ) -> None:
         """Nothing is started yet. Sessions are closed with `stack`."""
         self._client = client
-        self._machine, self._files, entry = client
+        self._client_host, self._files, entry = client
         self._cli = entry.cli or CLI
         self._has_own_file = bool(config)
         self._config = config or f"{entry.config_folder or CLI_FOLDER}/cloudhsm-cli.cfg"
@@ -161,7 +161,7 @@ class CliConsole:
         Raises:
             Denied: a user is locked, differs between HSMs or uses MFA.
         """
-        from hsmctl.host.io.isolated_cli import IsolatedCli
+        from hsmctl.host.io.isolated_cli import IsolatedCli  # late, because it reads its program from a file
 
         for login in logins:
             self._check_user(login, Role.CRYPTO_USER, None)
@@ -197,9 +197,10 @@ class CliConsole:
         Raises:
             PinRefused: the cluster refused it, or failed in a way that does not exclude this.
         """
+        joined_cluster = self._cluster_id if joining else ""
         with self._gate(Replica(name=where, cluster_id=self._cluster_id), login, self._clock.monotonic() + SECONDS):
             try:
-                session.log_in(login, role, factor, self._cluster_id if joining else "")
+                session.log_in(login, role, factor, joined_cluster)
                 if everywhere:
                     session.check_logged_in()
             except (Unreachable, UsageError):
@@ -221,9 +222,9 @@ class CliConsole:
     def _conversation(self) -> Iterator[CliDialog]:
         """Open an interactive session."""
         # The host's environment may name another file than the one that was checked.
-        words = ("env", f"CLOUDHSM_CONFIG_FILENAME={self._config}", self._cli, "interactive", *self._which)
+        words = ("env", f"CLOUDHSM_CONFIG_FILENAME={self._config}", self._cli, "interactive", *self._cluster_option)
         with ExitStack() as stack:
-            terminal = self._machine.open_terminal(words, time.monotonic() + CONNECT_SECONDS)
+            terminal = self._client_host.open_terminal(words, time.monotonic() + CONNECT_SECONDS)
             stack.callback(terminal.close)
             conversation = CliDialog(terminal, self._clock, SECONDS)
             stack.callback(conversation.close)
@@ -234,7 +235,9 @@ class CliConsole:
         return parse_configuration(f"{self.host}: {self._config}", self._files.read(self._config))
 
     @property
-    def _which(self) -> tuple[str, ...]:
+    def _cluster_option(self) -> tuple[str, ...]:
         """The option that selects the cluster, if the host has configurations for several."""
-        several = len(self._configuration.clusters) > 1 or self._has_own_file
-        return ("--cluster-id", self._cluster_id) if several else ()
+        needs_cluster_id = len(self._configuration.clusters) > 1 or self._has_own_file
+        if needs_cluster_id:
+            return ("--cluster-id", self._cluster_id)
+        return ()

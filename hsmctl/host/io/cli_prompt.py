@@ -63,16 +63,19 @@ class CliDialog:
         """
         if not _LINE.fullmatch(line):
             raise ValueError("a command can contain only words, paths and options")
-        what = " ".join(word for word in line.split(" --")[0].split())
+        what = " ".join(line.split(" --")[0].split())  # the command without its options
         deadline = self._deadline()
         self._terminal.send(line.encode() + b"\n")
-        printed, asked = self._read(what, deadline), 0
+        printed = self._read(what, deadline)
+        questions_asked = 0
         while question := _question(printed):
-            asked += 1
-            if asked > _MOST_QUESTIONS:
+            questions_asked += 1
+            if questions_asked > _MOST_QUESTIONS:
                 raise Unreachable(what, f"it repeated the prompt: {question}", "hsmctl client check")
             printed = self._reply(what, question, replies or {}, deadline)
-        return answer(what, printed.removesuffix(_last_line(printed)) if _prompted(printed) else printed)
+        if _ends_with_prompt(printed):
+            printed = printed.removesuffix(_last_line(printed))
+        return answer(what, printed)
 
     def close(self) -> None:
         """End the session, and with it the tokens that were created in it."""
@@ -105,10 +108,10 @@ class CliDialog:
             if len(printed) > _MOST_BYTES:
                 why = f"it printed more than {_MOST_BYTES // 1024**2} MB without a result"
                 raise Unreachable(what, why, "run the command on that host by hand")
-            end = _end(printed)
-            if _prompted(end) or _question(_last_line(end)) or LOG_START.search(end):
+            end = _last_lines(printed)
+            if _ends_with_prompt(end) or _question(_last_line(end)) or LOG_START.search(end):
                 text = without_log(cleaned(printed.decode("utf-8", "replace")))
-                if _prompted(text) or _question(text):
+                if _ends_with_prompt(text) or _question(text):
                     return text
         text = cleaned(printed.decode("utf-8", "replace"))
         if _MISSING.search(without_log(text)):
@@ -118,7 +121,7 @@ class CliDialog:
                 toml_hint("install it, or add its path to the client's entry", "cli", table="clients"),
             )
         if "Error:" in without_log(text):
-            answer(what, text)
+            answer(what, text)  # raises the error that the program printed
         if what == _START and text.strip():
             raise Unreachable(
                 "cloudhsm-cli did not start", printable(" ".join(text.split())[-300:]), "hsmctl client check"
@@ -133,22 +136,27 @@ class CliDialog:
         return self._clock.monotonic() + self._seconds
 
 
-def _end(printed: bytearray) -> str:
+def _last_lines(printed: bytearray) -> str:
     """The last lines of the output. To clean all of it after each part would take time that grows with its square."""
     text = cleaned(printed[-_END_BYTES:].decode("utf-8", "replace"))
-    return text if len(printed) <= _END_BYTES or "\n" in text else ""
+    if len(printed) > _END_BYTES and "\n" not in text:  # only the end of a long line
+        return ""
+    return text
 
 
 def _last_line(text: str) -> str:
     return text[text.rfind("\n") + 1 :]
 
 
-def _prompted(text: str) -> bool:
+def _ends_with_prompt(text: str) -> bool:
     """Whether the output ends with the prompt."""
-    return _PROMPT.fullmatch(line := _last_line(text)) is not None and not LOG_START.search(line)
+    line = _last_line(text)
+    return _PROMPT.fullmatch(line) is not None and not LOG_START.search(line)
 
 
 def _question(text: str) -> str:
     """The question at the end of the output; empty if there is none, or an answer is already there."""
-    found = _QUESTION.fullmatch(_last_line(text))
-    return found[1].strip() if found and not LOG_START.search(found[0]) and not any(envelopes(text)) else ""
+    question = _QUESTION.fullmatch(_last_line(text))
+    if question and not LOG_START.search(question[0]) and not any(envelopes(text)):
+        return question[1].strip()
+    return ""

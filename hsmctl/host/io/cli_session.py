@@ -44,14 +44,16 @@ class CliSession:
 
     def log_in(self, login: Login, role: Role, factor: SigningKey | None, cluster_id: str = "") -> None:
         """Log in with the password, and with the MFA key if there is one; by default to the session's cluster."""
-        words, replies = f"login --username {login.user} --role {role}", {PASSWORD: login.password}
-        words += f" --cluster-id {_word(cluster_id)}" if cluster_id else ""
+        words = f"login --username {login.user} --role {role}"
+        replies = {PASSWORD: login.password}
+        if cluster_id:
+            words += f" --cluster-id {_word(cluster_id)}"
         if factor is None:
             self._conversation.ask(words, replies)
             return
         token = self._files.fresh()
-        signed: dict[str, Reply] = {**replies, SIGNED_TOKEN: lambda: self._signed(token, factor)}
-        self._conversation.ask(f"{words} mfa-token-sign --token {token}", signed)
+        mfa_replies: dict[str, Reply] = {**replies, SIGNED_TOKEN: lambda: self._sign_file(token, factor)}
+        self._conversation.ask(f"{words} mfa-token-sign --token {token}", mfa_replies)
 
     def check_logged_in(self) -> None:
         """Check that every HSM has accepted the login; a login can succeed although one of them has refused it."""
@@ -63,46 +65,51 @@ class CliSession:
 
     def create_user(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
         """Create the user on every connected HSM that lacks it."""
-        words = f"user create --username {name} --role {role}{self._approved(approval)}"
+        words = f"user create --username {name} --role {role}{self._approval_option(approval)}"
         self._conversation.ask(words, {PASSWORD: password})
 
     def delete_user(self, name: str, role: str, approval: Approval | None = None) -> None:
         """Delete the user on every connected HSM."""
-        self._conversation.ask(f"user delete --username {name} --role {role}{self._approved(approval)}")
+        self._conversation.ask(f"user delete --username {name} --role {role}{self._approval_option(approval)}")
 
     def change_password(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
         """Set the password. This unlocks the user and ends the quorum registration of a user with MFA."""
-        words = f"user change-password --username {name} --role {role}{self._approved(approval)}"
+        words = f"user change-password --username {name} --role {role}{self._approval_option(approval)}"
         self._conversation.ask(words, {PASSWORD: password})
 
     def register_mfa(
         self, name: str, role: Role, password: Secret, factor: SigningKey, approval: Approval | None = None
     ) -> None:
         """Enable MFA. The key signs one token for each HSM; the password is set at the same time."""
-        token, key = self._files.fresh(), self._files.put(factor.public_key)
+        token = self._files.fresh()
+        key = self._files.put(factor.public_key)
+        words = f"user change-mfa token-sign --username {name} --role {role} --token {token}"
         self._conversation.ask(
-            f"user change-mfa token-sign --username {name} --role {role} --token {token}{self._approved(approval)}",
-            {PASSWORD: password, SIGNED_TOKEN: lambda: self._signed(token, factor), PUBLIC_KEY: lambda: key},
+            words + self._approval_option(approval),
+            {PASSWORD: password, SIGNED_TOKEN: lambda: self._sign_file(token, factor), PUBLIC_KEY: lambda: key},
         )
 
     def deregister_mfa(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
         """Disable MFA. The password is set at the same time, and a quorum registration ends."""
         words = f"user change-mfa token-sign --username {name} --role {role} --deregister"
-        self._conversation.ask(words + self._approved(approval), {PASSWORD: password})
+        self._conversation.ask(words + self._approval_option(approval), {PASSWORD: password})
 
     def register_approver(self, factor: SigningKey) -> None:
         """Register the logged-in user as an approver with this key."""
-        signed, key = self._signed(self._generated("registration"), factor), self._files.put(factor.public_key)
-        self._conversation.ask(f"user change-quorum token-sign register --public-key {key} --signed-token {signed}")
+        signed_token = self._sign_file(self._generate_token("registration"), factor)
+        key = self._files.put(factor.public_key)
+        self._conversation.ask(
+            f"user change-quorum token-sign register --public-key {key} --signed-token {signed_token}"
+        )
 
     def new_token(self, service: str, reference: str = "") -> Approval:
         """Create a token to be signed, for a key with its reference. It is valid once, in this session."""
-        return _token_file(self._files.read(self._generated(service, reference)))
+        return _token_file(self._files.read(self._generate_token(service, reference)))
 
     def set_quorum_value(self, service: QuorumTopic, value: int, approval: Approval | None = None) -> None:
         """Set the number of approvals that a service needs; 0 and 1 switch its quorum off."""
         words = f"quorum token-sign set-quorum-value --service {service} --value {max(value, OFF)}"
-        self._conversation.ask(words + self._approved(approval))
+        self._conversation.ask(words + self._approval_option(approval))
 
     def tokens(self) -> Sequence[QuorumToken] | None:
         """The open tokens; None if the cluster does not list them."""
@@ -110,13 +117,14 @@ class CliSession:
 
     def delete_tokens(self, *, everybody: bool) -> None:
         """Delete the user's own tokens, or the tokens of all users."""
-        self._conversation.ask(f"quorum token-sign delete --scope {'all' if everybody else 'user'}")
+        scope = "all" if everybody else "user"
+        self._conversation.ask(f"quorum token-sign delete --scope {scope}")
 
     def register_anchor(self, certificate: str, approval: Approval | None = None) -> None:
         """Register a trust anchor. The error "already installed" means that the HSMs without the anchor have it now."""
         path = self._files.put(certificate)
         try:
-            self._conversation.ask(f"cluster mtls register-trust-anchor --path {path}{self._approved(approval)}")
+            self._conversation.ask(f"cluster mtls register-trust-anchor --path {path}{self._approval_option(approval)}")
         except Conflict as error:
             if ALREADY_IN_HSM not in error.why:
                 raise
@@ -124,7 +132,7 @@ class CliSession:
     def deregister_anchor(self, reference: str, approval: Approval | None = None) -> None:
         """Remove a trust anchor."""
         words = f"cluster mtls deregister-trust-anchor --certificate-reference {reference}"
-        self._conversation.ask(words + self._approved(approval))
+        self._conversation.ask(words + self._approval_option(approval))
 
     def enforcement(self) -> str:
         """The enforcement level: none or cluster."""
@@ -132,7 +140,7 @@ class CliSession:
 
     def set_enforcement(self, level: MtlsEnforcement, approval: Approval | None = None) -> None:
         """Set whether every connection needs a client certificate."""
-        self._conversation.ask(f"cluster mtls set-enforcement --level {level}{self._approved(approval)}")
+        self._conversation.ask(f"cluster mtls set-enforcement --level {level}{self._approval_option(approval)}")
 
     def keys(
         self, only: Mapping[str, str] | None = None, *, verbose: bool = True
@@ -142,73 +150,89 @@ class CliSession:
         `only` filters by attributes, with cloudhsm-cli's names (`label`, `class`, `id` as `0x…`, `key-reference`).
         Without `verbose` a key has only its reference and label.
         """
-        filters = "".join(f" {_filter(name)}={_word(value)}" for name, value in (only or {}).items())
-        words = f"key list{' --verbose' * verbose} --max-items {_PAGE}" + (f" --filter{filters}" if filters else "")
-        pages, token = read.KeyPages(), ""
-        while True:
-            more = f" --starting-token {token}" if token else ""
-            found = pages.take(self._conversation.ask(words + more))
-            if found is None:
-                return tuple(map(read.reported_key, pages.entries.values())), pages.total
+        words = _key_list_command(only or {}, verbose=verbose)
+        pages = read.KeyPages()
+        token = pages.take(self._conversation.ask(words))
+        while token is not None:
             PROGRESS.debug("listed %s", counted_of(len(pages.entries), pages.total, "key"))
-            token = found
+            token = pages.take(self._conversation.ask(f"{words} --starting-token {token}"))
+        return tuple(map(read.reported_key, pages.entries.values())), pages.total
 
     def reference_pem(self, reference: str) -> str:
         """The file by which OpenSSL's engine and provider find a private key. It does not contain the key."""
         path = self._files.fresh()
-        self._conversation.ask(f"key generate-file --encoding reference-pem --path {path} {_key(reference)}")
+        self._conversation.ask(f"key generate-file --encoding reference-pem --path {path} {_key_option(reference)}")
         return self._files.read(path)
 
     def set_attribute(self, reference: str, name: str, value: str, approval: Approval | None = None) -> None:
         """Set an attribute on every connected HSM, with name and value as cloudhsm-cli writes them: `true`, `0x0a`."""
-        words = f"key set-attribute {_key(reference)} --name {_word(name)} --value {_word(value)}"
-        self._conversation.ask(words + self._approved(approval))
+        words = f"key set-attribute {_key_option(reference)} --name {_word(name)} --value {_word(value)}"
+        self._conversation.ask(words + self._approval_option(approval))
 
     def share_key(self, reference: str, user: str, approval: Approval | None = None) -> None:
         """Share the key with another crypto user. Repeating it repairs HSMs that missed it."""
-        words = f"key share {_key(reference)} --username {_word(user)} --role crypto-user"
-        self._conversation.ask(words + self._approved(approval))
+        words = f"key share {_key_option(reference)} --username {_word(user)} --role crypto-user"
+        self._conversation.ask(words + self._approval_option(approval))
 
     def unshare_key(self, reference: str, user: str, approval: Approval | None = None) -> None:
         """Stop sharing the key with a user."""
-        words = f"key unshare {_key(reference)} --username {_word(user)} --role crypto-user"
-        self._conversation.ask(words + self._approved(approval))
+        words = f"key unshare {_key_option(reference)} --username {_word(user)} --role crypto-user"
+        self._conversation.ask(words + self._approval_option(approval))
 
     def replicate_user(self, name: str, source: str, clone: str) -> None:
         """Copy a crypto user with its password to a clone. An admin must be logged in to both clusters."""
-        self._conversation.ask(f"user replicate --username {_word(name)} --role crypto-user {_between(source, clone)}")
+        self._conversation.ask(
+            f"user replicate --username {_word(name)} --role crypto-user {_cluster_options(source, clone)}"
+        )
 
     def replicate_key(self, reference: str, source: str, clone: str) -> None:
         """Copy a key to a clone. Its owner or an admin must be logged in to both clusters."""
-        self._conversation.ask(f"key replicate {_key(reference)} {_between(source, clone)}")
+        self._conversation.ask(f"key replicate {_key_option(reference)} {_cluster_options(source, clone)}")
 
-    def _generated(self, service: str, reference: str = "") -> str:
+    def _generate_token(self, service: str, reference: str = "") -> str:
         """Create a token and return the path of its file."""
         path = self._files.fresh()
         words = f"quorum token-sign generate --service {service} --token {path}"
-        return read.token_path(self._conversation.ask(f"{words} {_key(reference)}" if reference else words))
+        if reference:
+            words += f" {_key_option(reference)}"
+        return read.token_path(self._conversation.ask(words))
 
-    def _approved(self, approval: Approval | None) -> str:
+    def _approval_option(self, approval: Approval | None) -> str:
         """The option that passes an approval."""
-        return "" if approval is None else f" --approval {self._files.put(json.dumps(approval))}"
+        if approval is None:
+            return ""
+        return f" --approval {self._files.put(json.dumps(approval))}"
 
-    def _signed(self, path: str, factor: SigningKey) -> str:
+    def _sign_file(self, path: str, factor: SigningKey) -> str:
         """Sign a token file in place and return its path."""
         self._files.write(path, json.dumps(signed_tokens(_token_file(self._files.read(path)), factor.sign)))
         return path
 
 
-def _filter(name: str) -> str:
+def _key_list_command(only: Mapping[str, str], *, verbose: bool) -> str:
+    words = ["key list"]
+    if verbose:
+        words.append("--verbose")
+    words.append(f"--max-items {_PAGE}")
+    if only:
+        words.append("--filter")
+        words += [f"{_filter_name(name)}={_word(value)}" for name, value in only.items()]
+    return " ".join(words)
+
+
+def _filter_name(name: str) -> str:
     """The name of an attribute in a filter."""
-    return name if name == "key-reference" else f"attr.{name}"
+    if name == "key-reference":
+        return name
+    return f"attr.{name}"
 
 
-def _key(reference: str) -> str:
+def _key_option(reference: str) -> str:
     """The option that selects one key."""
     return f"--filter key-reference={_word(reference)}"
 
 
-def _between(source: str, clone: str) -> str:
+def _cluster_options(source: str, clone: str) -> str:
     return f"--source-cluster-id {_word(source)} --destination-cluster-id {_word(clone)}"
 
 
@@ -229,9 +253,9 @@ def _word(text: str) -> str:
 def signed_tokens(document: Mapping[str, Any], sign: Callable[[bytes], bytes]) -> dict[str, Any]:
     """Sign every token in a file for MFA or registration. Each decoded token is the digest to sign."""
     tokens = document.get("tokens")
-    if not isinstance(tokens, list) or not all(isinstance(each, dict) for each in tokens):
+    if not isinstance(tokens, list) or not all(isinstance(token, dict) for token in tokens):
         raise UsageError("the token file", "it has no list of tokens", "update hsmctl")
-    return {**document, "tokens": [{**each, "signed": _signature(each, sign)} for each in tokens]}
+    return {**document, "tokens": [{**token, "signed": _signature(token, sign)} for token in tokens]}
 
 
 def _signature(token: Mapping[str, Any], sign: Callable[[bytes], bytes]) -> str:
@@ -245,9 +269,9 @@ def _token_file(text: str) -> Mapping[str, Any]:
         UsageError: it is not a JSON object.
     """
     try:
-        found = json.loads(text)
+        document = json.loads(text)
     except ValueError as error:
         raise UsageError("the token file", "it is not JSON", "update hsmctl") from error
-    if not isinstance(found, dict):
+    if not isinstance(document, dict):
         raise UsageError("the token file", "it is not a JSON object", "update hsmctl")
-    return found
+    return document

@@ -5,14 +5,14 @@ from __future__ import annotations
 import socket
 import subprocess
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from hsmctl.base.child_process import run_limited
-from hsmctl.base.errors import Unreachable, UsageError
+from hsmctl.base.errors import Conflict, Unreachable, UsageError
+from hsmctl.base.settings_hints import toml_hint
 from hsmctl.host.client_host import CommandResult
-from hsmctl.host.io.context_clients import unknown_client
 from hsmctl.host.io.exec_host import ExecHost
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig
 from hsmctl.host.io.ssh_connection import SshRoutes
@@ -71,6 +71,12 @@ class HostConnections:
         return host
 
 
+def unknown_client(name: str, known_names: Iterable[str]) -> Conflict:
+    """The error for a name that no client has."""
+    why = f"the context has: {', '.join(known_names) or 'none'}"
+    return Conflict(f"no client {name}", why, toml_hint("add it", f'name = "{name}"', "host", table="clients"))
+
+
 class LocalHost:
     """This machine as a client host."""
 
@@ -80,7 +86,7 @@ class LocalHost:
     def run(self, command: Sequence[str], stdin: bytes, deadline: float) -> CommandResult:
         """Run a command."""
         try:
-            run = run_limited(command, _left(deadline), stdin, process_group=0)
+            run = run_limited(command, _time_left(deadline), stdin, process_group=0)
         except subprocess.TimeoutExpired as error:
             raise Unreachable(f"no answer from {command[0]}", "timed out", "try again") from error
         except OSError as error:
@@ -90,9 +96,11 @@ class LocalHost:
     def open_stream(self, address: str, port: int, deadline: float) -> LocalStream | ConnectionFailure:
         """Open a TCP connection. If it cannot be opened, return the reason."""
         try:
-            return LocalStream(socket.create_connection((address, port), timeout=_left(deadline)))
+            return LocalStream(socket.create_connection((address, port), timeout=_time_left(deadline)))
         except OSError as error:
-            return closed(error.strerror) if error.strerror else ConnectionFailure(ProbeAnswer.TIMED_OUT, "timed out")
+            if error.strerror:
+                return closed(error.strerror)
+            return ConnectionFailure(ProbeAnswer.TIMED_OUT, "timed out")
 
     def open_terminal(self, command: Sequence[str], deadline: float) -> LocalTerminal:  # noqa: ARG002 - as over SSH
         """Start a program in a terminal.
@@ -117,20 +125,22 @@ class LocalStream:
 
     def send(self, data: bytes, deadline: float) -> None:
         """Send all data."""
-        self._socket.settimeout(_left(deadline))
+        self._socket.settimeout(_time_left(deadline))
         with suppress(OSError):
             self._socket.sendall(data)
 
     def receive(self, deadline: float) -> bytes | None:
         """Receive data; empty at the end of the connection, None at the deadline."""
-        left = deadline - time.monotonic()
-        if left <= 0:  # even if more data arrives
+        seconds_left = deadline - time.monotonic()
+        if seconds_left <= 0:  # even if more data arrives
             return None
-        self._socket.settimeout(left)
+        self._socket.settimeout(seconds_left)
         try:
             return self._socket.recv(_CHUNK)
         except TimeoutError as error:
-            return b"" if error.errno else None  # the kernel ended the connection
+            if error.errno:  # the kernel ended the connection
+                return b""
+            return None
         except OSError:
             return b""
 
@@ -139,6 +149,6 @@ class LocalStream:
         self._socket.close()
 
 
-def _left(deadline: float) -> float:
+def _time_left(deadline: float) -> float:
     """Seconds until the deadline. Never 0, because a socket with that time-out does not wait at all."""
     return max(0.001, deadline - time.monotonic())

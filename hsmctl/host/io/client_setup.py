@@ -12,19 +12,16 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import PurePosixPath
-from typing import TYPE_CHECKING
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.base.settings_hints import ALLOW_SUDO
 from hsmctl.base.text_format import printable
+from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.context_clients import ContextClients
 from hsmctl.host.io.host_files import HostFiles, parse_configuration
-from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientState, Component
-
-if TYPE_CHECKING:
-    from hsmctl.host.io.client_hosts import HostConnections
+from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientState, Component, ConfiguredCluster
 
 _LOOK = (
     "sh",
@@ -42,10 +39,13 @@ done
 case "$installed" in *cli*) ;; *) v=$("$cli" --version 2>/dev/null) && echo "version cli ${v##* }" ;; esac
 exit 0""",
 )
+"""Prints the lines `time SECONDS`, `file MODE BASE64 PATH`, `locked WHY` and `version COMPONENT VERSION`."""
 _CONFIGURE = ("sh", "-c", 'set -f; IFS= read -r tool && IFS= read -r words && exec "$tool" $words')
-_CLOSE = ("sh", "-c", 'IFS= read -r path && chmod go-w -- "$path"')
+_PROTECT = ("sh", "-c", 'IFS= read -r path && chmod go-w -- "$path"')
 _FIND = ("sh", "-c", 'IFS= read -r path; LC_ALL=C ls -dL -- "$path"')
 _KEY = ("sh", "-c", 'IFS= read -r path; test -r "$path" || exit 3; ! grep -q ENCRYPTED -- "$path"')
+_KEY_UNREADABLE = 3
+"""The exit status of `_KEY` for a file that cannot be read."""
 _OPTIONS = frozenset(
     {"-a", "--client-cert-hsm-tls-file", "--client-key-hsm-tls-file", "--default-retry-mode"}
     | {"--cluster-id", "--region", "--hsm-ca-cert"}
@@ -73,14 +73,14 @@ class HostClients:
     def look(self, host: str) -> ClientState:
         """Read the client installation of the host. No HSM is asked."""
         with self._clients.connected(host) as (_, files, entry):
-            words = (entry.config_folder or CLI_FOLDER, entry.cli or CLI, "sudo" if entry.sudo else "")
-            done = files.run(_LOOK, "".join(f"{word}\n" for word in words).encode())
-            if done.status:
-                raise Unreachable(host, done.stderr.decode(errors="replace").strip(), "run hsmctl client check again")
-            lines = [line.split(" ", 3) for line in done.stdout.decode(errors="replace").splitlines()]
+            folder = entry.config_folder or CLI_FOLDER
+            sudo = "sudo" if entry.sudo else ""
+            run = files.run(_LOOK, f"{folder}\n{entry.cli or CLI}\n{sudo}\n".encode())
+            if run.status:
+                raise Unreachable(host, run.stderr.decode(errors="replace").strip(), "run hsmctl client check again")
+            lines = [line.split(" ", 3) for line in run.stdout.decode(errors="replace").splitlines()]
             components = tuple(_components(lines))
             if not components:
-                folder = entry.config_folder or CLI_FOLDER
                 raise Conflict(
                     f"no CloudHSM client on {host}",
                     f"no configuration in {folder}",
@@ -89,8 +89,8 @@ class HostClients:
             return ClientState(
                 host=host,
                 components=components,
-                ca_files={path: _read(files, path) for path in _ca_files(components)},
-                time=_moment(lines),
+                ca_files={path: _read_or_empty(files, path) for path in _ca_files(components)},
+                time=_host_time(lines),
                 locked=next((" ".join(line[1:]) for line in lines if line[0] == "locked"), ""),
                 missing=frozenset(path for path in _certificate_files(components) if _is_missing(files, path)),
             )
@@ -113,9 +113,9 @@ class HostClients:
                 )
         with self._clients.connected(host) as (_, files, entry):
             tool = PurePosixPath(entry.cli or CLI).parent / f"configure-{component}"
-            done = files.run(_as_root(entry, _CONFIGURE), f"{tool}\n{' '.join(options)}\n".encode())
-            if done.status:
-                raise _refused(host, str(tool), done.stderr.decode(errors="replace"))
+            run = files.run(_as_root(entry, _CONFIGURE), f"{tool}\n{' '.join(options)}\n".encode())
+            if run.status:
+                raise _refused(host, str(tool), run.stderr.decode(errors="replace"))
 
     def check_key(self, host: str, path: str) -> None:
         """Check that a private key on the host is readable and has no passphrase. The key is not copied.
@@ -126,7 +126,7 @@ class HostClients:
         with self._clients.connected(host) as (_, files, entry):
             status = files.run(_as_root(entry, _KEY), f"{path}\n".encode()).status
         if status:
-            why = "it is missing, or this user cannot read it" if status == 3 else "it has a passphrase"
+            why = "it is missing, or this user cannot read it" if status == _KEY_UNREADABLE else "it has a passphrase"
             raise Conflict(
                 f"{host}: {path}", why, "the client needs a private key without a passphrase, with file mode 0600"
             )
@@ -134,51 +134,62 @@ class HostClients:
     def close_file(self, host: str, path: str) -> None:
         """Allow only the owner to change a file."""
         with self._clients.connected(host) as (_, files, entry):
-            done = files.run(_as_root(entry, _CLOSE), f"{path}\n".encode())
-        if done.status:
-            raise _refused(host, path, done.stderr.decode(errors="replace"))
+            run = files.run(_as_root(entry, _PROTECT), f"{path}\n".encode())
+        if run.status:
+            raise _refused(host, path, run.stderr.decode(errors="replace"))
 
     def install_ca(self, host: str, path: str, certificate: str) -> None:
         """Write a CA certificate, in PEM, to the path that the configurations name, readable by all users."""
         with self._clients.connected(host) as (_, files, entry):
-            done = files.run(_as_root(entry, _INSTALL), f"{path}\n{certificate}".encode())
-            if done.status:
-                raise _refused(host, path, done.stderr.decode(errors="replace"))
+            run = files.run(_as_root(entry, _INSTALL), f"{path}\n{certificate}".encode())
+            if run.status:
+                raise _refused(host, path, run.stderr.decode(errors="replace"))
 
 
 def _as_root(entry: ClientEntry, command: tuple[str, ...]) -> tuple[str, ...]:
     """The command, with sudo if the client needs it. A stock installation belongs to root (user guide)."""
-    return ("sudo", "-n", "--", *command) if entry.sudo else command
+    if entry.sudo:
+        return ("sudo", "-n", "--", *command)
+    return command
 
 
 def _components(lines: Sequence[Sequence[str]]) -> Iterator[Component]:
     """Every component with a configuration file, with the version of its package if that is installed."""
     versions = {line[1]: line[2] for line in lines if line[0] == "version" and len(line) > 2}
     for line in lines:
-        if line[0] == "file" and len(line) == 4 and re.fullmatch("[0-7]{1,4}", line[1]):
-            name = PurePosixPath(line[3]).stem.removeprefix("cloudhsm-")
-            yield _component(name, line[3], int(line[1], 8), line[2], versions.get(name, ""))
+        if line[0] != "file" or len(line) != 4:
+            continue
+        _, mode, encoded, path = line
+        if re.fullmatch("[0-7]{1,4}", mode):
+            name = PurePosixPath(path).stem.removeprefix("cloudhsm-")
+            yield _component(name, path, int(mode, 8), encoded, versions.get(name, ""))
 
 
 def _component(name: str, path: str, mode: int, encoded: str, version: str) -> Component:
-    base = Component(name=name, path=path, version=version, mode=mode, own_tool=name in _COMPONENTS)
+    component = Component(name=name, path=path, version=version, mode=mode, own_tool=name in _COMPONENTS)
     try:
         text = base64.b64decode(encoded, validate=True).decode(errors="replace")
-        return replace(base, configuration=parse_configuration(path, text))
+        return replace(component, configuration=parse_configuration(path, text))
     except ValueError:
-        return replace(base, problem="this user cannot read it")
+        return replace(component, problem="this user cannot read it")
     except Conflict as error:
-        return replace(base, problem=error.why)
+        return replace(component, problem=error.why)
+
+
+def _configured_clusters(components: Sequence[Component]) -> Iterator[ConfiguredCluster]:
+    for component in components:
+        if component.configuration:
+            yield from component.configuration.clusters
 
 
 def _ca_files(components: Sequence[Component]) -> list[str]:
-    found = [cluster.ca_file for each in components if each.configuration for cluster in each.configuration.clusters]
-    return [path for path in dict.fromkeys(found) if path]
+    paths = [cluster.ca_file for cluster in _configured_clusters(components) if cluster.ca_file]
+    return list(dict.fromkeys(paths))
 
 
 def _certificate_files(components: Sequence[Component]) -> set[str]:
-    clusters = [cluster for each in components if each.configuration for cluster in each.configuration.clusters]
-    return {path for each in clusters for path in (each.client_certificate, each.client_key) if path}
+    clusters = _configured_clusters(components)
+    return {path for cluster in clusters for path in (cluster.client_certificate, cluster.client_key) if path}
 
 
 def _is_missing(files: HostFiles, path: str) -> bool:
@@ -186,7 +197,7 @@ def _is_missing(files: HostFiles, path: str) -> bool:
     return b"No such file" in files.run(_FIND, f"{path}\n".encode()).stderr
 
 
-def _read(files: HostFiles, path: str) -> str:
+def _read_or_empty(files: HostFiles, path: str) -> str:
     """The content of a file; empty if it cannot be read, which becomes a finding."""
     try:
         return files.read(path)
@@ -194,16 +205,16 @@ def _read(files: HostFiles, path: str) -> str:
         return ""
 
 
-def _moment(lines: Sequence[Sequence[str]]) -> datetime:
+def _host_time(lines: Sequence[Sequence[str]]) -> datetime:
     """The host's time. A login script can print lines of its own before it."""
     seconds = next((int(line[1]) for line in lines if re.fullmatch("time [0-9]{1,11}", " ".join(line))), 0)
     return datetime.fromtimestamp(seconds, UTC)
 
 
-def _refused(host: str, what: str, said: str) -> HsmctlError:
-    reason = " ".join(said.split())[:300] or "it failed without an error message"
-    if "ermission denied" in said:
+def _refused(host: str, what: str, stderr: str) -> HsmctlError:
+    reason = " ".join(stderr.split())[:300] or "it failed without an error message"
+    if "ermission denied" in stderr:
         return Denied(f"{host}: {what}", reason, ALLOW_SUDO)
-    if said.startswith("sudo:"):
+    if stderr.startswith("sudo:"):
         return Denied(f"{host}: {what}", reason, "allow this in sudoers without a password")
     return Conflict(f"{host}: {what}", reason, "run it on that host to see more")

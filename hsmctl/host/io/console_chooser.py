@@ -54,26 +54,26 @@ class ConsoleChooser:
     def _first_serving(self, stack: ExitStack, names: Sequence[str], cluster_id: str, config: str) -> CliConsole:
         """Open the hosts in turn. The one that serves the cluster stays open until `stack` is closed."""
         cluster, clusters = self.account.with_neighbors(cluster_id)
-        refused: list[tuple[str, Serving]] = []
-        failed: dict[str, HsmctlError] = {}
+        not_serving: list[tuple[str, Serving]] = []
+        errors_by_host: dict[str, HsmctlError] = {}
         for name in names:
             with ExitStack() as attempt:
                 try:
                     console = attempt.enter_context(self.consoles.open(name, cluster_id, config))
-                    judged = serving(console.configuration(), cluster, clusters)
+                    verdict = serving(console.configuration(), cluster, clusters)
                 except (Unreachable, Conflict) as error:
-                    failed[name] = error
+                    errors_by_host[name] = error
                     continue
-                if judged.serves:
+                if verdict.serves:
                     stack.enter_context(attempt.pop_all())
                     return console
-                refused.append((name, judged))
-        if not refused:
-            raise failed[names[-1]]
-        error_of_all = not_served(cluster, refused)
-        if not failed:
-            raise error_of_all
+                not_serving.append((name, verdict))
+        if not not_serving:
+            raise errors_by_host[names[-1]]
+        refusal = not_served(cluster, not_serving)
+        if not errors_by_host:
+            raise refusal
         # A host that did not answer may be the one that serves the cluster.
-        reasons = [error_of_all.why, *(f"{name} could not be asked ({error})" for name, error in failed.items())]
-        hint = next(iter(failed.values())).hint
+        reasons = [refusal.why, *(f"{name} could not be asked ({error})" for name, error in errors_by_host.items())]
+        hint = next(iter(errors_by_host.values())).hint
         raise Unreachable(f"cannot read {cluster_id}", "; ".join(reasons), hint)

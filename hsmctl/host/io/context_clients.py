@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.errors import Conflict
 from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.base.settings_hints import toml_hint
 from hsmctl.host.client_host import ClientHost
+from hsmctl.host.io.client_hosts import HostConnections, unknown_client
 from hsmctl.host.io.host_files import HostFiles
 from hsmctl.host.io.terminal import Terminal
 from hsmctl.host.rules.probe import LOCAL
-
-if TYPE_CHECKING:
-    from hsmctl.host.io.client_hosts import HostConnections
 
 CONNECT_SECONDS = 30.0
 
@@ -64,9 +60,3 @@ class ContextClients:
             closing(HostFiles(host, self._clock)) as files,
         ):
             yield ConnectedClient(host, files, self._entries[name])
-
-
-def unknown_client(name: str, known: Iterable[str]) -> Conflict:
-    """The error for a name that no client has."""
-    have = f"the context has: {', '.join(known) or 'none'}"
-    return Conflict(f"no client {name}", have, toml_hint("add it", f'name = "{name}"', "host", table="clients"))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 
@@ -25,51 +25,64 @@ class ContextMeanings:
 
     def client(self, name: str) -> str:
         """The folder of a client's configuration, if it is not the default, and its host."""
-        entry = next((each for each in self.context.clients if each.name == name), None)
+        entry = next((client for client in self.context.clients if client.name == name), None)
         if entry is None:
             return ""
         folder = absolute(entry.config_folder) if name == LOCAL else entry.config_folder
-        return f"{folder} on {self._host(name)}" if folder else self._host(name)
+        if folder:
+            return f"{folder} on {self._host(name)}"
+        return self._host(name)
 
     def token(self, name: str) -> str:
         """The token's library, what selects the token, and its host."""
         tokens = self.context.tokens
-        entry = ({each.label: each for each in tokens} | {each.name: each for each in tokens}).get(name)
+        by_label = {token.label: token for token in tokens}
+        by_name = {token.name: token for token in tokens}
+        entry = by_name.get(name) or by_label.get(name)
         if entry is None:
             return ""
         # Even the digest of another value could give a PIN away.
         paths = sorted(f"{key}={value}" for key, value in entry.environment.items() if value.startswith("/"))
-        chosen = {
+        slot = "" if entry.slot is None else str(entry.slot)
+        environment = _short_digest(paths) if paths else ""
+        selectors = {
             "label": entry.label,
             "serial": entry.serial,
-            "slot": "" if entry.slot is None else str(entry.slot),
+            "slot": slot,
             "cluster": entry.cluster,
-            "environment": sha256(repr(paths).encode()).hexdigest()[:8] if paths else "",
+            "environment": environment,
         }
-        words = "".join(f", {key} {value}" for key, value in chosen.items() if value)
+        words = "".join(f", {key} {value}" for key, value in selectors.items() if value)
         return f"{entry.module}{words} on {self._host(entry.host or LOCAL)}"
 
     def setting(self, key: str, cluster: str) -> str:
         """The value of a default that `Uses.settings` lists, for the cluster of this id or name."""
         context = self.context_of(cluster) if self.context_of else self.context
         if key == "first client":
-            return self.client(next((each.name for each in context.clients if each.remote or each.name == LOCAL), ""))
+            host_names = (client.name for client in context.clients if client.remote or client.name == LOCAL)
+            return self.client(next(host_names, ""))
         values = {
             "customer_ca": (context.customer_ca,),
             "hardware_roots": context.hardware_roots,
             "user": (context.user.lower(),),
         }
-        return " and ".join(str(each) for each in values[key] if each)
+        return " and ".join(str(value) for value in values[key] if value)
 
     def _host(self, name: str) -> str:
         """Host name and port as SSH's configuration gives them, because an alias can be changed there."""
-        entry = next((each for each in self.context.clients if each.name == name and each.remote), None)
-        if name == LOCAL or entry is None:
-            return THIS_MACHINE if name == LOCAL else ""
+        entry = next((client for client in self.context.clients if client.name == name and client.remote), None)
+        if name == LOCAL:
+            return THIS_MACHINE
+        if entry is None:
+            return ""
         if entry.exec:  # its arguments may be secret
-            return f"{entry.exec[0]} {sha256(repr(entry.exec).encode()).hexdigest()[:8]}"
+            return f"{entry.exec[0]} {_short_digest(entry.exec)}"
         from hsmctl.host.io.ssh_config import SshAddress, SshConfig
 
         address = SshAddress(host=entry.host, user=entry.user, port=entry.port)
-        found = SshConfig(self.context.ssh_config).settings(address, time.monotonic() + _SSH_CONFIG_SECONDS)
-        return f"{found.hostname}:{found.port}"
+        settings = SshConfig(self.context.ssh_config).settings(address, time.monotonic() + _SSH_CONFIG_SECONDS)
+        return f"{settings.hostname}:{settings.port}"
+
+
+def _short_digest(words: Sequence[str]) -> str:
+    return sha256(repr(words).encode()).hexdigest()[:8]

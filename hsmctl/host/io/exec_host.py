@@ -17,6 +17,7 @@ import time
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import PurePosixPath
+from typing import IO
 
 from hsmctl.base.child_process import LARGEST_OUTPUT
 from hsmctl.base.errors import Unreachable, UsageError
@@ -75,7 +76,9 @@ class ExecHost:
             UsageError: it cannot be started, or its shell is in a terminal.
         """
         self.name = name
-        self._command = (*command, *(() if PurePosixPath(command[-1]).name in _SHELLS else ("sh",)))
+        self._command = tuple(command)
+        if PurePosixPath(command[-1]).name not in _SHELLS:
+            self._command += ("sh",)
         self._marker = f"hsmctl-{secrets.token_hex(8)}"
         self._programs: list[str] = []
         self._started: list[ExecProcess] = []
@@ -87,12 +90,14 @@ class ExecHost:
         text = re.sub(rb"[^\w ./+=:,]", lambda byte: b"\\%03o" % byte[0][0], stdin).decode()
         piped = f"{{ printf '{text}' 2>/dev/null | {shlex.join(command)} 2>&1 >&3 3>&-; echo {self._marker} $? >&3; }}"
         shell = self._shell(deadline)
+        # The shell prints standard output, the marker with the status, standard error, and the marker again.
         shell.send(f'{{ said=$({piped}); }} 3>&1; printf %s "$said"; echo {self._marker}\n'.encode(), deadline)
-        stdout = self._until(shell, f"{self._marker} ", command[0], deadline)
-        status = self._until(shell, "\n", command[0], deadline)
-        stderr = self._until(shell, f"{self._marker}\n", command[0], deadline)
+        stdout = self._read_until(shell, f"{self._marker} ", command[0], deadline)
+        status = self._read_until(shell, "\n", command[0], deadline)
+        stderr = self._read_until(shell, f"{self._marker}\n", command[0], deadline)
         self._idle.append(shell)
-        return CommandResult(int(status) if status.isdigit() else -1, stdout, stderr)
+        exit_status = int(status) if status.isdigit() else -1
+        return CommandResult(exit_status, stdout, stderr)
 
     def open_stream(self, address: str, port: int, deadline: float) -> ExecProcess | ConnectionFailure:
         """Open a TCP connection from the host. If it cannot be opened, return the reason."""
@@ -101,8 +106,8 @@ class ExecHost:
         seconds = max(0.001, deadline - time.monotonic())
         deadline += seconds  # starting the shell must not count as the time of the connection
         stream = self.open_process((*_PYTHON, _CONNECT, address, str(port), str(seconds)), deadline)
-        result, _, detail = self._until(stream, "\n", "python3", deadline).decode(errors="replace").partition(" ")
-        if result != "open":
+        state, _, detail = self._read_until(stream, "\n", "python3", deadline).decode(errors="replace").partition(" ")
+        if state != "open":
             stream.close()
             return closed(detail)
         stream.connect_seconds = float(detail)
@@ -132,7 +137,7 @@ class ExecHost:
         shell = self._shell(deadline)
         # A shell reads ahead, so the program's input is sent only after the marker.
         shell.send(f"{{ echo {self._marker}; exec {shlex.join(command)}; }}\n".encode(), deadline)
-        self._until(shell, f"{self._marker}\n", command[0], deadline)
+        self._read_until(shell, f"{self._marker}\n", command[0], deadline)
         return shell
 
     def close(self) -> None:
@@ -143,10 +148,12 @@ class ExecHost:
 
     def _shell(self, deadline: float) -> ExecProcess:
         """An idle shell, or a new one. What the command prints before the marker is skipped."""
-        with suppress(IndexError):
-            while not (shell := self._idle.pop()).running:
+        with suppress(IndexError):  # none is idle; another thread may have taken the last one
+            while True:
+                shell = self._idle.pop()
+                if shell.running:
+                    return shell
                 shell.close()
-            return shell
         try:
             shell = ExecProcess(self._command)
         except OSError as error:
@@ -155,30 +162,43 @@ class ExecHost:
                 what, error.strerror or str(error), "install it, or correct exec in the context"
             ) from error
         self._started.append(shell)
-        found = "$(for p in python3 script; do command -v $p >/dev/null && echo $p; done; [ -t 0 ] && echo terminal)"
-        shell.send(f"echo {self._marker}'' {found} .\n".encode(), deadline)  # the quotes tell an echo from the answer
-        self._until(shell, f"{self._marker} ", self._command[0], deadline)
-        self._programs = self._until(shell, "\n", self._command[0], deadline).decode(errors="replace").split()
+        list_programs = (
+            "$(for p in python3 script; do command -v $p >/dev/null && echo $p; done; [ -t 0 ] && echo terminal)"
+        )
+        shell.send(
+            f"echo {self._marker}'' {list_programs} .\n".encode(), deadline
+        )  # the quotes tell an echo from the answer
+        self._read_until(shell, f"{self._marker} ", self._command[0], deadline)
+        self._programs = self._read_until(shell, "\n", self._command[0], deadline).decode(errors="replace").split()
         if "terminal" in self._programs:
             shell.close()
             why = "a terminal echoes passwords, and may be recorded"
             raise UsageError(f"the exec command of client {self.name} allocates a terminal", why, "use -i without -t")
         return shell
 
-    def _until(self, shell: ExecProcess, end: str, program: str, deadline: float) -> bytes:
+    def _read_until(self, shell: ExecProcess, end: str, program: str, deadline: float) -> bytes:
         """The output before `end`. If it does not come, the shell is ended."""
-        printed, searched = bytearray(), 0
-        while (place := printed.find(end.encode(), searched)) < 0:
+        printed = bytearray()
+        searched = 0
+        while (index := printed.find(end.encode(), searched)) < 0:
             searched = max(0, len(printed) - len(end))
-            if len(printed) > LARGEST_OUTPUT or not (part := shell.receive(deadline)):
-                shell.close()
-                why = shell.complaint() or "it exited or printed too much without a result"
-                why = "timed out" if time.monotonic() >= deadline else why
-                fix = f"check that the exec command of client {self.name} starts a shell that reads standard input (-i)"
-                raise Unreachable(f"no answer from {program} on {self.name}", why, fix)
+            if len(printed) > LARGEST_OUTPUT:
+                raise self._give_up(shell, program, deadline)
+            part = shell.receive(deadline)
+            if not part:
+                raise self._give_up(shell, program, deadline)
             printed += part
-        shell.unread(bytes(printed[place + len(end) :]))
-        return bytes(printed[:place])
+        shell.unread(bytes(printed[index + len(end) :]))
+        return bytes(printed[:index])
+
+    def _give_up(self, shell: ExecProcess, program: str, deadline: float) -> Unreachable:
+        """End a shell that has not answered, and return the error."""
+        shell.close()
+        why = shell.complaint() or "it exited or printed too much without a result"
+        if time.monotonic() >= deadline:
+            why = "timed out"
+        fix = f"check that the exec command of client {self.name} starts a shell that reads standard input (-i)"
+        return Unreachable(f"no answer from {program} on {self.name}", why, fix)
 
 
 class ExecProcess:
@@ -198,8 +218,8 @@ class ExecProcess:
             os.set_blocking(stream.fileno(), False)
         self._unsent = memoryview(b"")
         self._arrived = bytearray()
-        self._said = b""
-        self._open = [self._stdout, self._stderr]
+        self._error_output = b""
+        self._open_outputs = [self._stdout, self._stderr]
 
     @property
     def running(self) -> bool:
@@ -214,11 +234,12 @@ class ExecProcess:
 
     def receive(self, deadline: float) -> bytes | None:
         """Receive data; empty at the end of the output, None at the deadline."""
-        while not self._arrived and self._stdout in self._open and self._exchange(deadline):
+        while not self._arrived and self._stdout in self._open_outputs and self._exchange(deadline):
             pass
-        if not self._arrived and self._stdout in self._open:
+        if not self._arrived and self._stdout in self._open_outputs:
             return None
-        data, self._arrived = bytes(self._arrived), bytearray()
+        data = bytes(self._arrived)
+        self._arrived = bytearray()
         return data
 
     def unread(self, data: bytes) -> None:
@@ -228,15 +249,15 @@ class ExecProcess:
     def complaint(self) -> str:
         """The last message on standard error so far, without kubectl's remark about the exit status."""
         with suppress(ValueError):  # closed
-            self._said += self._stderr.read(_CHUNK) or b""
-        lines = self._said.decode(errors="backslashreplace").strip().splitlines()
+            self._error_output += self._stderr.read(_CHUNK) or b""
+        lines = self._error_output.decode(errors="backslashreplace").strip().splitlines()
         return printable(next((line for line in reversed(lines) if "terminated with exit code" not in line), ""))
 
     def close(self) -> None:
         """End the input, which ends the program on the host; the command is killed if it does not follow."""
         if self._stdin.closed:
             return
-        self._open = []
+        self._open_outputs = []
         self._stdin.close()
         self._stdout.close()
         try:
@@ -251,28 +272,36 @@ class ExecProcess:
 
     def _exchange(self, deadline: float) -> bool:
         """Write and read what is possible without blocking; False at the deadline and at the end."""
-        if (left := deadline - time.monotonic()) <= 0 or self._stdout not in self._open:
+        seconds_left = deadline - time.monotonic()
+        if seconds_left <= 0 or self._stdout not in self._open_outputs:
             return False
         try:
             with selectors.PollSelector() as streams:
-                for stream in self._open:
+                for stream in self._open_outputs:
                     streams.register(stream, selectors.EVENT_READ, stream)
                 if self._unsent:
                     streams.register(self._stdin, selectors.EVENT_WRITE, self._stdin)
-                for ready, _ in streams.select(left):
+                for ready, _ in streams.select(seconds_left):
                     if ready.data is self._stdin:
-                        self._unsent = self._unsent[self._stdin.write(self._unsent[:_CHUNK]) or 0 :]
-                    elif not (part := ready.data.read(_CHUNK)):
-                        self._open.remove(ready.data)
-                    elif ready.data is self._stdout:
-                        self._arrived += part
+                        written = self._stdin.write(self._unsent[:_CHUNK]) or 0
+                        self._unsent = self._unsent[written:]
                     else:
-                        self._said = (self._said + part)[-_CHUNK:]
+                        self._read_from(ready.data)
         except BrokenPipeError:
             self._unsent = memoryview(b"")
         except ValueError:  # another thread has closed the host
-            self._open = []
+            self._open_outputs = []
         return True
+
+    def _read_from(self, stream: IO[bytes]) -> None:
+        """Read what has arrived on standard output or standard error. Of the latter only the end is kept."""
+        part = stream.read(_CHUNK)
+        if not part:
+            self._open_outputs.remove(stream)
+        elif stream is self._stdout:
+            self._arrived += part
+        else:
+            self._error_output = (self._error_output + part)[-_CHUNK:]
 
 
 class ExecTerminal:
@@ -287,7 +316,8 @@ class ExecTerminal:
 
     def receive(self, deadline: float) -> bytes:
         """Receive output; empty if the program or the command has ended."""
-        if (part := self._process.receive(deadline)) is None:
+        part = self._process.receive(deadline)
+        if part is None:
             raise timed_out()
         return part
 

@@ -20,7 +20,7 @@ SECONDS = 30.0
 
 _READ = ("sh", "-c", 'IFS= read -r path && cat -- "$path"')
 _WRITE = ("sh", "-c", 'umask 077; IFS= read -r path && cat > "$path"')
-_MAKE = ("sh", "-c", "umask 077; mktemp -d")
+_MAKE_FOLDER = ("sh", "-c", "umask 077; mktemp -d")
 _REMOVE = ("sh", "-c", 'IFS= read -r path && rm -rf -- "$path"')
 
 
@@ -40,10 +40,10 @@ class HostFiles:
             Conflict: there is no such file.
             Denied: this user cannot read it.
         """
-        done = self.run(_READ, f"{path}\n".encode())
-        if done.status:
-            raise _unreadable(self._host.name, path, done.stderr.decode(errors="replace"))
-        return done.stdout.decode(errors="replace")
+        run = self.run(_READ, f"{path}\n".encode())
+        if run.status:
+            raise _unreadable(self._host.name, path, run.stderr.decode(errors="replace"))
+        return run.stdout.decode(errors="replace")
 
     def put(self, text: str) -> str:
         """Write a new temporary file, readable only by this user, and return its path."""
@@ -57,17 +57,17 @@ class HostFiles:
         Raises:
             Unreachable: it cannot be written.
         """
-        done = self.run(_WRITE, f"{path}\n{text}".encode())
-        if done.status:
-            raise Unreachable(f"{self._host.name}: {path}", done.stderr.decode(errors="replace").strip(), "df -h")
+        run = self.run(_WRITE, f"{path}\n{text}".encode())
+        if run.status:
+            raise Unreachable(f"{self._host.name}: {path}", run.stderr.decode(errors="replace").strip(), "df -h")
 
     def fresh(self) -> str:
         """The path of a new temporary file."""
         if not self._folder:
-            done = self.run(_MAKE, b"")
-            if done.status:
+            run = self.run(_MAKE_FOLDER, b"")
+            if run.status:
                 raise Unreachable(self._host.name, "a temporary folder cannot be created", "df -h /tmp")
-            self._folder = done.stdout.decode().strip()
+            self._folder = run.stdout.decode().strip()
         self._number += 1
         return f"{self._folder}/{self._number}"
 
@@ -78,7 +78,8 @@ class HostFiles:
     def close(self) -> None:
         """Remove the temporary folder. If the host does not answer, the folder stays, readable only by this user."""
         if self._folder:
-            folder, self._folder = self._folder, ""
+            folder = self._folder
+            self._folder = ""
             try:
                 self.run(_REMOVE, f"{folder}\n".encode())
             except Unreachable:
@@ -98,7 +99,7 @@ def parse_configuration(path: str, text: str) -> ClientConfiguration:
         raise Conflict(
             path, f"not a valid configuration file: {reading_fault(error)}", "run the configure tool again"
         ) from error
-    modes = [_retry(raw), *(_retry(entry["cluster"]) for entry in raw["clusters"])]
+    modes = [_retry_mode(raw), *(_retry_mode(entry["cluster"]) for entry in raw["clusters"])]
     return ClientConfiguration(clusters=clusters, retry_mode=next(filter(None, modes), ""))
 
 
@@ -107,7 +108,7 @@ def _cluster(raw: Mapping[str, Any]) -> ConfiguredCluster:
     options = raw.get("options", {})
     return ConfiguredCluster(
         cluster_id=str(raw.get("cluster_id", "")),
-        addresses=tuple(usual_address(str(each["hostname"])) for each in servers if each.get("enable", True)),
+        addresses=tuple(usual_address(str(server["hostname"])) for server in servers if server.get("enable", True)),
         ca_file=str(raw.get("hsm_ca_file", "")),
         availability_check=not options.get("disable_key_availability_check", False),
         client_certificate=str(raw.get("client_cert_hsm_tls_path", "")),
@@ -115,14 +116,16 @@ def _cluster(raw: Mapping[str, Any]) -> ConfiguredCluster:
     )
 
 
-def _retry(raw: Mapping[str, Any]) -> str:
+def _retry_mode(raw: Mapping[str, Any]) -> str:
     """The retry mode. Its position in the file is not documented (UNCONFIRMED), so only text is accepted."""
-    found = raw.get("retry_mode", "")
-    return found if isinstance(found, str) else ""
+    mode = raw.get("retry_mode", "")
+    return mode if isinstance(mode, str) else ""
 
 
-def _unreadable(host: str, path: str, said: str) -> HsmctlError:
-    if "ermission denied" in said:
+def _unreadable(host: str, path: str, stderr: str) -> HsmctlError:
+    if "ermission denied" in stderr:
         return Denied(f"{host}: {path}", "this user cannot read it", "log in as a user who can use the CloudHSM client")
-    why = "no such file" if "o such file" in said else said.strip() or "it cannot be read"
+    why = stderr.strip() or "it cannot be read"
+    if "o such file" in stderr:
+        why = "no such file"
     return Conflict(f"{host}: {path}", why, "install the CloudHSM client, or set config_folder for this client")

@@ -53,7 +53,7 @@ class IsolatedCli:
         """
         with ExitStack() as stack:
             terminal, dialog = self._start(address, deadline, stack)
-            serials = tuple(each.serial for each in read.hsms(dialog.ask("cluster hsm-info")))
+            serials = tuple(hsm.serial for hsm in read.hsms(dialog.ask("cluster hsm-info")))
             if address and one_hsm.CONNECTED.encode() not in terminal.first_output:
                 raise Unreachable("cloudhsm-cli", f"it did not connect to {address}", "hsmctl net probe")
             terminal.deadline = deadline
@@ -63,26 +63,27 @@ class IsolatedCli:
     def _start(self, address: str, deadline: float, stack: ExitStack) -> tuple[_TimedTerminal, CliDialog]:
         """Start it, with sudo if the host allows namespaces only to root."""
         host, _, entry = self._client
-        now, sudo = self._clock.monotonic(), self._sudo
+        now = self._clock.monotonic()
+        sudo = self._sudo
         seconds = min(ceil(max(0.0, deadline - now)) + _GRACE_SECONDS, _MOST_SECONDS)
         arguments = (address, f"{entry.config_folder or CLI_FOLDER}/cloudhsm-cli.cfg", self._cluster_id, str(seconds))
         command = (*sudo, *_PROGRAM, *arguments, entry.cli or CLI, "interactive")
-        limit = min(deadline, now + _START_SECONDS)
-        terminal = _TimedTerminal(host.open_terminal(command, limit), limit)
+        start_deadline = min(deadline, now + _START_SECONDS)
+        terminal = _TimedTerminal(host.open_terminal(command, start_deadline), start_deadline)
         stack.callback(terminal.close)
         try:
             return terminal, CliDialog(terminal, self._clock, seconds)
         except HsmctlError as error:
-            said = " ".join(read.cleaned(terminal.first_output.decode(errors="replace")).split())
-            if said.startswith("sudo:"):
-                raise Denied(f"sudo on {entry.name}", said, "allow python3 in sudoers without a password") from error
-            if isinstance(error, Conflict) and "python3" in said:
-                raise Conflict(f"no python3 on {entry.name}", said, "install it there") from error
-            if one_hsm.NO_NAMESPACES not in said:
+            output = " ".join(read.cleaned(terminal.first_output.decode(errors="replace")).split())
+            if output.startswith("sudo:"):
+                raise Denied(f"sudo on {entry.name}", output, "allow python3 in sudoers without a password") from error
+            if isinstance(error, Conflict) and "python3" in output:
+                raise Conflict(f"no python3 on {entry.name}", output, "install it there") from error
+            if one_hsm.NO_NAMESPACES not in output:
                 raise
             if sudo or not entry.sudo:
                 fix = "choose another host with --client" if sudo else ALLOW_SUDO
-                why = said.partition(f"{one_hsm.NO_NAMESPACES}: ")[2]
+                why = output.partition(f"{one_hsm.NO_NAMESPACES}: ")[2]
                 raise Denied(f"{entry.name} does not allow Linux namespaces", why, fix) from error
         self._sudo = ("sudo", "-n", "--")
         return self._start(address, deadline, stack)

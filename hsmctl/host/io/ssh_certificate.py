@@ -35,11 +35,13 @@ def parsed(blob: bytes) -> SSHCertificate | None:
     if not type_of(blob).endswith(SUFFIX):
         return None
     try:
-        found = load_ssh_public_identity(f"{type_of(blob)} {base64.b64encode(blob).decode()}".encode())
+        identity = load_ssh_public_identity(f"{type_of(blob)} {base64.b64encode(blob).decode()}".encode())
         # The authority's key is parsed only when it is asked for.
-        return found if isinstance(found, SSHCertificate) and authority(found) else None
+        if isinstance(identity, SSHCertificate) and authority(identity):
+            return identity
     except (ValueError, UnsupportedAlgorithm, NotImplementedError):
         return None
+    return None
 
 
 def plain_key(blob: bytes) -> bytes:
@@ -47,7 +49,9 @@ def plain_key(blob: bytes) -> bytes:
     if not type_of(blob).endswith(SUFFIX):
         return blob
     certificate = parsed(blob)
-    return _blob(certificate.public_key()) if certificate else b""
+    if certificate:
+        return _blob(certificate.public_key())
+    return b""
 
 
 def authority(certificate: SSHCertificate) -> bytes:
@@ -59,8 +63,10 @@ def expired(certificate: SSHCertificate) -> str:
     """When the certificate became invalid, or becomes valid; empty if it is valid now."""
     now = time.time()
     if now >= certificate.valid_before:
-        return f"expired {_moment(certificate.valid_before)}"
-    return f"is valid from {_moment(certificate.valid_after)}" if now < certificate.valid_after else ""
+        return f"expired {_time_text(certificate.valid_before)}"
+    if now < certificate.valid_after:
+        return f"is valid from {_time_text(certificate.valid_after)}"
+    return ""
 
 
 def host_problem(certificate: SSHCertificate, blob: bytes, name: str) -> str:
@@ -73,7 +79,7 @@ def host_problem(certificate: SSHCertificate, blob: bytes, name: str) -> str:
         return "is signed with SHA-1"
     if certificate.type is not SSHCertificateType.HOST:
         return "is for a user, not for a host"
-    names = [each.decode(errors="replace") for each in certificate.valid_principals]
+    names = [principal.decode(errors="replace") for principal in certificate.valid_principals]
     if names and name not in names:
         return f"is for {', '.join(names)}, not for {name}"
     if certificate.critical_options:
@@ -94,5 +100,7 @@ def _blob(key: object) -> bytes:
     return base64.b64decode(encoded.split()[1])
 
 
-def _moment(seconds: int) -> str:
-    return "never" if seconds >= _YEAR_10000 else f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M} UTC"
+def _time_text(seconds: int) -> str:
+    if seconds >= _YEAR_10000:
+        return "never"
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M} UTC"

@@ -48,7 +48,7 @@ def tokens(host: str, hostname: str, port: int, user: str, alias: str, jump_host
 def expanded(value: str, values: Mapping[str, str]) -> str:
     """Expand the %-tokens in a text."""
     try:
-        return re.sub("%(.)", lambda found: values[found[1]], value)
+        return re.sub("%(.)", lambda token: values[token[1]], value)
     except KeyError as error:
         raise UsageError(value, f"hsmctl does not support %{error.args[0]}", HINT) from None
 
@@ -56,11 +56,11 @@ def expanded(value: str, values: Mapping[str, str]) -> str:
 def path(value: str, values: Mapping[str, str]) -> str:
     """Expand ~, ${variables} and %-tokens in a path."""
     try:
-        named = re.sub(r"\$\{(\w+)\}", lambda found: os.environ[found[1]], value)
+        with_variables = re.sub(r"\$\{(\w+)\}", lambda variable: os.environ[variable[1]], value)
     except KeyError as error:
         raise UsageError(value, f"the variable {error.args[0]} is not set", HINT) from None
     try:
-        return expanded(str(at_home(named)), values)
+        return expanded(str(at_home(with_variables)), values)
     except (RuntimeError, ValueError):
         raise UsageError(value, "it names the home folder of an unknown user", HINT) from None
 
@@ -138,7 +138,7 @@ class SshConfig:
     def __init__(self, file: Path | None = None, program: str = "ssh", own_known_hosts: Path | None = None) -> None:
         self._file = file
         self._program = program
-        self._own = own_known_hosts
+        self._own_known_hosts = own_known_hosts
 
     def settings(self, address: SshAddress, deadline: float) -> SshSettings:
         """The settings of a host.
@@ -151,18 +151,21 @@ class SshConfig:
         options = self._ask_ssh(address, deadline)
         if options is None:
             options = self._parse(address)
-        if _one(options, "revokedhostkeys", "none") != "none":
+        if _first_value(options, "revokedhostkeys", "none") != "none":
             raise UsageError(
                 address.host, "hsmctl does not support RevokedHostKeys", "use @revoked lines in known_hosts"
             )
-        return _settings(address, options, self._own)
+        return _settings(address, options, self._own_known_hosts)
 
     def _ask_ssh(self, address: SshAddress, deadline: float) -> _Options | None:
         """The output of `ssh -G`; None if there is no ssh program."""
         command = [self._program, "-G"]
-        command += ["-F", str(self._file)] if self._file else []
-        command += ["-l", address.user] if address.user else []
-        command += ["-p", str(address.port)] if address.port else []
+        if self._file:
+            command += ["-F", str(self._file)]
+        if address.user:
+            command += ["-l", address.user]
+        if address.port:
+            command += ["-p", str(address.port)]
         command += ["-o", "ControlPath=%C"]  # the only way to ask for the value of %C; hsmctl uses no control socket
         command += ["--", address.host]  # after --, a name is never read as an option
         try:
@@ -181,25 +184,23 @@ class SshConfig:
             raise Unreachable(f"no SSH settings for {address.host}", "ssh -G timed out", HINT) from error
         if run.returncode:
             raise UsageError(f"no SSH settings for {address.host}", run.stderr.strip().rpartition("\n")[2], HINT)
-        return _gathered(run.stdout)
+        return _parse_options(run.stdout)
 
     def _parse(self, address: SshAddress) -> _Options:
         """The configuration as paramiko reads it, in the form of `ssh -G`."""
         import paramiko
 
-        text = _text(self._file or Path.home() / ".ssh" / "config")
+        text = _read_or_empty(self._file or Path.home() / ".ssh" / "config")
         if re.search(r"^\s*(include|match)\b", text, re.IGNORECASE | re.MULTILINE):
             why = "Include and Match need OpenSSH's ssh program, which is not installed"
             raise UsageError(f"no SSH settings for {address.host}", why, "apt-get install openssh-client")
         try:
-            found: Mapping[str, object] = paramiko.SSHConfig.from_text(text).lookup(address.host)
+            host_options: Mapping[str, object] = paramiko.SSHConfig.from_text(text).lookup(address.host)
         except paramiko.ConfigParseError as error:
             raise UsageError(f"no SSH settings for {address.host}", str(error), HINT) from error
-        options = {
-            key: tuple(map(str, value)) if isinstance(value, list) else (str(value),) for key, value in found.items()
-        }
-        typed = {"user": address.user, "port": str(address.port or "")}
-        return {**_DEFAULTS, **options, **{key: (value,) for key, value in typed.items() if value}}
+        options = {keyword: _as_texts(value) for keyword, value in host_options.items()}
+        address_options = {"user": address.user, "port": str(address.port or "")}
+        return {**_DEFAULTS, **options, **{key: (value,) for key, value in address_options.items() if value}}
 
 
 _DEFAULTS: _Options = {
@@ -210,7 +211,7 @@ _DEFAULTS: _Options = {
 """The defaults of `ssh -G` (ssh_config(5))."""
 
 
-def _gathered(lines: str) -> _Options:
+def _parse_options(lines: str) -> _Options:
     """Parse the output of `ssh -G`: one keyword and value in each line, repeated for lists."""
     options: dict[str, tuple[str, ...]] = {}
     for line in lines.splitlines():
@@ -219,7 +220,14 @@ def _gathered(lines: str) -> _Options:
     return options
 
 
-def _text(file: Path) -> str:
+def _as_texts(value: object) -> tuple[str, ...]:
+    """One value of paramiko's, which is a list if the keyword can be repeated."""
+    if isinstance(value, list):
+        return tuple(map(str, value))
+    return (str(value),)
+
+
+def _read_or_empty(file: Path) -> str:
     try:
         return file.read_text(errors="surrogateescape")
     except FileNotFoundError:
@@ -228,20 +236,25 @@ def _text(file: Path) -> str:
         raise Denied(str(file), error.strerror or str(error), f"ls -l {shell_word(file)}") from error
 
 
-def _one(options: _Options, keyword: str, default: str = "") -> str:
+def _first_value(options: _Options, keyword: str, default: str = "") -> str:
     return options.get(keyword, (default,))[0]
 
 
-def _settings(address: SshAddress, options: _Options, own: Path | None) -> SshSettings:
+def _settings(address: SshAddress, options: _Options, own_known_hosts: Path | None) -> SshSettings:
     """The settings from the options, with expanded tokens."""
     host = checked_name(address.host, address.host)
-    hostname = checked_name(host, _one(options, "hostname", host))
-    user = checked_user(host, _one(options, "user") or getpass.getuser())
-    port = _port(host, _one(options, "port", "22"))
-    jumps, alias = _jumps(_one(options, "proxyjump", "none")), _one(options, "hostkeyalias")
+    hostname = checked_name(host, _first_value(options, "hostname", host))
+    user = checked_user(host, _first_value(options, "user") or getpass.getuser())
+    port = _port(host, _first_value(options, "port", "22"))
+    jumps = _jumps(_first_value(options, "proxyjump", "none"))
+    alias = _first_value(options, "hostkeyalias")
     values = _tokens(options, host, hostname, port, user, alias, jumps)
-    users = _key_files(_one(options, "userknownhostsfile"), values)
-    timeout, command = _one(options, "connecttimeout", "none"), _one(options, "knownhostscommand", "none")
+    user_key_files = _key_files(_first_value(options, "userknownhostsfile"), values)
+    timeout = _first_value(options, "connecttimeout", "none")
+    connect_timeout = float(timeout) if timeout.isdecimal() else None
+    known_hosts_command = _first_value(options, "knownhostscommand", "none")
+    if known_hosts_command == "none":
+        known_hosts_command = ""
     return SshSettings(
         alias=host,
         hostname=hostname,
@@ -249,16 +262,16 @@ def _settings(address: SshAddress, options: _Options, own: Path | None) -> SshSe
         user=user,
         identity_files=_files(options.get("identityfile", ()), values),
         certificate_files=_files(options.get("certificatefile", ()), values),
-        identities_only=_one(options, "identitiesonly") == "yes",
-        identity_agent=_agent(_one(options, "identityagent", "SSH_AUTH_SOCK"), values),
-        known_hosts=users + _key_files(_one(options, "globalknownhostsfile"), values),
+        identities_only=_first_value(options, "identitiesonly") == "yes",
+        identity_agent=_agent(_first_value(options, "identityagent", "SSH_AUTH_SOCK"), values),
+        known_hosts=user_key_files + _key_files(_first_value(options, "globalknownhostsfile"), values),
         host_key_alias=alias,
         proxy_jump=jumps,
-        proxy_command=_command(_one(options, "proxycommand", "none"), values),
-        connect_timeout=float(timeout) if timeout.isdecimal() else None,
-        known_hosts_command="" if command == "none" else command,
-        own_known_hosts=own,
-        new_host_keys=next(iter(users), own),
+        proxy_command=_command(_first_value(options, "proxycommand", "none"), values),
+        connect_timeout=connect_timeout,
+        known_hosts_command=known_hosts_command,
+        own_known_hosts=own_known_hosts,
+        new_host_keys=next(iter(user_key_files), own_known_hosts),
         tokens=values,
     )
 
@@ -267,9 +280,12 @@ def _tokens(
     options: _Options, host: str, hostname: str, port: int, user: str, alias: str, jumps: tuple[SshAddress, ...]
 ) -> Mapping[str, str]:
     """The values of the %-tokens. ssh itself says what %C is, because its releases compute it differently."""
-    values = tokens(host, hostname, port, user, alias, jumps[-1].host if jumps else "")
-    told = _one(options, "controlpath")
-    return {**values, "C": told} if re.fullmatch("[0-9a-f]{40}", told) else values
+    last_jump_host = jumps[-1].host if jumps else ""
+    values = tokens(host, hostname, port, user, alias, last_jump_host)
+    connection_hash = _first_value(options, "controlpath")
+    if re.fullmatch("[0-9a-f]{40}", connection_hash):
+        return {**values, "C": connection_hash}
+    return values
 
 
 def _key_files(value: str, values: Mapping[str, str]) -> tuple[Path, ...]:
@@ -292,25 +308,32 @@ def _agent(value: str, values: Mapping[str, str]) -> str:
         return os.environ.get("SSH_AUTH_SOCK", "")
     if value.startswith("$") and not value.startswith("${"):
         return os.environ.get(value[1:], "")
-    return "" if value == "none" else path(value, values)
+    if value == "none":
+        return ""
+    return path(value, values)
 
 
 def _command(value: str, values: Mapping[str, str]) -> str:
     """The command with expanded tokens. The shell expands ~ and variables."""
-    return "" if value in ("none", "None") else expanded(value, values)
+    if value in ("none", "None"):
+        return ""
+    return expanded(value, values)
 
 
 def _jumps(value: str) -> tuple[SshAddress, ...]:
-    return () if value == "none" else tuple(map(_jump, value.split(",")))
+    if value == "none":
+        return ()
+    return tuple(map(_jump, value.split(",")))
 
 
 def _jump(word: str) -> SshAddress:
     """Parse `[user@]host[:port]`, with an IPv6 address in brackets, also as an ssh: URI."""
-    found = re.fullmatch(r"(?:ssh://)?(?:(.+)@)?(?:\[([^]]+)\]|([^:]+))(?::(\d+))?/?", word.strip())
-    if found is None:
+    parts = re.fullmatch(r"(?:ssh://)?(?:(.+)@)?(?:\[([^]]+)\]|([^:]+))(?::(\d+))?/?", word.strip())
+    if parts is None:
         raise UsageError(f"ProxyJump {word}", "not of the form [user@]host[:port]", HINT)
-    user, bracketed, bare, port = found.groups()
-    return SshAddress(host=bracketed or bare, user=user or "", port=_port(word, port) if port else None)
+    user, bracketed_host, bare_host, port_text = parts.groups()
+    port = _port(word, port_text) if port_text else None
+    return SshAddress(host=bracketed_host or bare_host, user=user or "", port=port)
 
 
 def _port(host: str, value: str) -> int:

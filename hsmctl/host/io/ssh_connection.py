@@ -2,9 +2,6 @@
 
 All hosts behind a jump host share one connection to it, and its error if it fails. The connection is closed when the
 last of them is closed. So twenty clients behind one bastion need one login there.
-
-paramiko's own class is not used: it starts the program without a shell, uses all CPU time after the program has ended,
-blocks if its error output is not read, and leaves a zombie process.
 """
 
 from __future__ import annotations
@@ -35,7 +32,11 @@ _GRACE_SECONDS = 2.0
 
 
 class ProxyCommand:
-    """The running program; `socket` is the connection."""
+    """A running ProxyCommand; `socket` is the connection.
+
+    paramiko's own class is not used: it starts the program without a shell, uses all CPU time after the program has
+    ended, blocks if its error output is not read, and leaves a zombie process.
+    """
 
     def __init__(self, command: str) -> None:
         """Start it.
@@ -44,20 +45,20 @@ class ProxyCommand:
             OSError: the shell cannot be run.
         """
         self._complaints = tempfile.TemporaryFile()  # noqa: SIM115 (close() closes it)
-        self.socket, theirs = socket.socketpair()
-        with theirs:
+        self.socket, program_end = socket.socketpair()
+        with program_end:
             self._process = subprocess.Popen(  # noqa: S603 (OpenSSH runs the user's ProxyCommand the same way)
                 [os.environ.get("SHELL") or "/bin/sh", "-c", f"exec {command}"],
-                stdin=theirs.fileno(),
-                stdout=theirs.fileno(),
+                stdin=program_end.fileno(),
+                stdout=program_end.fileno(),
                 stderr=self._complaints,
                 process_group=0,
             )
 
     def complaint(self) -> str:
         """The last line on standard error so far."""
-        said = os.pread(self._complaints.fileno(), 64 * 1024, 0).decode(errors="backslashreplace")
-        return said.strip().rpartition("\n")[2]
+        stderr = os.pread(self._complaints.fileno(), 64 * 1024, 0).decode(errors="backslashreplace")
+        return stderr.strip().rpartition("\n")[2]
 
     def close(self) -> None:
         """Stop the program in the background. It can be called again."""
@@ -96,11 +97,11 @@ class SshConnection:
     transport: SshTransport
     round_trip: float
     """The round-trip time in seconds."""
-    _held: ExitStack
+    _resources: ExitStack
 
     def close(self) -> None:
         """Close it, and connections to jump hosts that are no longer used. It can be called again."""
-        self._held.close()
+        self._resources.close()
 
 
 class SshRoutes:
@@ -109,7 +110,7 @@ class SshRoutes:
     def __init__(self, config: SshConfig) -> None:
         self._config = config
         self._lock = threading.Lock()
-        self._shared: dict[_Route, _Shared] = {}
+        self._shared: dict[_Route, _SharedConnection] = {}
 
     def connect(self, address: SshAddress, deadline: float) -> SshConnection:
         """Connect to a host, through its jump hosts.
@@ -131,59 +132,60 @@ class SshRoutes:
             why = f"its configuration has more than {MAX_HOPS - 1} jump hosts, or a loop"
             raise UsageError(f"no route to {address.host}", why, f"ssh -G {shell_word(address.host)}")
         first, *others = settings.proxy_jump
-        between = (self._config.settings(other, deadline) for other in others)
-        return (*self._route(first, deadline, hops), *between, settings)
+        later_jumps = (self._config.settings(other, deadline) for other in others)
+        return (*self._route(first, deadline, hops), *later_jumps, settings)
 
     def _open(self, route: _Route, deadline: float) -> SshConnection:
         """Connect to the last hop, through the hops before it."""
         settings = route[-1]
-        held = ExitStack()
+        resources = ExitStack()
         try:
-            sock, complaint = self._socket(route, deadline, held)
-            held.callback(sock.close)
+            sock, complaint = self._socket(route, deadline, resources)
+            resources.callback(sock.close)
             with _as_unreachable(settings, complaint):
                 transport = SshTransport(sock)
-                held.callback(transport.close)
+                resources.callback(transport.close)
                 _handshake(transport, settings, deadline)
                 with closing_at(deadline, transport):
                     log_in(transport, settings, deadline)
-                    return SshConnection(transport, transport.settle(), held)
+                    return SshConnection(transport, transport.settle(), resources)
         except BaseException:
-            held.close()
+            resources.close()
             raise
 
-    def _socket(self, route: _Route, deadline: float, held: ExitStack) -> tuple[_Socket, Callable[[], str]]:
+    def _socket(self, route: _Route, deadline: float, resources: ExitStack) -> tuple[_Socket, Callable[[], str]]:
         """The socket for the SSH protocol, and a function that returns the error output of its program."""
         settings = route[-1]
-        with _as_unreachable(settings, str):
+        with _as_unreachable(settings, _no_complaint):
             if len(route) > 1:
-                before = held.enter_context(self._shared_connection(route[:-1], deadline))
-                return _through_jump_host(before, settings, deadline), str
+                jump_host = resources.enter_context(self._shared_connection(route[:-1], deadline))
+                return _through_jump_host(jump_host, settings, deadline), _no_complaint
             if settings.proxy_command:
                 proxy = ProxyCommand(settings.proxy_command)
-                held.callback(proxy.close)
+                resources.callback(proxy.close)
                 return proxy.socket, proxy.complaint
-            return _tcp(settings, deadline), str
+            return _tcp(settings, deadline), _no_complaint
 
     @contextmanager
     def _shared_connection(self, route: _Route, deadline: float) -> Iterator[SshTransport]:
         """The shared connection to a jump host, for as long as the context lasts."""
         with self._lock:
-            shared = self._shared.setdefault(route, _Shared())
+            shared = self._shared.setdefault(route, _SharedConnection())
             shared.users += 1
         try:
             yield shared.connection(lambda: self._open(route, deadline)).transport
         finally:
             with self._lock:
                 shared.users -= 1
-                if last := not shared.users:
+                was_last_user = shared.users == 0
+                if was_last_user:
                     del self._shared[route]
-            if last:
+            if was_last_user:
                 shared.close()
 
 
 @dataclass
-class _Shared:
+class _SharedConnection:
     """A shared connection to a jump host, or its error, with the number of users."""
 
     users: int = 0
@@ -208,6 +210,11 @@ class _Shared:
             self._outcome.value.close()
 
 
+def _no_complaint() -> str:
+    """The error output of a connection without a program."""
+    return ""
+
+
 def _tcp(settings: SshSettings, deadline: float) -> socket.socket:
     """Open the TCP connection to the first hop."""
     seconds = min(settings.connect_timeout or CONNECT_SECONDS, deadline - time.monotonic())
@@ -216,20 +223,20 @@ def _tcp(settings: SshSettings, deadline: float) -> socket.socket:
     return sock
 
 
-def _through_jump_host(before: SshTransport, settings: SshSettings, deadline: float) -> paramiko.Channel:
+def _through_jump_host(jump_host: SshTransport, settings: SshSettings, deadline: float) -> paramiko.Channel:
     """Open the connection to the next hop, through the one before it."""
     seconds = settings.connect_timeout or CONNECT_SECONDS
-    way = before.open_tcp(settings.hostname, settings.port, min(deadline, time.monotonic() + seconds))
-    if isinstance(way, ConnectionFailure):
-        raise Unreachable(f"{settings.alias} cannot be reached through its jump host", way.detail, _hint(settings))
-    return way
+    channel = jump_host.open_tcp(settings.hostname, settings.port, min(deadline, time.monotonic() + seconds))
+    if isinstance(channel, ConnectionFailure):
+        raise Unreachable(f"{settings.alias} cannot be reached through its jump host", channel.detail, _hint(settings))
+    return channel
 
 
 def _handshake(transport: SshTransport, settings: SshSettings, deadline: float) -> None:
     """Do the SSH handshake, check the host key, and refuse Windows hosts."""
-    known = known_lines(settings) + command_lines(settings, None, deadline)
-    shown = transport.shake_hands(known, deadline)
-    check_host_key(settings, known + command_lines(settings, shown, deadline), shown)
+    known_hosts = known_lines(settings) + command_lines(settings, None, deadline)
+    host_key = transport.shake_hands(known_hosts, deadline)
+    check_host_key(settings, known_hosts + command_lines(settings, host_key, deadline), host_key)
     if "windows" in transport.remote_version.lower():
         why = "hsmctl needs a POSIX shell on client hosts"
         raise UsageError(

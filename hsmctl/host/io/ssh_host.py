@@ -22,7 +22,7 @@ from hsmctl.host.rules.probe import ConnectionFailure
 
 _CHUNK = 64 * 1024
 _OUTPUT_LIMIT = 16 * 1024 * 1024
-_GLANCE_SECONDS = 0.1
+_POLL_SECONDS = 0.1
 """How often standard error is read while there is no standard output."""
 
 
@@ -51,10 +51,12 @@ class SshHost:
     def open_stream(self, address: str, port: int, deadline: float) -> SshStream | ConnectionFailure:
         """Open a TCP connection through the host's sshd. If it cannot be opened, return the reason."""
         try:
-            way = self._connection.transport.open_tcp(address, port, deadline)
+            channel = self._connection.transport.open_tcp(address, port, deadline)
         except paramiko.SSHException as error:
             raise Unreachable(f"lost the connection to {self.name}", str(error), "try again") from error
-        return way if isinstance(way, ConnectionFailure) else SshStream(way)
+        if isinstance(channel, ConnectionFailure):
+            return channel
+        return SshStream(channel)
 
     def open_terminal(self, command: Sequence[str], deadline: float) -> SshTerminal:
         """Start a program in a terminal on the host. Its command line must be constant.
@@ -87,8 +89,9 @@ class SshHost:
         self._connection.close()
 
     def _unanswered(self, command: Sequence[str], why: str, deadline: float) -> Unreachable:
-        late = time.monotonic() >= deadline
-        return Unreachable(f"no answer from {command[0]} on {self.name}", "timed out" if late else why, "try again")
+        if time.monotonic() >= deadline:
+            why = "timed out"
+        return Unreachable(f"no answer from {command[0]} on {self.name}", why, "try again")
 
 
 class SshStream:
@@ -105,10 +108,10 @@ class SshStream:
 
     def receive(self, deadline: float) -> bytes | None:
         """Receive data; empty at the end of the connection, None at the deadline."""
-        left = deadline - time.monotonic()
-        if left <= 0:  # even if more data arrives
+        seconds_left = deadline - time.monotonic()
+        if seconds_left <= 0:  # even if more data arrives
             return None
-        self._channel.settimeout(left)
+        self._channel.settimeout(seconds_left)
         try:
             return self._channel.recv(_CHUNK)
         except TimeoutError:
@@ -127,10 +130,10 @@ class SshProcess(SshStream):
 
     def complaint(self) -> str:
         """The last line on standard error so far."""
-        said = b""
+        stderr = b""
         while self._channel.recv_stderr_ready():
-            said += self._channel.recv_stderr(_CHUNK)
-        return said.decode(errors="backslashreplace").strip().rpartition("\n")[2]
+            stderr += self._channel.recv_stderr(_CHUNK)
+        return stderr.decode(errors="backslashreplace").strip().rpartition("\n")[2]
 
 
 def _run(channel: paramiko.Channel, command: str, stdin: bytes, deadline: float) -> CommandResult:
@@ -149,13 +152,15 @@ def _output(channel: paramiko.Channel) -> tuple[bytes, bytes]:
 
     Both are read in turns, because they share one flow-control window: unread data of one blocks the other.
     """
-    stdout, stderr = bytearray(), bytearray()
-    channel.settimeout(_GLANCE_SECONDS)
-    more = True
-    while more:
+    stdout = bytearray()
+    stderr = bytearray()
+    channel.settimeout(_POLL_SECONDS)
+    at_end = False
+    while not at_end:
         with suppress(TimeoutError):
-            more = bool(part := channel.recv(_CHUNK))
+            part = channel.recv(_CHUNK)
             stdout += part
+            at_end = not part
         while channel.recv_stderr_ready():
             stderr += channel.recv_stderr(_CHUNK)
         if len(stdout) + len(stderr) > _OUTPUT_LIMIT:

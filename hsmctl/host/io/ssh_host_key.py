@@ -72,7 +72,9 @@ def known_name(settings: SshSettings) -> str:
     if settings.host_key_alias:
         return settings.host_key_alias.lower()
     name = settings.hostname.lower()
-    return name if settings.port == SSH_PORT else f"[{name}]:{settings.port}"
+    if settings.port == SSH_PORT:
+        return name
+    return f"[{name}]:{settings.port}"
 
 
 def known_lines(settings: SshSettings) -> tuple[KnownHost, ...]:
@@ -82,10 +84,10 @@ def known_lines(settings: SshSettings) -> tuple[KnownHost, ...]:
         Denied: a file exists and cannot be read.
     """
     files = (*settings.known_hosts, settings.own_known_hosts)
-    return tuple(line for file in files if file for line in _matching(settings, _text(file), file))
+    return tuple(line for file in files if file for line in _matching(settings, _read_or_empty(file), file))
 
 
-def command_lines(settings: SshSettings, shown: HostKey | None, deadline: float) -> tuple[KnownHost, ...]:
+def command_lines(settings: SshSettings, host_key: HostKey | None, deadline: float) -> tuple[KnownHost, ...]:
     """The lines that KnownHostsCommand prints, before the host has sent a key and for that key (ssh_config(5)).
 
     Raises:
@@ -95,30 +97,26 @@ def command_lines(settings: SshSettings, shown: HostKey | None, deadline: float)
     """
     if not settings.known_hosts_command:
         return ()
-    command = _command(settings, shown)
+    command = _command(settings, host_key)
     what = f"KnownHostsCommand of {settings.alias}"
     try:
-        run = run_limited(command, _left(deadline))
+        run = run_limited(command, _time_left(deadline))
     except subprocess.TimeoutExpired as error:
         raise Unreachable(what, "it timed out", shlex.join(command)) from error
     except OSError as error:
         raise UsageError(what, f"{command[0]}: {error.strerror}", f"ssh -G {shell_word(settings.alias)}") from error
     if run.returncode:
-        said = run.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise Denied(what, f"it failed with status {run.returncode}{said and f': {said}'}", shlex.join(command))
+        why = f"it failed with status {run.returncode}"
+        last_message = run.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        if last_message:
+            why += f": {last_message}"
+        raise Denied(what, why, shlex.join(command))
     return tuple(_matching(settings, run.stdout.decode(errors="replace"), None))
 
 
-def _command(settings: SshSettings, shown: HostKey | None) -> list[str]:
+def _command(settings: SshSettings, host_key: HostKey | None) -> list[str]:
     """The words of KnownHostsCommand, with its own tokens."""
-    tokens = {
-        **settings.tokens,
-        "H": known_name(settings) if shown else settings.hostname.lower(),
-        "I": "HOSTNAME" if shown else "ORDER",
-        "t": shown.key_type if shown else "NONE",
-        "K": base64.b64encode(shown.blob).decode() if shown else "NONE",
-        "f": shown.fingerprint if shown else "NONE",
-    }
+    tokens = {**settings.tokens, **_key_tokens(settings, host_key)}
     try:
         program, *words = shlex.split(settings.known_hosts_command)
     except ValueError as error:
@@ -130,11 +128,24 @@ def _command(settings: SshSettings, shown: HostKey | None) -> list[str]:
     return [program, *(expanded(word, tokens) for word in words)]
 
 
-def _left(deadline: float) -> float:
+def _key_tokens(settings: SshSettings, host_key: HostKey | None) -> dict[str, str]:
+    """The %-tokens that only KnownHostsCommand has (ssh_config(5), TOKENS)."""
+    if host_key is None:
+        return {"H": settings.hostname.lower(), "I": "ORDER", "t": "NONE", "K": "NONE", "f": "NONE"}
+    return {
+        "H": known_name(settings),
+        "I": "HOSTNAME",
+        "t": host_key.key_type,
+        "K": base64.b64encode(host_key.blob).decode(),
+        "f": host_key.fingerprint,
+    }
+
+
+def _time_left(deadline: float) -> float:
     return max(0.0, deadline - time.monotonic())
 
 
-def _text(file: Path) -> str:
+def _read_or_empty(file: Path) -> str:
     try:
         return read_bytes(file, LARGEST_DOCUMENT).decode(errors="replace")
     except FileNotFoundError:
@@ -149,17 +160,20 @@ def _matching(settings: SshSettings, text: str, file: Path | None) -> Iterator[K
     A host on another port may also be known by its name alone (ssh(1) looks that up second).
     """
     name = known_name(settings)
-    bare = "" if settings.host_key_alias else settings.hostname.lower()
+    name_without_port = "" if settings.host_key_alias else settings.hostname.lower()
     for number, line in enumerate(text.splitlines(), 1):
         words = line.split()  # OpenSSH accepts any number of spaces between fields
-        marker = words.pop(0) if words and words[0] in (AUTHORITY, REVOKED) else ""
+        marker = ""
+        if words and words[0] in (AUTHORITY, REVOKED):
+            marker = words.pop(0)
         if len(words) < 3 or words[0][0] in "#@":
             continue
-        exact = _matches(words[0], name)
-        if not exact and not (bare and _matches(words[0], bare)):
+        hosts, key_type, encoded_key = words[:3]
+        exact = _matches(hosts, name)
+        if not exact and not (name_without_port and _matches(hosts, name_without_port)):
             continue
         try:
-            key = HostKey(words[1], base64.b64decode(words[2], validate=True))
+            key = HostKey(key_type, base64.b64decode(encoded_key, validate=True))
         except ValueError:
             continue
         yield KnownHost(file, number, marker, key, exact)
@@ -168,12 +182,12 @@ def _matching(settings: SshSettings, text: str, file: Path | None) -> Iterator[K
 def _matches(field: str, name: str) -> bool:
     """Whether the first field of a line matches the name: by its hash, or by a pattern that is not excluded."""
     if field.startswith("|1|"):
-        return _hashed(field, name)
+        return _matches_hash(field, name)
     fitting = [pattern for pattern in field.lower().split(",") if _fits(pattern.removeprefix("!"), name)]
     return bool(fitting) and not any(pattern.startswith("!") for pattern in fitting)
 
 
-def _hashed(field: str, name: str) -> bool:
+def _matches_hash(field: str, name: str) -> bool:
     """Match `|1|salt|HMAC-SHA1 of the name`, as HashKnownHosts writes it."""
     try:
         salt, digest = (base64.b64decode(part, validate=True) for part in field.split("|")[2:])
@@ -187,64 +201,73 @@ def _fits(pattern: str, name: str) -> bool:
     return fnmatchcase(name, pattern.replace("[", "[[]"))
 
 
-def check_host_key(settings: SshSettings, known: Sequence[KnownHost], shown: HostKey) -> None:
+def check_host_key(settings: SshSettings, known_hosts: Sequence[KnownHost], host_key: HostKey) -> None:
     """Check the key that a host has sent. As for ssh(1), a certificate that proves nothing leaves the plain key.
 
     Raises:
         Denied: the key is revoked, unknown, or differs from the known one.
     """
-    certificate = parsed(shown.certificate) if shown.certificate else None
+    certificate = parsed(host_key.certificate) if host_key.certificate else None
     signer = authority(certificate) if certificate else b""
-    what, said = f"the host key of {settings.alias} is not trusted", f"it sent {shown.key_type} {shown.fingerprint}"
-    _check_revoked(what, said, known, (shown.blob, signer))
+    what = f"the host key of {settings.alias} is not trusted"
+    sent_key = f"it sent {host_key.key_type} {host_key.fingerprint}"
+    _check_revoked(what, sent_key, known_hosts, (host_key.blob, signer))
     problem = ""
-    if certificate and any(line.key.blob == signer for line in known if line.marker == AUTHORITY):
-        problem = host_problem(certificate, shown.certificate, settings.host_key_alias or settings.hostname)
+    if certificate and any(line.key.blob == signer for line in known_hosts if line.marker == AUTHORITY):
+        problem = host_problem(certificate, host_key.certificate, settings.host_key_alias or settings.hostname)
         if not problem:
             return
-    plain = [line for line in known if not line.marker]
-    if any(line.exact and line.key.blob == shown.blob for line in plain):
+    plain_keys = [line for line in known_hosts if not line.marker]
+    if any(line.exact and line.key.blob == host_key.blob for line in plain_keys):
         return
-    _check_changed(settings, what, said, plain, shown)
-    if any(line.key.blob == shown.blob for line in plain):
+    _check_changed(settings, what, sent_key, plain_keys, host_key)
+    if any(line.key.blob == host_key.blob for line in plain_keys):
         return
-    why = f"and its certificate {problem}" if problem else _unknown(settings, known, certified=certificate is not None)
-    fix = f"compare the fingerprint with the host's own, then add it: {_adding(settings, shown)}"
-    raise Denied(what, f"{said}, {why}", fix)
+    if problem:
+        why = f"and its certificate {problem}"
+    else:
+        why = _why_unknown(settings, known_hosts, certified=certificate is not None)
+    fix = f"compare the fingerprint with the host's own, then add it: {_add_command(settings, host_key)}"
+    raise Denied(what, f"{sent_key}, {why}", fix)
 
 
-def _check_revoked(what: str, said: str, known: Sequence[KnownHost], blobs: Sequence[bytes]) -> None:
+def _check_revoked(what: str, sent_key: str, known_hosts: Sequence[KnownHost], blobs: Sequence[bytes]) -> None:
     """Refuse a key that is revoked, or whose certificate is signed by a revoked authority."""
-    for line in known:
+    for line in known_hosts:
         if line.marker == REVOKED and line.key.blob in blobs:
             which = "which is" if line.key.blob == blobs[0] else "whose certificate authority is"
-            why = f"{said}, {which} revoked in {line.place}"
+            why = f"{sent_key}, {which} revoked in {line.place}"
             raise Denied(what, why, "do not connect; ask the owner of that file why the key is revoked")
 
 
-def _check_changed(settings: SshSettings, what: str, said: str, plain: Sequence[KnownHost], shown: HostKey) -> None:
+def _check_changed(
+    settings: SshSettings, what: str, sent_key: str, plain_keys: Sequence[KnownHost], host_key: HostKey
+) -> None:
     """Refuse a key if another one of its type is known for exactly this host and port."""
-    line = next((line for line in plain if line.exact and line.key.key_type == shown.key_type), None)
+    line = next((line for line in plain_keys if line.exact and line.key.key_type == host_key.key_type), None)
     if line is None:
         return
-    why = f"{said}, but {line.place} has {line.key.fingerprint}: the host key has changed"
-    forget = f"ssh-keygen -R {shlex.quote(known_name(settings))} -f {shlex.quote(str(line.file))}"
-    fix = f"remove the old key: {forget}" if line.file else "correct what KnownHostsCommand prints"
+    why = f"{sent_key}, but {line.place} has {line.key.fingerprint}: the host key has changed"
+    remove_command = f"ssh-keygen -R {shlex.quote(known_name(settings))} -f {shlex.quote(str(line.file))}"
+    fix = f"remove the old key: {remove_command}" if line.file else "correct what KnownHostsCommand prints"
     raise Denied(what, why, f"find out why it changed, then {fix}")
 
 
-def _unknown(settings: SshSettings, known: Sequence[KnownHost], *, certified: bool) -> str:
+def _why_unknown(settings: SshSettings, known_hosts: Sequence[KnownHost], *, certified: bool) -> str:
     """Why the known lines of a host do not match."""
-    if any(line.marker == AUTHORITY for line in known):
-        return f"and {'another authority signed its certificate' if certified else 'it has no certificate'}"
-    if types := ", ".join(line.key.key_type for line in known if not line.marker and line.exact):
+    if any(line.marker == AUTHORITY for line in known_hosts):
+        if certified:
+            return "and another authority signed its certificate"
+        return "and it has no certificate"
+    types = ", ".join(line.key.key_type for line in known_hosts if not line.marker and line.exact)
+    if types:
         return f"and only its {types} key is known"
     if not settings.known_hosts and not settings.known_hosts_command:
         return "and this SSH configuration has no known_hosts file"
     return "and no key of this host is known"
 
 
-def _adding(settings: SshSettings, shown: HostKey) -> str:
+def _add_command(settings: SshSettings, host_key: HostKey) -> str:
     """The command that adds a key to known_hosts."""
     file = settings.new_host_keys or next(iter(settings.known_hosts), Path("~/.ssh/known_hosts"))
-    return f"echo {shlex.quote(f'{known_name(settings)} {shown}')} >> {shlex.quote(str(file))}"
+    return f"echo {shlex.quote(f'{known_name(settings)} {host_key}')} >> {shlex.quote(str(file))}"

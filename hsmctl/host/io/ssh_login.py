@@ -93,16 +93,16 @@ def log_in(transport: SshTransport, settings: SshSettings, deadline: float) -> N
         Denied: the server accepted no key.
         Unreachable: the server did not answer in time.
     """
-    limit = min(deadline, time.monotonic() + AUTH_SECONDS)
+    login_deadline = min(deadline, time.monotonic() + AUTH_SECONDS)
     offers = _Offers(settings)
-    with closing(UserAgent(settings.identity_agent, limit)) as agent:
+    with closing(UserAgent(settings.identity_agent, login_deadline)) as agent:
         for number, key in enumerate(offers.in_order(agent)):
             if number == ATTEMPTS:
                 offers.left_out.append(
                     f"only {ATTEMPTS} keys are tried: select one with IdentitiesOnly and IdentityFile"
                 )
                 break
-            if _accepted(transport, settings, key, limit):
+            if _accepted(transport, settings, key, login_deadline):
                 return
             offers.refused += 1
     raise offers.denial()
@@ -117,7 +117,7 @@ def _accepted(transport: SshTransport, settings: SshSettings, key: paramiko.PKey
     """
     transport.auth_timeout = max(0.0, deadline - time.monotonic())
     try:
-        wanted = transport.auth_publickey(settings.user, key)
+        further_methods = transport.auth_publickey(settings.user, key)
     except paramiko.BadAuthenticationType as error:
         why = (
             f"it accepts {', '.join(error.allowed_types) or 'no login'}, but hsmctl supports only public key "
@@ -128,8 +128,8 @@ def _accepted(transport: SshTransport, settings: SshSettings, key: paramiko.PKey
         if time.monotonic() >= deadline:
             raise Unreachable(f"no answer from {settings.alias}", "the login timed out", "try again") from error
         return False
-    if wanted:
-        why = f"it requires {', '.join(wanted)} in addition to the key"
+    if further_methods:
+        why = f"it requires {', '.join(further_methods)} in addition to the key"
         raise Denied(f"{settings.alias} refused {settings.user}", why, "use a user who can log in with a key only")
     return True
 
@@ -149,39 +149,47 @@ class _Offers:
         OpenSSH offers the agent's other keys before the files. hsmctl limits the attempts, so it tries the files first.
         A certificate comes before its plain key.
         """
-        held = agent.held()
-        used: set[bytes] = set()
+        agent_keys = agent.held()
+        configured_keys: set[bytes] = set()
         for file in self.settings.identity_files:
-            public = plain_key(_public_blob(Path(f"{file}.pub")) or _public_blob(file))
-            mine = [key for key in held if key.plain == public] if public else []
-            used |= {public}
-            yield from self._from_agent(mine, file) if mine else self._from_file(file, {key.plain for key in held})
-        others = [key for key in held if key.plain not in used]
-        certified = {plain_key(each) for each in self._certificates()}
+            public_key = plain_key(_public_blob(Path(f"{file}.pub")) or _public_blob(file))
+            configured_keys.add(public_key)
+            matching_keys = [key for key in agent_keys if public_key and key.plain == public_key]
+            if matching_keys:
+                yield from self._from_agent(matching_keys, file)
+            else:
+                yield from self._from_file(file, {key.plain for key in agent_keys})
+        others = [key for key in agent_keys if key.plain not in configured_keys]
+        certified_keys = {plain_key(certificate) for certificate in self._certificates()}
         if self.settings.identities_only:
-            others = [key for key in others if key.plain in certified]
+            others = [key for key in others if key.plain in certified_keys]
         yield from self._from_agent(others)
 
     def denial(self) -> Denied:
         """The error if no key was accepted."""
-        count = f"{self.refused} keys were" if self.refused != 1 else "one key was"
-        why = "; ".join([f"{count} refused" if self.refused else "there is no usable key", *self.left_out])
+        if self.refused == 0:
+            summary = "there is no usable key"
+        elif self.refused == 1:
+            summary = "one key was refused"
+        else:
+            summary = f"{self.refused} keys were refused"
+        why = "; ".join([summary, *self.left_out])
         return Denied(
             f"{self.settings.alias} refused {self.settings.user}", why, f"ssh {shell_word(self.settings.alias)}"
         )
 
     def _from_agent(self, keys: Sequence[HeldKey], file: Path | None = None) -> Iterator[paramiko.PKey]:
         """Keys of the agent, each with its certificates first."""
-        offered = {key.blob for key in keys}
+        agent_blobs = {key.blob for key in keys}
         for key in keys:
             if key.is_certificate:
                 self._note_expired(key.blob)
             else:
-                certificates = [each for each in self._certificates(file) if plain_key(each) == key.plain]
-                yield from (key.certified(each) for each in certificates if each not in offered)
+                certificates = [blob for blob in self._certificates(file) if plain_key(blob) == key.plain]
+                yield from (key.certified(blob) for blob in certificates if blob not in agent_blobs)
             yield key
 
-    def _from_file(self, file: Path, held: Container[bytes]) -> Iterator[paramiko.PKey]:
+    def _from_file(self, file: Path, agent_keys: Container[bytes]) -> Iterator[paramiko.PKey]:
         """The private key in a file, with its certificates first; nothing if it cannot be used."""
         try:
             mode = stat.S_IMODE(file.stat().st_mode)
@@ -189,26 +197,27 @@ class _Offers:
             return
         if _public_blob(file):
             self.left_out.append(f"{file} is a public key and the agent does not have the private one")
-        elif mode & 0o077:  # OpenSSH does not use such a key either
+            return
+        if mode & 0o077:  # OpenSSH does not use such a key either
             self.left_out.append(f"other users can read {file}: chmod 600 {shell_word(file)}")
-        elif (key := self._loaded(file)) and key.asbytes() not in held:
-            key.public_blob = None
-            for certificate in self._certificates(file):
-                if plain_key(certificate) == key.asbytes():
-                    certified = copy.copy(key)
-                    certified.public_blob = PublicBlob(type_of(certificate), certificate)
-                    self._note_expired(certificate)
-                    yield certified
-            yield key
+            return
+        key = self._private_key(file)
+        if key is None or key.asbytes() in agent_keys:
+            return
+        key.public_blob = None
+        for certificate in self._certificates(file):
+            if plain_key(certificate) == key.asbytes():
+                certified_key = copy.copy(key)
+                certified_key.public_blob = PublicBlob(type_of(certificate), certificate)
+                self._note_expired(certificate)
+                yield certified_key
+        yield key
 
-    def _loaded(self, file: Path) -> paramiko.PKey | None:
+    def _private_key(self, file: Path) -> paramiko.PKey | None:
         """The private key in a file."""
         try:
             return paramiko.PKey.from_path(file)
-        except (
-            TypeError,
-            paramiko.PasswordRequiredException,
-        ):  # `cryptography` raises TypeError if the key is encrypted
+        except (TypeError, paramiko.PasswordRequiredException):  # `cryptography` raises TypeError for an encrypted key
             self.left_out.append(f"{file} is encrypted and not in the agent: ssh-add {shell_word(file)}")
         except (ValueError, OSError, UnsupportedAlgorithm, UnknownKeyType, paramiko.SSHException) as error:
             self.left_out.append(f"{file} is not usable: {error}")
@@ -216,13 +225,18 @@ class _Offers:
 
     def _certificates(self, file: Path | None = None) -> list[bytes]:
         """The certificates in CertificateFile, and the one beside an identity file."""
-        files = [*self.settings.certificate_files, *([Path(f"{file}-cert.pub")] if file else [])]
+        files = list(self.settings.certificate_files)
+        if file:
+            files.append(Path(f"{file}-cert.pub"))
         return [blob for blob in dict.fromkeys(map(_public_blob, files)) if type_of(blob).endswith(SUFFIX)]
 
     def _note_expired(self, blob: bytes) -> None:
         """Name a certificate that is not valid now, because the server only says no."""
         certificate = parsed(blob)
-        if certificate and (why := expired(certificate)):
+        if certificate is None:
+            return
+        why = expired(certificate)
+        if why:
             self.left_out.append(f"the certificate {certificate.key_id.decode(errors='replace')} {why}")
 
 
@@ -230,6 +244,8 @@ def _public_blob(file: Path) -> bytes:
     """The public key in a file; empty if there is none. IdentityFile can name a private or a public key."""
     try:
         words = file.read_text(errors="replace").split(maxsplit=2)
-        return base64.b64decode(words[1], validate=True) if words[0].startswith(("ssh-", "ecdsa-", "sk-")) else b""
+        if words[0].startswith(("ssh-", "ecdsa-", "sk-")):
+            return base64.b64decode(words[1], validate=True)
     except (OSError, IndexError, binascii.Error):
         return b""
+    return b""

@@ -43,7 +43,7 @@ class SshTransport(paramiko.Transport):
     def __init__(self, sock: socket.socket | paramiko.Channel) -> None:
         super().__init__(sock, disabled_algorithms=_WEAK)
         self._algorithms: tuple[str, ...] = ()
-        self._mine = threading.local()
+        self._this_thread = threading.local()
         self._reasons: dict[int, tuple[int, str]] = {}
 
     @property
@@ -51,22 +51,22 @@ class SshTransport(paramiko.Transport):
         """The host key algorithms to offer, best first. Overrides paramiko's property, which prefers plain keys."""
         return self._algorithms or tuple(super().preferred_keys)
 
-    def shake_hands(self, known: Sequence[KnownHost], deadline: float) -> HostKey:
+    def shake_hands(self, known_hosts: Sequence[KnownHost], deadline: float) -> HostKey:
         """Do the SSH handshake and return the server's host key.
 
         Raises:
             paramiko.SSHException: there is no common SSH version or algorithm, or no answer before the deadline.
         """
-        self.banner_timeout = min(BANNER_SECONDS, _left(deadline))
+        self.banner_timeout = min(BANNER_SECONDS, _time_left(deadline))
         self.handshake_timeout = self.banner_timeout
-        self._algorithms = tuple(_best_first(super().preferred_keys, known))
-        self.start_client(timeout=_left(deadline))
+        self._algorithms = tuple(_best_first(super().preferred_keys, known_hosts))
+        self.start_client(timeout=_time_left(deadline))
         if not self.initial_kex_done:  # start_client returns without an error at its time-out
             raise paramiko.SSHException("the SSH handshake timed out")
         key = self.get_remote_server_key()
-        sent = key.public_blob.key_blob if key.public_blob else b""
-        blob = plain_key(sent) or key.asbytes()
-        return HostKey(type_of(blob), blob, sent)
+        certificate = key.public_blob.key_blob if key.public_blob else b""
+        blob = plain_key(certificate) or key.asbytes()
+        return HostKey(type_of(blob), blob, certificate)
 
     def settle(self) -> float:
         """Turn on keep-alives, and return the shortest of three round-trip times in seconds."""
@@ -79,12 +79,13 @@ class SshTransport(paramiko.Transport):
         Raises:
             paramiko.SSHException: the SSH connection itself is lost.
         """
-        self._mine.number = None
+        self._this_thread.number = None
         try:
             # Without a time-out paramiko waits an hour. A channel that sshd opens after it is ignored.
-            return self.open_channel("direct-tcpip", (host, port), ("127.0.0.1", 0), timeout=_left(deadline))
+            return self.open_channel("direct-tcpip", (host, port), ("127.0.0.1", 0), timeout=_time_left(deadline))
         except paramiko.SSHException as error:  # the error may belong to another thread
-            if (reason := self._reasons.pop(self._mine.number, None)) is not None:
+            reason = self._reasons.pop(self._this_thread.number, None)
+            if reason is not None:
                 return _meaning(*reason)
             if not self.is_active():
                 raise paramiko.SSHException("the SSH connection ended") from error
@@ -102,12 +103,14 @@ class SshTransport(paramiko.Transport):
     def _next_channel(self) -> int:
         """Remember the number of the channel that this thread opens. Overrides paramiko's method."""
         number: int = super()._next_channel()  # type: ignore[misc] # private, so not in the stubs
-        self._mine.number = number
+        self._this_thread.number = number
         return number
 
     def _parse_channel_open_failure(self, message: paramiko.Message) -> None:
         """Store the server's error code and message by channel. Overrides paramiko's method."""
-        number, code, sentence = message.get_int(), message.get_int(), message.get_text()
+        number = message.get_int()
+        code = message.get_int()
+        sentence = message.get_text()
         self._reasons[number] = code, sentence
         message.rewind()
         super()._parse_channel_open_failure(message)  # type: ignore[misc]
@@ -130,29 +133,36 @@ def _meaning(code: int, sentence: str) -> ConnectionFailure:
     return closed(sentence)
 
 
-def _best_first(algorithms: Sequence[str], known: Sequence[KnownHost]) -> Sequence[str]:
+def _best_first(algorithms: Sequence[str], known_hosts: Sequence[KnownHost]) -> Sequence[str]:
     """The algorithms in the order to offer. A server sends the key type that the client prefers.
 
     So the types of known keys come first; if an authority is known, certificates come before plain keys.
     """
-    certified = any(line.marker == AUTHORITY for line in known)
-    types = {line.key.key_type for line in known if not line.marker}
-    return sorted(algorithms, key=lambda name: (name.endswith(SUFFIX) != certified, _key_type(name) not in types))
+    knows_authority = any(line.marker == AUTHORITY for line in known_hosts)
+    known_types = {line.key.key_type for line in known_hosts if not line.marker}
+
+    def rank(algorithm: str) -> tuple[bool, bool]:
+        is_certificate = algorithm.endswith(SUFFIX)
+        return is_certificate != knows_authority, _key_type(algorithm) not in known_types
+
+    return sorted(algorithms, key=rank)
 
 
 def _key_type(algorithm: str) -> str:
     """The type of the plain key for a signature algorithm (RFC 8332)."""
-    return "ssh-rsa" if algorithm.startswith("rsa-sha2-") else algorithm.removesuffix(SUFFIX)
+    if algorithm.startswith("rsa-sha2-"):
+        return "ssh-rsa"
+    return algorithm.removesuffix(SUFFIX)
 
 
-def _left(deadline: float) -> float:
+def _time_left(deadline: float) -> float:
     return max(0.0, deadline - time.monotonic())
 
 
 @contextmanager
 def closing_at(deadline: float, closable: paramiko.Transport | paramiko.Channel) -> Iterator[None]:
     """Close it at the deadline. This ends calls of paramiko that have no time-out."""
-    timer = threading.Timer(_left(deadline), closable.close)
+    timer = threading.Timer(_time_left(deadline), closable.close)
     timer.start()
     try:
         yield

@@ -27,7 +27,7 @@ ROWS = 50
 KIND = "dumb"
 _CHUNK = 64 * 1024
 _END_SECONDS = 2.0
-_LOOK_SECONDS = 0.1
+_POLL_SECONDS = 0.1
 """How often a program without output is checked for its end."""
 
 
@@ -77,7 +77,8 @@ class LocalTerminal:
         """Receive output; empty if the program has ended."""
         while time.monotonic() < deadline:
             ended = self._process.poll() is not None  # checked before the read, so that the last output is not lost
-            ready, _, _ = select.select([self._master], [], [], 0.0 if ended else _LOOK_SECONDS)
+            wait_seconds = 0.0 if ended else _POLL_SECONDS
+            ready, _, _ = select.select([self._master], [], [], wait_seconds)
             if ready:
                 return os.read(self._master, _CHUNK)
             if ended:

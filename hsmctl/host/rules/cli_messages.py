@@ -339,8 +339,10 @@ def known(text: str) -> tuple[KnownMessage, ...]:
 
 def as_error(what: str, text: str) -> HsmctlError:
     """A message of cloudhsm-cli as an error. An unknown message becomes a DeviceError with the original text."""
-    said = printable(" ".join(text.split()))[:_LONGEST]
-    if found := known(text):
-        return found[0].error(what, f"{said}: {found[0].means}", found[0].next)
+    message = printable(" ".join(text.split()))[:_LONGEST]
+    entries = known(text)
+    if entries:
+        entry = entries[0]
+        return entry.error(what, f"{message}: {entry.means}", entry.next)
     kind = next((error for part, error in _ERRORS.items() if part in text), DeviceError)
-    return kind(what, said or "it failed without an error message", _LOG)
+    return kind(what, message or "it failed without an error message", _LOG)

@@ -67,9 +67,12 @@ class ClientConfiguration:
 
     def of(self, cluster_id: str) -> ConfiguredCluster | None:
         """The entry with this cluster id, or the only entry if it has no id."""
-        named = next((each for each in self.clusters if each.cluster_id == cluster_id), None)
-        alone = self.clusters[0] if len(self.clusters) == 1 and not self.clusters[0].cluster_id else None
-        return named or alone
+        for entry in self.clusters:
+            if entry.cluster_id == cluster_id:
+                return entry
+        if len(self.clusters) == 1 and not self.clusters[0].cluster_id:
+            return self.clusters[0]
+        return None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,51 +138,52 @@ def expected_addresses(hsms: Sequence[Hsm], configured: Sequence[str]) -> tuple[
 
 def check_client(state: ClientState, expected: ExpectedClient, now: datetime) -> tuple[ClientFinding, ...]:
     """Check a host."""
-    checks = [("host", _clock(abs(state.time - now)))]
-    checks += [(each.name, found) for each in state.components for found in _component(state, each, expected, now)]
-    return tuple(
-        ClientFinding(
-            host=state.host,
-            component=name,
-            what=what,
-            level=level,
-            says=says,
-            fix="" if level is FindingLevel.OK else fix,
-        )
-        for name, (what, level, says, fix) in checks
-    )
+    findings = [_finding(state.host, "host", _check_clock(abs(state.time - now)))]
+    for component in state.components:
+        checks = _check_component(state, component, expected, now)
+        findings += [_finding(state.host, component.name, check) for check in checks]
+    return tuple(findings)
 
 
-def _component(state: ClientState, component: Component, expected: ExpectedClient, now: datetime) -> Iterator[_Result]:
+def _finding(host: str, component: str, check: _Check) -> ClientFinding:
+    what, level, says, fix = check
+    if level is FindingLevel.OK:
+        fix = ""
+    return ClientFinding(host=host, component=component, what=what, level=level, says=says, fix=fix)
+
+
+def _check_component(
+    state: ClientState, component: Component, expected: ExpectedClient, now: datetime
+) -> Iterator[_Check]:
     """Check the release of a component and its configuration."""
     if component.version:
         yield "version", *judge_release(component.version, expected.hsm_type), "update the CloudHSM client on that host"
     configure = f"hsmctl client configure {shell_word(state.host)}"
     if not component.own_tool:
         configure = f"no configure tool manages {component.path}; edit it by hand"
-    entry = component.configuration.of(expected.cluster_id) if component.configuration else None
-    if component.configuration is None or entry is None:
-        what = "cluster" if component.configuration else "configuration"
-        says = f"{expected.cluster_id} is not configured" if component.configuration else component.problem
-        yield what, FindingLevel.BAD, says, configure
+    if component.configuration is None:
+        yield "configuration", FindingLevel.BAD, component.problem, configure
+        return
+    entry = component.configuration.of(expected.cluster_id)
+    if entry is None:
+        yield "cluster", FindingLevel.BAD, f"{expected.cluster_id} is not configured", configure
         return
     retry = component.configuration.retry_mode or "standard"
-    yield (
-        "addresses",
-        *_addresses(entry, expected_addresses(expected.hsms, entry.addresses), expected.foreign),
-        configure,
-    )
-    yield "CA", *_ca(entry, now, expected.trusted), f"hsmctl client install-ca {shell_word(state.host)}"
+    addresses = expected_addresses(expected.hsms, entry.addresses)
+    yield "addresses", *_check_addresses(entry, addresses, expected.foreign), configure
+    yield "CA", *_check_ca(entry, now, expected.trusted), f"hsmctl client install-ca {shell_word(state.host)}"
     yield _availability_check(entry)
     yield "retry mode", _warn_unless(retry == "standard"), retry, "--default-retry-mode standard"
-    yield _file_mode(component)
-    if missing := [path for path in (entry.client_certificate, entry.client_key) if path in state.missing]:
-        fix = f"put the files there, or set other paths: {configure} --client-cert PATH --client-key PATH"
-        says = f"no such file: {', '.join(missing)}"
-        yield "client certificate", FindingLevel.BAD, says, fix if component.own_tool else configure
+    yield _check_file_mode(component)
+    missing_files = [path for path in (entry.client_certificate, entry.client_key) if path in state.missing]
+    if missing_files:
+        fix = configure
+        if component.own_tool:
+            fix = f"put the files there, or set other paths: {configure} --client-cert PATH --client-key PATH"
+        yield "client certificate", FindingLevel.BAD, f"no such file: {', '.join(missing_files)}", fix
 
 
-_Result = tuple[str, FindingLevel, str, str]
+_Check = tuple[str, FindingLevel, str, str]
 """What was checked, the level, the text, and the fix if it is not OK."""
 
 
@@ -187,48 +191,55 @@ def _warn_unless(good: bool) -> FindingLevel:  # noqa: FBT001 - the only argumen
     return FindingLevel.OK if good else FindingLevel.WARN
 
 
-def _clock(skew: timedelta) -> _Result:
+def _check_clock(skew: timedelta) -> _Check:
     fix = "synchronize the clock: TLS and MFA depend on it"
     return "clock", _warn_unless(skew <= MOST_SKEW), f"{skew.total_seconds():.0f} s off", fix
 
 
-def _availability_check(entry: ConfiguredCluster) -> _Result:
+def _availability_check(entry: ConfiguredCluster) -> _Check:
     says = "on" if entry.availability_check else "disabled, so a new key may exist on only one HSM"
     fix = "enable it, unless it was disabled on purpose"
     return "availability check", _warn_unless(entry.availability_check), says, fix
 
 
-def _file_mode(component: Component) -> _Result:
+def _check_file_mode(component: Component) -> _Check:
     level = FindingLevel.BAD if component.mode & 0o022 else FindingLevel.OK
     return "mode", level, f"{component.mode:04o}", f"writable by other users: chmod go-w {shell_word(component.path)}"
 
 
-def _addresses(
+def _check_addresses(
     entry: ConfiguredCluster, addresses: Sequence[str], foreign: Mapping[str, str]
 ) -> tuple[FindingLevel, str]:
     """Compare the configured addresses with those of the cluster's HSMs."""
-    have, want = set(entry.addresses), set(addresses)
-    if UNCONFIGURED in have or not have:
+    configured = set(entry.addresses)
+    expected = set(addresses)
+    if UNCONFIGURED in configured or not configured:
         return FindingLevel.BAD, "never configured"
-    if others := sorted({foreign[address] for address in have if address in foreign}):
-        return FindingLevel.BAD, f"has addresses of {', '.join(others)}"
-    gone, lacking = sorted(have - want), sorted(want - have)
-    if not have & want:
-        return FindingLevel.BAD, f"none of the configured addresses is an HSM of the cluster: {', '.join(gone)}"
-    if gone or lacking:
-        said = [
-            f"not in the cluster: {', '.join(gone)}" if gone else "",
-            f"missing: {', '.join(lacking)}" if lacking else "",
-        ]
-        return FindingLevel.WARN, "; ".join(filter(None, said))
-    return FindingLevel.OK, f"all {len(want)}"
+    other_clusters = sorted({foreign[address] for address in configured if address in foreign})
+    if other_clusters:
+        return FindingLevel.BAD, f"has addresses of {', '.join(other_clusters)}"
+    outdated = ", ".join(sorted(configured - expected))
+    if configured.isdisjoint(expected):
+        return FindingLevel.BAD, f"none of the configured addresses is an HSM of the cluster: {outdated}"
+    differences = []
+    if configured - expected:
+        differences.append(f"not in the cluster: {outdated}")
+    if expected - configured:
+        differences.append(f"missing: {', '.join(sorted(expected - configured))}")
+    if differences:
+        return FindingLevel.WARN, "; ".join(differences)
+    return FindingLevel.OK, f"all {len(expected)}"
 
 
-def _ca(entry: ConfiguredCluster, now: datetime, trusted: Mapping[str, datetime | None]) -> tuple[FindingLevel, str]:
+def _check_ca(
+    entry: ConfiguredCluster, now: datetime, trusted: Mapping[str, datetime | None]
+) -> tuple[FindingLevel, str]:
     """Check that the CA file holds the cluster's CA, and when it expires."""
     if entry.ca_file not in trusted:
         return FindingLevel.BAD, f"{entry.ca_file or 'no file'} is not the cluster's CA"
-    ends = trusted[entry.ca_file]
-    if ends is not None and ends - now < LEAST_CA_LIFE:
-        return FindingLevel.WARN, f"expires {ends:%Y-%m-%d}"
-    return FindingLevel.OK, "the cluster's CA" + (f", expires {ends:%Y-%m-%d}" if ends else "")
+    expires_at = trusted[entry.ca_file]
+    if expires_at is None:
+        return FindingLevel.OK, "the cluster's CA"
+    if expires_at - now < LEAST_CA_LIFE:
+        return FindingLevel.WARN, f"expires {expires_at:%Y-%m-%d}"
+    return FindingLevel.OK, f"the cluster's CA, expires {expires_at:%Y-%m-%d}"

@@ -52,12 +52,12 @@ class Explanation:
 
 def explain(text: str) -> tuple[Explanation, ...]:
     """Every explanation for a text, messages first; empty if nothing is known."""
-    said = tuple(
+    messages = tuple(
         Explanation(found=entry.text, source=entry.where, means=entry.means, next=entry.next, page=entry.page)
         for entry in known(text)
     )
     return (
-        *said,
+        *messages,
         *_java_errors(text),
         *_key_store_errors(text),
         *map(_return_value, dict.fromkeys(_return_values(text))),
@@ -67,8 +67,9 @@ def explain(text: str) -> tuple[Explanation, ...]:
 def _java_errors(text: str) -> Iterator[Explanation]:
     folded = text.casefold()
     for entry in JAVA_MESSAGES:
-        if found := next((each for each in entry.texts if each.casefold() in folded), None):
-            yield Explanation(found=found, source="java", means=entry.means, next=entry.next, page=entry.page)
+        fragment = next((fragment for fragment in entry.texts if fragment.casefold() in folded), None)
+        if fragment:
+            yield Explanation(found=fragment, source="java", means=entry.means, next=entry.next, page=entry.page)
 
 
 def _key_store_errors(text: str) -> Iterator[Explanation]:
@@ -80,8 +81,8 @@ def _key_store_errors(text: str) -> Iterator[Explanation]:
 
 def _return_values(text: str) -> Iterator[str]:
     """The names of the return values in a text."""
-    yield from (found for found in _NAME.findall(text) if found in _NUMBERS)
-    numbers = [int(found, 16 if "x" in found.lower() else 10) for found in _numbers(text)]
+    yield from (name for name in _NAME.findall(text) if name in _NUMBERS)
+    numbers = [_as_int(number) for number in _numbers(text)]
     yield from (NAMES[number] for number in numbers if number in NAMES)
     yield from (f"CKR_VENDOR_DEFINED + 0x{number - VENDOR_DEFINED:X}" for number in numbers if _is_vendor(number))
 
@@ -93,18 +94,33 @@ def _numbers(text: str) -> Iterator[str]:
         yield from words
     for line in text.splitlines():
         for word, number in _AFTER_WORD.findall(line):
-            about_pkcs11, foreign = _PKCS11.search(line), _OTHER_CODES.search(line)
-            decimal_counts = about_pkcs11 and not foreign and word.lower() != "failed"
-            if (about_pkcs11 or not foreign) if "x" in number.lower() else decimal_counts:
+            if _may_be_return_value(number, word, line):
                 yield number
+
+
+def _may_be_return_value(number: str, word_before: str, line: str) -> bool:
+    about_pkcs11 = bool(_PKCS11.search(line))
+    about_other_codes = bool(_OTHER_CODES.search(line))
+    if _is_hex(number):
+        return about_pkcs11 or not about_other_codes
+    return about_pkcs11 and not about_other_codes and word_before.lower() != "failed"
+
+
+def _is_hex(number: str) -> bool:
+    return "x" in number.lower()
+
+
+def _as_int(number: str) -> int:
+    base = 16 if _is_hex(number) else 10
+    return int(number, base)
 
 
 def _return_value(name: str) -> Explanation:
     means, step = meaning(name)
     number = _NUMBERS.get(name)
-    shown = name if number is None else f"{name} (0x{number:03X})"
-    return Explanation(found=shown, source="pkcs11", means=means, next=step, page="PKCS#11 2.40, 5.1")
+    label = name if number is None else f"{name} (0x{number:03X})"
+    return Explanation(found=label, source="pkcs11", means=means, next=step, page="PKCS#11 2.40, 5.1")
 
 
 def _is_vendor(number: int) -> bool:
-    return VENDOR_DEFINED <= number < 2 * VENDOR_DEFINED and not any(number in each for each in _WINDOWS)
+    return VENDOR_DEFINED <= number < 2 * VENDOR_DEFINED and not any(number in codes for codes in _WINDOWS)

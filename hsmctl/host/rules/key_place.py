@@ -21,8 +21,8 @@ def planned_key(place: str) -> str:
 
 def key_uses(*places: str) -> Uses:
     """The files and tokens of these keys."""
-    uris = [KeyName.parse(each).uri for each in places if each.startswith(SCHEME)]
+    uris = [KeyName.parse(place).uri for place in places if place.startswith(SCHEME)]
     return Uses(
-        files=tuple(each for each in places if not each.startswith(SCHEME)),
+        files=tuple(place for place in places if not place.startswith(SCHEME)),
         tokens=tuple((uri.token or b"").decode(errors="replace") for uri in uris),
     )

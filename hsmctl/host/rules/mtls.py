@@ -61,24 +61,30 @@ def missing_anchors(state: MtlsState) -> str:
     """The anchors that an HSM lacks, in words; empty if there are none."""
     if not state.anchors:
         return "no trust anchor is registered"
-    return ", ".join(f"{each.reference} is {each.coverage}" for each in state.anchors if each.coverage != FULL)
+    return ", ".join(f"{anchor.reference} is {anchor.coverage}" for anchor in state.anchors if anchor.coverage != FULL)
 
 
 def too_few_hosts(state: MtlsState) -> str:
     """Why too few client hosts present a valid certificate; empty if enough do."""
-    shown = [host for host, wrong in state.hosts.items() if not wrong]
-    if len(shown) >= LEAST_HOSTS:
+    ready_hosts = [host for host, problem in state.hosts.items() if not problem]
+    if len(ready_hosts) >= LEAST_HOSTS:
         return ""
-    wrong = "; ".join(f"{host}: {why}" for host, why in state.hosts.items() if why)
-    return f"only {len(shown)} ({wrong})" if wrong else f"only {len(shown)}, and the context has no other client host"
+    problems = "; ".join(f"{host}: {problem}" for host, problem in state.hosts.items() if problem)
+    if problems:
+        return f"only {len(ready_hosts)} ({problems})"
+    return f"only {len(ready_hosts)}, and the context has no other client host"
 
 
 def admin_problem(users: Sequence[HsmUser]) -> str:
     """Why the user `admin` cannot act; empty if it can."""
-    found = next((user for user in users if user.name == ADMIN_NAME), None)
-    return "there is no such user" if found is None else found.problems
+    for user in users:
+        if user.name == ADMIN_NAME:
+            return user.problems
+    return "there is no such user"
 
 
 def date_or_unknown(moment: datetime | None) -> str:
     """The date, or `unknown`."""
-    return f"{moment:%Y-%m-%d}" if moment else "unknown"
+    if moment:
+        return f"{moment:%Y-%m-%d}"
+    return "unknown"

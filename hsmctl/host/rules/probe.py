@@ -81,8 +81,8 @@ _SENTENCES = {
 
 def closed(sentence: str) -> ConnectionFailure:
     """The answer that a message of the operating system stands for."""
-    said = sentence.strip()
-    return ConnectionFailure(_SENTENCES.get(said.lower(), ProbeAnswer.FAILED), said or "no reason given")
+    message = sentence.strip()
+    return ConnectionFailure(_SENTENCES.get(message.lower(), ProbeAnswer.FAILED), message or "no reason given")
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -166,7 +166,9 @@ class ProbeResult:
 def percentile(values: Iterable[float], share: float) -> float | None:
     """The percentile by nearest rank; None if there are no values."""
     ranked = sorted(values)
-    return ranked[max(0, ceil(share * len(ranked)) - 1)] if ranked else None
+    if ranked:
+        return ranked[max(0, ceil(share * len(ranked)) - 1)]
+    return None
 
 
 def probe_targets(cluster: Cluster, ports: Sequence[int] = PORTS[:1]) -> tuple[ProbeTarget, ...]:

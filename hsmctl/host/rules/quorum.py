@@ -90,17 +90,17 @@ class ApprovalBundle:
 
     def signed(self, user: str, role: str, signature: bytes) -> ApprovalBundle:
         """The bundle with one more signature. A second signature of the same user replaces the first."""
-        others = [each for each in self.token.get("signatures") or () if each.get("username") != user]
-        mine = {"username": user, "role": role, "signature": base64.b64encode(signature).decode()}
-        return replace(self, token={**self.token, "signatures": [*others, mine]})
+        others = [entry for entry in self.token.get("signatures") or () if entry.get("username") != user]
+        new_entry = {"username": user, "role": role, "signature": base64.b64encode(signature).decode()}
+        return replace(self, token={**self.token, "signatures": [*others, new_entry]})
 
     def merged(self, other: ApprovalBundle) -> ApprovalBundle:
         """The bundle with the signatures of another copy. A bundle for another token adds nothing."""
         if other.token.get("token") != self.token.get("token"):
             return self
-        seen = {each.get("username"): each for each in other.token.get("signatures") or ()}
-        mine = {each.get("username"): each for each in self.token.get("signatures") or ()}
-        return replace(self, token={**self.token, "signatures": list((mine | seen).values())})
+        other_signatures = {entry.get("username"): entry for entry in other.token.get("signatures") or ()}
+        own_signatures = {entry.get("username"): entry for entry in self.token.get("signatures") or ()}
+        return replace(self, token={**self.token, "signatures": list((own_signatures | other_signatures).values())})
 
 
 def token_digest(text: str) -> bytes:
@@ -152,8 +152,10 @@ def parse_bundle(text: str, name: str = "the bundle") -> ApprovalBundle:
         token = _token(raw["token"])
         expires = datetime.fromisoformat(raw["expires_at"]).astimezone(UTC)
         words = {name: str(raw[name]) for name in ("cluster_id", "service", "says", "asked_by")}
-        able = {str(name): str(key) for name, key in dict(raw.get("approvers", {})).items()}
-        found = ApprovalBundle(needs=int(raw["needs"]), expires_at=expires, token=token, approvers=able, **words)
+        fingerprints = {str(name): str(key) for name, key in dict(raw.get("approvers", {})).items()}
+        bundle = ApprovalBundle(
+            needs=int(raw["needs"]), expires_at=expires, token=token, approvers=fingerprints, **words
+        )
     except (KeyError, TypeError, ValueError, OverflowError) as error:
         raise UsageError(
             name,
@@ -162,7 +164,7 @@ def parse_bundle(text: str, name: str = "the bundle") -> ApprovalBundle:
         ) from error
     if version > BUNDLE_VERSION:
         raise Conflict(name, f"its format is {version}; this hsmctl reads up to {BUNDLE_VERSION}", "update hsmctl")
-    return found
+    return bundle
 
 
 def _token(raw: Any) -> Mapping[str, Any]:  # noqa: ANN401 - anything JSON may hold
@@ -171,10 +173,12 @@ def _token(raw: Any) -> Mapping[str, Any]:  # noqa: ANN401 - anything JSON may h
     Raises:
         TypeError: it has another structure.
     """
-    signatures = raw.get("signatures", []) if isinstance(raw, dict) else None
-    if not isinstance(signatures, list) or not all(isinstance(each, dict) for each in signatures):
+    if not isinstance(raw, dict):
         raise TypeError("no token file")
-    if not all(isinstance(each.get("username", ""), str) for each in signatures):
+    signatures = raw.get("signatures", [])
+    if not isinstance(signatures, list) or not all(isinstance(entry, dict) for entry in signatures):
+        raise TypeError("no token file")
+    if not all(isinstance(entry.get("username", ""), str) for entry in signatures):
         raise TypeError("a signature has no user name")
     return dict(raw)
 
@@ -217,12 +221,12 @@ def check_enough_left(users: Sequence[HsmUser], values: QuorumValues, without: s
     needed = largest(values)
     if not needed:
         return
-    left = [name for name in approvers(users) if name != without]
-    lost = without in approvers(users)
-    if lost and len(left) < needed + 1:
+    remaining = [name for name in approvers(users) if name != without]
+    removes_approver = without in approvers(users)
+    if removes_approver and len(remaining) < needed + 1:
         raise Conflict(
-            f"this change leaves {len(left)} approvers",
-            f"the largest quorum value is {needed}, so {needed + 1} must remain: {', '.join(left) or 'none'}",
+            f"this change leaves {len(remaining)} approvers",
+            f"the largest quorum value is {needed}, so {needed + 1} must remain: {', '.join(remaining) or 'none'}",
             "register another admin first: hsmctl quorum register NAME",
         )
 
@@ -239,14 +243,15 @@ def check_value(users: Sequence[HsmUser], values: QuorumValues, service: QuorumT
             f"value {value}", f"a quorum value is 2 to {MAX_VALUE}, or 1 for no quorum", "choose another value"
         )
     if service not in values:
-        known = ", ".join(values) or "none"
-        raise Conflict(f"no quorum service {service}", f"this cluster has: {known}", "choose one of these")
-    able = approvers(users)
-    needed = max(value, largest({name: each for name, each in values.items() if name != service}))
-    if approvals(value) and len(able) < needed + 1:
+        services = ", ".join(values) or "none"
+        raise Conflict(f"no quorum service {service}", f"this cluster has: {services}", "choose one of these")
+    approver_names = approvers(users)
+    other_values = {name: number for name, number in values.items() if name != service}
+    needed = max(value, largest(other_values))
+    if approvals(value) and len(approver_names) < needed + 1:
         raise Conflict(
             f"a quorum of {value}",
-            f"it needs {needed + 1} registered approvers (one spare); there are {len(able)}: "
-            f"{', '.join(able) or 'none'}",
+            f"it needs {needed + 1} registered approvers (one spare); there are {len(approver_names)}: "
+            f"{', '.join(approver_names) or 'none'}",
             "hsmctl quorum register NAME",
         )

@@ -10,9 +10,9 @@ from hsmctl.host.rules.user import UNKNOWN
 
 def connected_hsms(connected: int, active: int) -> str:
     """`2 of 3 ACTIVE HSMs`; a host may also be connected to an HSM that AWS calls DEGRADED."""
-    return (
-        f"{connected} of {active} ACTIVE HSMs" if connected <= active else f"{connected} HSMs, {active} of them ACTIVE"
-    )
+    if connected <= active:
+        return f"{connected} of {active} ACTIVE HSMs"
+    return f"{connected} HSMs, {active} of them ACTIVE"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

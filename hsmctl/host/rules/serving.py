@@ -67,8 +67,8 @@ def not_served(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotSer
     """The error for hosts, with their names, of which none serves the cluster."""
     cluster_id = cluster.cluster_id
     names = [name for name, _ in hosts]
-    reasons = [f"{name} {judged.why}" for name, judged in hosts]
-    unused_hosts = [name for name, judged in hosts if not judged.other_clusters]
+    reasons = [f"{name} {verdict.why}" for name, verdict in hosts]
+    unused_hosts = [name for name, verdict in hosts if not verdict.other_clusters]
     if not hsm_addresses(cluster):
         reasons.insert(0, "it has no HSM")
         hint = f"hsmctl hsm add {cluster_id}"

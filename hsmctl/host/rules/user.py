@@ -96,7 +96,11 @@ class Trouble(StrEnum):
     @property
     def repair(self) -> str:
         """The command that repairs it, without the user's name. Approvers must register themselves."""
-        return {"QUORUM": "quorum register", "UNKNOWN": "user list"}.get(self.name, "user repair")
+        if self is Trouble.QUORUM:
+            return "quorum register"
+        if self is Trouble.UNKNOWN:
+            return "user list"
+        return "user repair"
 
 
 _WORDS: Mapping[Trouble, str] = {
@@ -135,10 +139,10 @@ def find(users: Sequence[HsmUser], name: str) -> HsmUser:
     Raises:
         Conflict: there is no such user.
     """
-    found = next((user for user in users if user.name == name.lower()), None)
-    if found is None:
-        raise Conflict(f"no user {name}", f"the cluster has: {', '.join(user.name for user in users) or 'none'}", _LIST)
-    return found
+    for user in users:
+        if user.name == name.lower():
+            return user
+    raise Conflict(f"no user {name}", f"the cluster has: {', '.join(user.name for user in users) or 'none'}", _LIST)
 
 
 def check_name(name: str) -> str:
@@ -178,11 +182,10 @@ def check_may_touch(name: str, *, key_store: str | None, fix: str = "hsmctl kms 
     if name == APPLIANCE:
         raise Denied(f"user {name}", "it belongs to the CloudHSM service", "do not change it")
     if name == KMS_USER and key_store is not None:
-        why = (
-            f"KMS uses it for the key store {key_store}"
-            if key_store
-            else "KMS may be using it (could not list the key stores)"
-        )
+        if key_store:
+            why = f"KMS uses it for the key store {key_store}"
+        else:
+            why = "KMS may be using it (could not list the key stores)"
         raise Denied(f"user {name}", why, fix)
 
 
