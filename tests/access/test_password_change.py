@@ -20,7 +20,7 @@ from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
+from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.cluster.password_policy import password_statements
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope
@@ -329,6 +329,17 @@ def test_every_parameter_of_a_change_has_the_owners_kms_key(vault: Vault, denied
     assert set(vault.stored.keys.values()) == {"alias/team"}
 
 
+@pytest.mark.parametrize("denied", [set(), {"GetParameterHistory"}])
+def test_every_parameter_of_a_change_has_the_owners_tier(vault: Vault, denied: set[str]) -> None:
+    vault.stored.denied = denied
+    vault.change("admin")
+    assert not vault.stored.advanced
+    vault.stored.advanced.add("/hsm/admin")
+    vault.change("admin")
+    copy_suffix = vault.operation.plan.steps[0].inputs["copy_suffix"]
+    assert vault.stored.advanced == {"/hsm/admin", "/hsm/admin.pending", f"/hsm/admin{copy_suffix}"}
+
+
 def test_a_hidden_kms_key_gets_a_warning(vault: Vault) -> None:
     vault.stored.denied = {"GetParameterHistory", "DescribeParameters"}
     assert "aws/ssm" in vault.change("admin").err
@@ -407,6 +418,43 @@ def test_another_context_that_names_the_place_is_heeded(vault: Vault, monkeypatc
     assert not sharing.needs_copy(cluster, "crypto_user", Role.CRYPTO_USER, "ssm:/elsewhere")
     vault.add_cluster()
     assert not sharing.sole_use(cluster, "crypto_user", "ssm:/cu").holds
+
+
+@pytest.mark.parametrize(
+    ("user", "can_be_asked", "holds"), [("crypto_user", True, False), ("pay", True, True), ("pay", False, False)]
+)
+def test_only_a_cluster_that_is_seen_to_lack_the_user_is_no_reader(
+    vault: Vault, user: str, can_be_asked: bool, holds: bool
+) -> None:
+    vault.add_cluster()
+    if can_be_asked:  # the client host has the addresses of these HSMs
+        original = vault.plane.held[world.CLUSTER]
+        vault.plane.held[OTHER] = replace(original, cluster_id=OTHER)
+        vault.plane.held[world.CLUSTER] = replace(original, hsms=())
+    vault.context.passwords[user] = vault.source(user)
+    sharing = vault.connect().use(PasswordSharing)
+    assert sharing.sole_use(vault.plane.held[world.CLUSTER], user, vault.sink(user)).holds is holds
+
+
+@pytest.mark.parametrize(
+    ("token_cluster", "token_user", "token_place", "holds"),
+    [
+        (OTHER, "PAY", "pay", False),
+        (world.CLUSTER, "pay", "pay", True),
+        (OTHER, "billing", "pay", True),
+        (OTHER, "pay", "elsewhere", True),
+    ],
+)
+def test_a_token_of_another_cluster_is_a_reader(
+    vault: Vault, token_cluster: str, token_user: str, token_place: str, holds: bool
+) -> None:
+    vault.add_cluster()
+    token = TokenEntry(
+        name="library", module="/lib/p11.so", cluster=token_cluster, user=token_user, password=vault.source(token_place)
+    )
+    vault.context = replace(vault.context, tokens=(token,))
+    sharing = vault.connect().use(PasswordSharing)
+    assert sharing.sole_use(vault.plane.held[world.CLUSTER], "pay", vault.sink("pay")).holds is holds
 
 
 def test_another_clusters_password_for_a_new_user_gets_a_warning(vault: Vault) -> None:

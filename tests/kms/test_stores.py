@@ -78,6 +78,17 @@ def test_a_clone_of_a_cluster_with_a_key_store_cannot_have_one(world):
     assert f"orders uses {CLUSTER}" in world.run(f"kms store create other --cluster {CLONE} --allow-failure x", 5).err
 
 
+def test_another_clusters_password_for_the_user_of_kms_gets_a_warning(world, tmp_path):
+    file = tmp_path / "shared-password"
+    world.context = replace(world.context, passwords={"kmsuser": Source(SourceKind.FILE, (str(file),))})
+    clone(world, hsms=())
+    create = f"kms store create orders --cluster {CLUSTER} --dry-run"
+    assert "same password" not in world.run(create).out
+    file.write_text(KNOWN_PASSWORD)
+    file.chmod(0o600)
+    assert f"same password as on {CLONE}" in world.run(create).out
+
+
 def test_a_private_key_in_the_file_of_the_ca_is_not_sent(world):
     ca = world.context.customer_ca
     ca.write_text(ca.read_text() + "-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----\n")

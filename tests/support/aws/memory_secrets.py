@@ -18,6 +18,8 @@ class MemorySecrets:
         self.parameters: dict[str, str] = {}
         self.keys: dict[str, str] = {}
         """The KMS key of each parameter."""
+        self.advanced: set[str] = set()
+        """The parameters in the advanced tier."""
         self.denied: set[str] = set()
         """The operations that IAM refuses, among those that tell a parameter's key."""
         self.error: str | None = None
@@ -58,6 +60,10 @@ class MemorySecrets:
         assert request["Type"] == "SecureString"
         if request["Name"] in self.parameters and not request.get("Overwrite"):
             raise refusal("ParameterAlreadyExists")
+        if request.get("Tier") == "Advanced":
+            self.advanced.add(request["Name"])
+        elif request["Name"] in self.advanced:
+            raise refusal("ValidationException")
         self.parameters[request["Name"]], self._hidden = request["Value"], self.lag
         self.keys[request["Name"]] = request.get("KeyId", "alias/aws/ssm")
         return {"Version": 1}
@@ -67,17 +73,21 @@ class MemorySecrets:
             raise refusal("AccessDeniedException")
         if "NextToken" not in request:
             return {"Parameters": [{"Version": 1, "KeyId": "alias/earlier"}], "NextToken": "2"}
-        return {"Parameters": [{"Version": 2, "KeyId": self.keys.get(request["Name"], "alias/aws/ssm")}]}
+        return {"Parameters": [{"Version": 2, **self._description(request["Name"])}]}
 
     def describe_parameters(self, **request) -> dict:
         if "DescribeParameters" in self.denied:
             raise refusal("AccessDeniedException")
         (name,) = request["ParameterFilters"][0]["Values"]
-        return {"Parameters": [{"KeyId": self.keys.get(name, "alias/aws/ssm")}]}
+        return {"Parameters": [self._description(name)]}
 
     def delete_parameter(self, **request: str) -> None:
         if self.parameters.pop(request["Name"], None) is None:
             raise refusal("ParameterNotFound")
+
+    def _description(self, name: str) -> dict[str, str]:
+        tier = "Advanced" if name in self.advanced else "Standard"
+        return {"KeyId": self.keys.get(name, "alias/aws/ssm"), "Tier": tier}
 
     def _shown(self, value: str | None, missing: str) -> str:
         self._hidden -= 1
