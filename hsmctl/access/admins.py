@@ -60,9 +60,12 @@ class Admins(Service):
                         path=access.bundle,
                     )
                     # If HSMs disagree about the number, those that need an approval refuse.
-                    needed = console.quorum()[0].get(service) or 0
-                    able = approvers(console.users()) if needed else ()
-                    approval = yield from self.use(Approvals).collect(session, request, needed, able)
+                    quorum_values, _ = console.quorum()
+                    approvals_needed = quorum_values.get(service) or 0
+                    approver_names = approvers(console.users()) if approvals_needed else ()
+                    approval = yield from self.use(Approvals).collect(
+                        session, request, approvals_needed, approver_names
+                    )
                 act(session, approval)
 
     @contextmanager
@@ -90,7 +93,9 @@ class Admins(Service):
 
     def _credentials(self, access: AdminAccess, password: Secret | None = None) -> tuple[Login, SigningKey | None]:
         login = Login(access.admin, password or self.password(access))
-        return login, self.signing_key(access.admin_key) if access.admin_key else None
+        if not access.admin_key:
+            return login, None
+        return login, self.signing_key(access.admin_key)
 
 
 class AdminPlans(Service):

@@ -33,30 +33,29 @@ class ApprovalSigner(Service):
         """
         bundle = self.read(path)
         if bundle.expires_at <= self.clock.now():
-            ended = f"it expired at {bundle.expires_at:%H:%M:%S} UTC"
-            raise Conflict("the token of this bundle", ended, f"ask {bundle.asked_by} for a new bundle")
+            why = f"it expired at {bundle.expires_at:%H:%M:%S} UTC"
+            raise Conflict("the token of this bundle", why, f"ask {bundle.asked_by} for a new bundle")
         factor = self.use(Admins).signing_key(key)
         name = check_name(user)
         if not replaced:
             self._check_key(bundle, name, fingerprint(factor.public_key))
-        signed = bundle.signed(
-            name, Role.CRYPTO_USER if bundle.service == KEY_MANAGEMENT else Role.ADMIN, factor.sign(bundle.digest)
-        )
-        FileBundles().write(path, signed)
-        return signed
+        role = Role.CRYPTO_USER if bundle.service == KEY_MANAGEMENT else Role.ADMIN
+        signed_bundle = bundle.signed(name, role, factor.sign(bundle.digest))
+        FileBundles().write(path, signed_bundle)
+        return signed_bundle
 
-    def _check_key(self, bundle: ApprovalBundle, name: str, key: str) -> None:
+    def _check_key(self, bundle: ApprovalBundle, name: str, key_fingerprint: str) -> None:
         """Refuse a signature that the HSMs would refuse: the requester's machine or this one knows the user's key."""
         if bundle.approvers and name not in bundle.approvers:
             why = f"the registered approvers are {', '.join(bundle.approvers)}"
             raise Conflict(
                 f"{name} cannot approve", why, f"hsmctl quorum register {shell_word(name)}, then ask for a new bundle"
             )
-        known = {
-            bundle.approvers.get(name, ""),
-            registered_keys(self.journal, bundle.cluster_id).get(name, ""),
-        } - {""}
-        if known and key not in known:
-            why = f"{name} registered the key with SHA-256 {' or '.join(each[:16] for each in sorted(known))}…"
+        in_bundle = bundle.approvers.get(name, "")
+        in_journal = registered_keys(self.journal, bundle.cluster_id).get(name, "")
+        fingerprints = {in_bundle, in_journal} - {""}
+        if fingerprints and key_fingerprint not in fingerprints:
+            prefixes = " or ".join(digest[:16] for digest in sorted(fingerprints))
+            why = f"{name} registered the key with SHA-256 {prefixes}…"
             fix = "sign with that key; if it was replaced from another machine, add --replaced"
-            raise Conflict(f"this is not the approval key of {name}: {key[:16]}…", why, fix)
+            raise Conflict(f"this is not the approval key of {name}: {key_fingerprint[:16]}…", why, fix)

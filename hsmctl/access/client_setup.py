@@ -6,7 +6,7 @@ run after it (user guide, configure-sdk-5; AWS does not document the order).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
@@ -34,6 +34,7 @@ from hsmctl.host.rules.client_check import (
     ClientFinding,
     ClientState,
     Component,
+    ConfiguredCluster,
     ExpectedClient,
     check_client,
     expected_addresses,
@@ -47,8 +48,6 @@ if TYPE_CHECKING:
 
 FIXED_BY_ADDRESSES = ("addresses", "configuration", "cluster")
 """The findings that writing the addresses fixes."""
-_BY_TOOL = (*FIXED_BY_ADDRESSES, "retry mode")
-"""The findings that only a configure tool fixes."""
 _BEFORE_TLS = (ClusterState.UNINITIALIZED, ClusterState.INITIALIZE_IN_PROGRESS)
 """The states in which no client can connect."""
 
@@ -66,7 +65,7 @@ class CertificatePaths:
         Raises:
             UsageError: a path on another machine is relative, or has a blank.
         """
-        paths = [absolute(each) if host == LOCAL else each for each in (self.certificate, self.key)]
+        paths = [_path_on(host, path) for path in (self.certificate, self.key)]
         for path in paths:
             if path.split() != [path]:
                 raise UsageError(f"{host}: {path}", "hsmctl cannot pass on a path with a blank", "choose another path")
@@ -139,7 +138,7 @@ def install_ca_step(state: ClientState, path: str, ca: str) -> Step:
     if holds_key(state.ca_files.get(path, "").encode()):
         hint = "move the key away, or name another CA file there: configure-cli --hsm-ca-cert FILE"
         raise Conflict(f"{state.host}: {path}", "it holds a private or secret key", hint)
-    path = absolute(path) if state.host == LOCAL else path
+    path = _path_on(state.host, path)
     return _step(
         AccessAction.INSTALL_CA, f"write the cluster's CA to {path}", FileInputs(host=state.host, path=path, pem=ca)
     )
@@ -148,16 +147,21 @@ def install_ca_step(state: ClientState, path: str, ca: str) -> Step:
 def client_uses(step: Step, _: StepResults) -> Uses:
     """The host of a step, and the files that it names on this machine."""
     inputs = NamedInputs.of(step.inputs)
-    named = (value for option, value in pairwise(inputs.options) if option.endswith("-file"))
-    on_host = (inputs.path, *named) if inputs.host == LOCAL else ()
-    return Uses(files=(inputs.ca, *on_host), clients=(inputs.host,))
+    option_files = (value for option, value in pairwise(inputs.options) if option.endswith("-file"))
+    files = [inputs.ca]
+    if inputs.host == LOCAL:
+        files += [inputs.path, *option_files]
+    return Uses(files=tuple(files), clients=(inputs.host,))
 
 
 def check_result(host: str, by_component: Mapping[str, Sequence[str]], pair: CertificatePaths | None) -> Step:
     """Check the host afterwards, with the addresses and the certificate that it must have."""
-    addresses = tuple(dict.fromkeys(address for each in by_component.values() for address in each))
+    addresses = tuple(
+        dict.fromkeys(address for component_addresses in by_component.values() for address in component_addresses)
+    )
     hsms = min(map(len, by_component.values()), default=None)
-    inputs = CheckInputs(host=host, addresses=addresses, certificate=pair.certificate if pair else "", hsms=hsms)
+    certificate = pair.certificate if pair else ""
+    inputs = CheckInputs(host=host, addresses=addresses, certificate=certificate, hsms=hsms)
     return _step(AccessAction.CHECK_CLIENT, f"check the configuration of {host}", inputs, Effect.WAIT)
 
 
@@ -165,24 +169,46 @@ def fix_steps(
     state: ClientState, findings: Sequence[ClientFinding], addresses: Mapping[str, Sequence[str]], ca: str
 ) -> list[Step]:
     """The steps for the findings, each once. The availability check and the clock have no step."""
-    paths = {component.name: component.path for component in state.components}
-    by_hand = {component.name for component in state.components if not component.own_tool}
-    files = {
-        component.name: [each.ca_file for each in component.configuration.clusters if each.ca_file]
+    components = {component.name: component for component in state.components}
+    steps: list[Step] = []
+    for finding in findings:
+        if finding.fix and finding.component in components:
+            new_steps = _steps_for(finding.what, state, components[finding.component], addresses, ca)
+            steps += [step for step in new_steps if step not in steps]
+    return steps
+
+
+def _steps_for(
+    what: str, state: ClientState, component: Component, addresses: Mapping[str, Sequence[str]], ca: str
+) -> list[Step]:
+    """The steps that fix one finding of a component."""
+    if what == "CA":
+        return [install_ca_step(state, path, ca) for path in _ca_files(state).get(component.name, ())]
+    if what == "mode":
+        return [_restrict_mode(state.host, component.path)]
+    if not component.own_tool:  # only a configure tool fixes the other findings
+        return []
+    if what in FIXED_BY_ADDRESSES:
+        return [set_addresses(state.host, component.name, addresses[component.name])]
+    if what == "retry mode":
+        return [_run_configure(state.host, component.name, "--default-retry-mode", "standard")]
+    return []
+
+
+def _ca_files(state: ClientState) -> dict[str, list[str]]:
+    """The CA files of each component whose configuration can be read."""
+    return {
+        component.name: [entry.ca_file for entry in _entries(component) if entry.ca_file]
         for component in state.components
         if component.configuration
     }
-    known: Mapping[str, Callable[[str], Sequence[Step]]] = {
-        **dict.fromkeys(FIXED_BY_ADDRESSES, lambda name: [set_addresses(state.host, name, addresses[name])]),
-        "CA": lambda name: [install_ca_step(state, path, ca) for path in files.get(name, ())],
-        "retry mode": lambda name: [_run_configure(state.host, name, "--default-retry-mode", "standard")],
-        "mode": lambda name: [_restrict_mode(state.host, paths[name])],
-    }
-    steps: list[Step] = []
-    for finding in findings:
-        if finding.fix and finding.what in known and not (finding.component in by_hand and finding.what in _BY_TOOL):
-            steps += [step for step in known[finding.what](finding.component) if step not in steps]
-    return steps
+
+
+def _path_on(host: str, path: str) -> str:
+    """The path as a plan stores it: on this machine it must not depend on the current folder."""
+    if host == LOCAL:
+        return absolute(path)
+    return path
 
 
 def _run_configure(host: str, component: str, *options: str) -> Step:
@@ -191,7 +217,7 @@ def _run_configure(host: str, component: str, *options: str) -> Step:
 
 
 def _restrict_mode(host: str, path: str) -> Step:
-    path = absolute(path) if host == LOCAL else path
+    path = _path_on(host, path)
     return _step(AccessAction.CLOSE_FILE, f"make {path} writable by its owner only", FileInputs(host=host, path=path))
 
 
@@ -221,16 +247,19 @@ class ClientSetups(Service):
         With `connect`, cloudhsm-cli is started there too and connects to the HSMs, without a login.
         """
         deadline = self.clock.monotonic() + seconds
-        chosen = tuple(hosts) or self.connection.host_names(cluster, self.connection.clients.names())
+        host_names = tuple(hosts) or self.connection.host_names(cluster, self.connection.clients.names())
 
         def look(host: str) -> tuple[ClientFinding, ...]:
             state = self.connection.clients.look(host)
-            findings, has_cli = self._findings(cluster, state), any(each.name == "cli" for each in state.components)
-            if connect and has_cli and cluster.active_hsms and cluster.state not in _BEFORE_TLS:
-                return *findings, self._connection(cluster, host, deadline - seconds / 10)
+            findings = self._findings(cluster, state)
+            has_cli = any(component.name == "cli" for component in state.components)
+            accepts_clients = bool(cluster.active_hsms) and cluster.state not in _BEFORE_TLS
+            if connect and has_cli and accepts_clients:
+                # It ends early, so that the other findings are not lost with a connection that hangs.
+                return *findings, self._connection_finding(cluster, host, deadline - seconds / 10)
             return findings
 
-        return each(chosen, look, clock=self.clock, deadline=deadline)
+        return each(host_names, look, clock=self.clock, deadline=deadline)
 
     def plan_configure(self, cluster: Cluster, host: str, pair: CertificatePaths | None = None) -> Plan:
         """Plan to write the addresses of the cluster's HSMs, and a client certificate if given, into every component.
@@ -239,16 +268,15 @@ class ClientSetups(Service):
             Conflict: the host has no client, a component is configured for several clusters, or the certificate or its
                 key is missing or cannot be used.
         """
-        state = self._changeable(host)
+        state = self._changeable_state(host)
         if pair:
             pair = pair.on(host)
             self._check_pair(host, pair)
         addresses = _addresses(cluster, state)
-        steps = [
-            step
-            for component in self._configurable(cluster, state)
-            for step in (set_addresses(host, component, addresses[component]), *set_certificate(host, component, pair))
-        ]
+        steps: list[Step] = []
+        for component in self._configurable_components(cluster, state):
+            steps.append(set_addresses(host, component, addresses[component]))
+            steps += set_certificate(host, component, pair)
         return self._plan(cluster, state, f"configure the CloudHSM client of {host}", steps, pair)
 
     def plan_fix(self, cluster: Cluster, host: str, ca: str = "") -> Plan:
@@ -257,14 +285,15 @@ class ClientSetups(Service):
         Raises:
             Conflict: there is nothing to fix, or for the reasons of `plan_configure` and `plan_install_ca`.
         """
-        state = self._changeable(host)
+        state = self._changeable_state(host)
         findings = self._findings(cluster, state)
-        pem = self._ca(ca, cluster) if any(each.what == "CA" and each.fix for each in findings) else ""
-        if any(each.what in FIXED_BY_ADDRESSES and each.fix for each in findings):
-            self._configurable(cluster, state)
+        to_fix = {finding.what for finding in findings if finding.fix}
+        pem = self._ca(ca, cluster) if "CA" in to_fix else ""
+        if to_fix.intersection(FIXED_BY_ADDRESSES):
+            self._configurable_components(cluster, state)  # raises if addresses cannot be written
         steps = fix_steps(state, findings, _addresses(cluster, state), pem)
         if not steps:
-            why = "hsmctl cannot fix the remaining findings" if any(each.fix for each in findings) else "nothing to fix"
+            why = "hsmctl cannot fix the remaining findings" if to_fix else "nothing to fix"
             raise Conflict(f"client {host}", why, f"hsmctl client check {shell_word(host)} -o wide")
         return self._plan(cluster, state, f"fix the CloudHSM client of {host}", steps)
 
@@ -274,7 +303,8 @@ class ClientSetups(Service):
         Raises:
             Conflict: there is no customer CA, it is not the cluster's, or the host has no client.
         """
-        pem, state = self._ca(ca, cluster), self._changeable(host)
+        pem = self._ca(ca, cluster)
+        state = self._changeable_state(host)
         if not state.ca_files:
             raise Conflict(
                 f"no CA file configured on {host}",
@@ -284,18 +314,18 @@ class ClientSetups(Service):
         steps = [install_ca_step(state, path, pem) for path in state.ca_files]
         return self._plan(cluster, state, f"install the customer CA on {host}", steps)
 
-    def _cas(self, cluster: Cluster | str | None) -> CustomerCas:
+    def _customer_cas(self, cluster: Cluster | str | None) -> CustomerCas:
         from hsmctl.cluster.io.cluster_ca import CustomerCas  # loads cryptography
 
         return CustomerCas.for_cluster(self.connection, cluster)
 
     def _ca(self, path: str, cluster: Cluster) -> str:
         """The certificate in this file or in the context's; raises Conflict if it is not the cluster's CA."""
-        pem = self._cas(cluster).own(absolute(path))
-        self._cas(cluster).ends(pem, cluster)
+        pem = self._customer_cas(cluster).own(absolute(path))
+        self._customer_cas(cluster).ends(pem, cluster)
         return pem
 
-    def _changeable(self, host: str) -> ClientState:
+    def _changeable_state(self, host: str) -> ClientState:
         """Read the client of a host that is to be changed.
 
         Raises:
@@ -303,11 +333,10 @@ class ClientSetups(Service):
         """
         state = self.connection.clients.look(host)
         if state.locked:
-            fix = ALLOW_SUDO
-            raise Denied(f"the CloudHSM client of {host}", state.locked, fix)
+            raise Denied(f"the CloudHSM client of {host}", state.locked, ALLOW_SUDO)
         return state
 
-    def _configurable(self, cluster: Cluster, state: ClientState) -> Sequence[str]:
+    def _configurable_components(self, cluster: Cluster, state: ClientState) -> Sequence[str]:
         """The components that can be configured for the cluster.
 
         Raises:
@@ -316,13 +345,16 @@ class ClientSetups(Service):
         if not expected_addresses(cluster.hsms, ()):
             raise Conflict(f"{cluster.cluster_id} has no HSM", "there is no address to configure", "hsmctl hsm add")
         for component in state.components:
-            if component.configuration and len(component.configuration.clusters) > 1:
+            configuration = component.configuration
+            if configuration is None or not configuration.clusters:
+                continue
+            if len(configuration.clusters) > 1:
                 why = "it is configured for several clusters, so the configure tool does not accept addresses"
                 fix = "run the configure tool on that host, with remove-cluster and add-cluster"
                 raise Conflict(f"{state.host}: {component.path}", why, fix)
-            found = component.configuration
-            if component.own_tool and found and found.clusters and not found.of(cluster.cluster_id):
-                why = f"it is configured for {found.clusters[0].cluster_id}, and new addresses would not change that"
+            if component.own_tool and not configuration.of(cluster.cluster_id):
+                other_id = configuration.clusters[0].cluster_id
+                why = f"it is configured for {other_id}, and new addresses would not change that"
                 fix = f"to switch the host, run there: configure-{component.name} --cluster-id {cluster.cluster_id}"
                 raise Conflict(f"{state.host}: {component.path}", why, fix)
         return [component.name for component in state.components if component.own_tool]
@@ -336,7 +368,8 @@ class ClientSetups(Service):
         self.connection.clients.check_key(host, pair.key)
 
     def _findings(self, cluster: Cluster, state: ClientState) -> tuple[ClientFinding, ...]:
-        trusted = {path: ends for path, pem in state.ca_files.items() if (ends := self._ends(pem, cluster))}
+        expiries = {path: self._ca_expiry(pem, cluster) for path, pem in state.ca_files.items()}
+        trusted = {path: expires_at for path, expires_at in expiries.items() if expires_at}
         others = [other for other in self.account.described() if other.cluster_id != cluster.cluster_id]
         foreign = {address: other.cluster_id for other in others for address in hsm_addresses(other)}
         expected = ExpectedClient(
@@ -348,7 +381,7 @@ class ClientSetups(Service):
         )
         return check_client(state, expected, self.clock.now())
 
-    def _connection(self, cluster: Cluster, host: str, deadline: float) -> ClientFinding:
+    def _connection_finding(self, cluster: Cluster, host: str, deadline: float) -> ClientFinding:
         """Whether cloudhsm-cli starts on the host and connects to the ACTIVE HSMs."""
 
         def connect() -> int:
@@ -356,21 +389,25 @@ class ClientSetups(Service):
                 return len(console.hsms())
 
         finding = partial(ClientFinding, host=host, component="cli", what="connection")
-        probe = f"hsmctl net probe {'--local' if host == LOCAL else f'--client {shell_word(host)}'}"
+        client_option = "--local" if host == LOCAL else f"--client {shell_word(host)}"
+        probe = f"hsmctl net probe {client_option}"
         try:
             connected = within(connect, "cloudhsm-cli", clock=self.clock, deadline=deadline)
         except HsmctlError as error:
-            fix = probe if isinstance(error, Unreachable) or "client check" in error.hint else error.hint
+            fix = error.hint
+            if isinstance(error, Unreachable) or "client check" in error.hint:  # that is the command that is running
+                fix = probe
             return finding(level=FindingLevel.BAD, says=f"cloudhsm-cli cannot connect: {error.why or error}", fix=fix)
         says = f"connected to {connected_hsms(connected, len(cluster.active_hsms))}"
         if connected >= len(cluster.active_hsms):
             return finding(level=FindingLevel.OK, says=says)
-        return finding(level=FindingLevel.WARN if connected else FindingLevel.BAD, says=says, fix=probe)
+        level = FindingLevel.WARN if connected else FindingLevel.BAD
+        return finding(level=level, says=says, fix=probe)
 
-    def _ends(self, pem: str, cluster: Cluster) -> datetime | None:
+    def _ca_expiry(self, pem: str, cluster: Cluster) -> datetime | None:
         """When the CA expires; None if it is not the cluster's."""
         try:
-            return self._cas(cluster).ends(pem, cluster)
+            return self._customer_cas(cluster).ends(pem, cluster)
         except Conflict:
             return None
 
@@ -389,7 +426,7 @@ class ClientSetups(Service):
     def _install_ca(self, step: Step, results: StepResults) -> Wait[StepResults]:
         file = FileInputs.of(step.inputs)
         yield f"writing {file.path} on {file.host}"
-        pem = file.pem or self._cas(results.get("cluster_id")).own(file.ca or "")
+        pem = file.pem or self._customer_cas(results.get("cluster_id")).own(file.ca or "")
         self.connection.clients.install_ca(file.host, file.path, pem)
         return {}
 
@@ -400,11 +437,13 @@ class ClientSetups(Service):
             Partial: a component is not.
         """
         yield "checking the configuration"
-        wanted = CheckInputs.of(step.inputs)
-        state = self.connection.clients.look(wanted.host)
-        wrong = [each.name for each in state.components if each.own_tool and not _is_set(each, wanted)]
-        if wrong:
-            why = f"the configuration is still wrong: {', '.join(wrong)}"
+        expected = CheckInputs.of(step.inputs)
+        state = self.connection.clients.look(expected.host)
+        wrong_components = [
+            component.name for component in state.components if component.own_tool and not _is_set(component, expected)
+        ]
+        if wrong_components:
+            why = f"the configuration is still wrong: {', '.join(wrong_components)}"
             raise Partial(state.host, why, f"hsmctl client check {shell_word(state.host)}")
         return {"client": state.host}
 
@@ -416,8 +455,9 @@ class ClientSetups(Service):
         steps: Sequence[Step],
         pair: CertificatePaths | None = None,
     ) -> Plan:
-        addressed = any("-a" in NamedInputs.of(step.inputs).options for step in steps)
-        check = check_result(state.host, _addresses(cluster, state) if addressed else {}, pair)
+        sets_addresses = any("-a" in NamedInputs.of(step.inputs).options for step in steps)
+        addresses = _addresses(cluster, state) if sets_addresses else {}
+        check = check_result(state.host, addresses, pair)
         return Plan(
             title=title,
             region=cluster.region,
@@ -433,20 +473,37 @@ class ClientSetups(Service):
 
 def _addresses(cluster: Cluster, state: ClientState) -> Mapping[str, tuple[str, ...]]:
     """The addresses of the cluster's HSMs for each component; one without any gets the IP version of the others."""
-    configured = {each.name: sorted(_configured(each) - {UNCONFIGURED}) for each in state.components}
+    configured = {
+        component.name: sorted(_configured_addresses(component) - {UNCONFIGURED}) for component in state.components
+    }
     on_host = [address for addresses in configured.values() for address in addresses]
-    return {name: expected_addresses(cluster.hsms, own or on_host[:1]) for name, own in configured.items()}
+    return {name: expected_addresses(cluster.hsms, addresses or on_host[:1]) for name, addresses in configured.items()}
 
 
-def _configured(component: Component) -> set[str]:
-    clusters = component.configuration.clusters if component.configuration else ()
-    return {address for each in clusters for address in each.addresses}
+def _entries(component: Component) -> tuple[ConfiguredCluster, ...]:
+    """The clusters in its configuration; none if that cannot be read."""
+    if component.configuration is None:
+        return ()
+    return component.configuration.clusters
 
 
-def _is_set(component: Component, wanted: CheckInputs) -> bool:
-    addresses, certificate = set(wanted.addresses), wanted.certificate
-    clusters = component.configuration.clusters if component.configuration else ()
-    has = _configured(component)
-    complete = has <= addresses and len(has) >= (wanted.hsms or len(addresses))
-    shown = {each.client_certificate for each in clusters}
-    return (not addresses or complete) and (not certificate or shown == {certificate})
+def _configured_addresses(component: Component) -> set[str]:
+    return {address for entry in _entries(component) for address in entry.addresses}
+
+
+def _is_set(component: Component, expected: CheckInputs) -> bool:
+    return _has_addresses(component, expected) and _has_certificate(component, expected.certificate)
+
+
+def _has_addresses(component: Component, expected: CheckInputs) -> bool:
+    allowed = set(expected.addresses)
+    if not allowed:
+        return True
+    addresses = _configured_addresses(component)
+    return addresses <= allowed and len(addresses) >= (expected.hsms or len(allowed))
+
+
+def _has_certificate(component: Component, path: str) -> bool:
+    if not path:
+        return True
+    return {entry.client_certificate for entry in _entries(component)} == {path}

@@ -51,7 +51,7 @@ LASTING = "certificates-last"
 HOSTS = "hosts-over-mtls"
 ADMIN = "admin-usable"
 _INTERLOCKS = (KMS, ANCHORS, LASTING, HOSTS, ADMIN)
-_WHATS: Mapping[str, str] = {
+_REQUIREMENTS: Mapping[str, str] = {
     KMS: "no KMS key store uses the cluster",
     ANCHORS: "every HSM has the trust anchors",
     LASTING: f"trust anchors are valid for {LEAST_LIFE.days} more days",
@@ -141,8 +141,8 @@ class MutualTls(AdminPlans):
                 active=len(cluster.active_hsms),
                 connected=len(console.hsms()),
                 anchors=anchors,
-                ends={anchor.reference: self._ends(anchor.certificate) for anchor in anchors},
-                hosts=self._hosts(cluster.cluster_id, anchors),
+                ends={anchor.reference: self._expiry(anchor.certificate) for anchor in anchors},
+                hosts=self._certificate_problems(cluster.cluster_id, anchors),
             )
 
     def plan_register(self, cluster: Cluster, access: AdminAccess, path: str) -> Plan:
@@ -154,8 +154,8 @@ class MutualTls(AdminPlans):
         """
         path = absolute(path)
         certificate = _certificates().anchor(path)
-        known = {anchor.certificate.strip(): anchor for anchor in self.state(cluster, access.host).anchors}
-        if certificate.strip() not in known and len(known) >= MAX_ANCHORS:
+        registered_pems = {anchor.certificate.strip(): anchor for anchor in self.state(cluster, access.host).anchors}
+        if certificate.strip() not in registered_pems and len(registered_pems) >= MAX_ANCHORS:
             raise Conflict(
                 "the trust anchor limit is reached",
                 f"a cluster can have at most {MAX_ANCHORS}",
@@ -174,10 +174,12 @@ class MutualTls(AdminPlans):
         Raises:
             Conflict: there is no such anchor.
         """
-        known = [anchor.reference for anchor in self.state(cluster, access.host).anchors]
-        if reference not in known:
+        references = [anchor.reference for anchor in self.state(cluster, access.host).anchors]
+        if reference not in references:
             raise Conflict(
-                f"no trust anchor {reference}", f"the cluster has: {', '.join(known) or 'none'}", "hsmctl mtls status"
+                f"no trust anchor {reference}",
+                f"the cluster has: {', '.join(references) or 'none'}",
+                "hsmctl mtls status",
             )
         says = f"deregister trust anchor {reference}"
         step = access.step(AccessAction.DEREGISTER_ANCHOR, says, Effect.DESTROY, ReferenceInputs(reference=reference))
@@ -195,57 +197,66 @@ class MutualTls(AdminPlans):
             raise UsageError(
                 f"--admin {access.admin}", "only the user admin can change mTLS enforcement", "--admin admin"
             )
-        tightens = level is MtlsEnforcement.CLUSTER
-        effect = Effect.DESTROY if tightens else Effect.CHANGE
-        says = "require a client certificate" if tightens else "allow connections without a client certificate"
-        step = access.step(AccessAction.SET_ENFORCEMENT, says, effect, EnforcementInputs(level=level))
-        extra = tuple(self._interlock(key, cluster, access) for key in _INTERLOCKS) if tightens else ()
-        warnings = ("connections without a client certificate are dropped immediately",) if tightens else ()
-        plan = self._plan(cluster, access, f"mTLS enforcement: {level}", (step,), _EFFECTS, warnings)
-        return replace(plan, preconditions=(*plan.preconditions, *extra, *((sources,) if tightens else ())))
+        title = f"mTLS enforcement: {level}"
+        inputs = EnforcementInputs(level=level)
+        if level is not MtlsEnforcement.CLUSTER:
+            says = "allow connections without a client certificate"
+            step = access.step(AccessAction.SET_ENFORCEMENT, says, Effect.CHANGE, inputs)
+            return self._plan(cluster, access, title, (step,), _EFFECTS)
+        step = access.step(AccessAction.SET_ENFORCEMENT, "require a client certificate", Effect.DESTROY, inputs)
+        interlocks = [self._interlock(key, cluster, access) for key in _INTERLOCKS]
+        warnings = ("connections without a client certificate are dropped immediately",)
+        plan = self._plan(cluster, access, title, (step,), _EFFECTS, warnings)
+        return replace(plan, preconditions=(*plan.preconditions, *interlocks, sources))
 
     def _interlock(self, key: str, cluster: Cluster, access: AdminAccess) -> Precondition:
         inputs = InterlockInputs(cluster_id=cluster.cluster_id, host=access.host).stored()
-        return self._look_again(Precondition(what=_WHATS[key], holds=False, key=key, inputs=inputs), {})
+        return self._look_again(Precondition(what=_REQUIREMENTS[key], holds=False, key=key, inputs=inputs), {})
 
     def _look_again(self, precondition: Precondition, _: StepResults) -> Precondition:
         """Check a precondition again. If it cannot be checked, it is not met."""
         inputs = InterlockInputs.of(precondition.inputs)
         cluster = self.account.cluster(inputs.cluster_id)
         try:
-            wrong, problem = self._wrong(precondition.key, cluster, inputs.host), _PROBLEMS[precondition.key]
+            why = self._why_not_met(precondition.key, cluster, inputs.host)
+            problem = _PROBLEMS[precondition.key]
         except HsmctlError as error:
-            wrong, problem = f"unknown: {error}", f"cannot check that {precondition.what}"
-        return replace(precondition, holds=not wrong, problem=problem, why=wrong, fix=_FIXES[precondition.key])
+            why = f"unknown: {error}"
+            problem = f"cannot check that {precondition.what}"
+        return replace(precondition, holds=not why, problem=problem, why=why, fix=_FIXES[precondition.key])
 
-    def _wrong(self, key: str, cluster: Cluster, host: str) -> str:
+    def _why_not_met(self, key: str, cluster: Cluster, host: str) -> str:
         """Why a precondition is not met; empty if it is met."""
         if key == KMS:
             return ", ".join(
-                each.name for each in self.use(AwsKeyStores).all() if each.cluster_id == cluster.cluster_id
+                store.name for store in self.use(AwsKeyStores).all() if store.cluster_id == cluster.cluster_id
             )
         if key == ADMIN:
             with self.connection.console.open(cluster.cluster_id, host) as console:
                 return admin_problem(console.users())
         state = self.state(cluster, host)
-        return {ANCHORS: missing_anchors, LASTING: self._ending, HOSTS: too_few_hosts}[key](state)
+        if key == ANCHORS:
+            return missing_anchors(state)
+        if key == LASTING:
+            return self._expiring_anchors(state)
+        return too_few_hosts(state)
 
-    def _ending(self, state: MtlsState) -> str:
+    def _expiring_anchors(self, state: MtlsState) -> str:
         """The trust anchors that expire too soon, in words."""
-        soon = self.clock.now() + LEAST_LIFE
+        valid_until = self.clock.now() + LEAST_LIFE
         anchors = [
             f"{reference} expires {date_or_unknown(ends)}"
             for reference, ends in state.ends.items()
-            if not ends or ends < soon
+            if not ends or ends < valid_until
         ]
         return ", ".join(anchors)
 
-    def _hosts(self, cluster_id: str, anchors: Sequence[Anchor]) -> Mapping[str, str]:
+    def _certificate_problems(self, cluster_id: str, anchors: Sequence[Anchor]) -> Mapping[str, str]:
         """For each client host, why it presents no valid certificate; empty if it does."""
         hosts = self.connection.host_names(cluster_id, self.connection.clients.names())
-        return {host: self._shown(host, cluster_id, anchors) for host in hosts}
+        return {host: self._certificate_problem(host, cluster_id, anchors) for host in hosts}
 
-    def _shown(self, host: str, cluster_id: str, anchors: Sequence[Anchor]) -> str:
+    def _certificate_problem(self, host: str, cluster_id: str, anchors: Sequence[Anchor]) -> str:
         try:
             with self.connection.console.open(cluster_id, host) as console:
                 entry = console.configuration().of(cluster_id)
@@ -253,11 +264,13 @@ class MutualTls(AdminPlans):
                     return "no client certificate is configured"
                 pem = self.connection.clients.read(host, entry.client_certificate)
                 _certificates().check(pem, [anchor.certificate for anchor in anchors], self.clock.now() + LEAST_LIFE)
-                return "" if console.hsms() else "not connected to any HSM"
+                if not console.hsms():
+                    return "not connected to any HSM"
         except (Conflict, Unreachable, Denied, UsageError) as error:
             return str(error)
+        return ""
 
-    def _ends(self, certificate: str) -> datetime | None:
+    def _expiry(self, certificate: str) -> datetime | None:
         try:
             return _certificates().ends(certificate)
         except UsageError:
@@ -274,7 +287,9 @@ class MutualTls(AdminPlans):
 
     def _registered(self, step: Step, _: StepResults) -> StepResults | None:
         anchor = self._anchor(step)
-        return {} if anchor and anchor.coverage == FULL else None
+        if anchor and anchor.coverage == FULL:
+            return {}
+        return None
 
     def _check(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Check that every HSM has the anchor.
@@ -285,9 +300,9 @@ class MutualTls(AdminPlans):
         yield "checking the coverage"
         anchor = self._anchor(step)
         if anchor is None or anchor.coverage != FULL:
-            said = f"coverage {anchor.coverage}" if anchor else "not registered"
+            state = f"coverage {anchor.coverage}" if anchor else "not registered"
             raise Partial(
-                "the trust anchor", f"not on every HSM: {said}", "register it again: hsmctl mtls register FILE"
+                "the trust anchor", f"not on every HSM: {state}", "register it again: hsmctl mtls register FILE"
             )
         return {"trust_anchor": anchor.reference, "coverage": anchor.coverage}
 
@@ -300,27 +315,30 @@ class MutualTls(AdminPlans):
 
     def _deregistered(self, step: Step, _: StepResults) -> StepResults | None:
         with self._opened(step) as console:
-            known = [anchor.reference for anchor in console.anchors()]
-        return None if ReferenceInputs.of(step.inputs).reference in known else {}
+            references = [anchor.reference for anchor in console.anchors()]
+        if ReferenceInputs.of(step.inputs).reference in references:
+            return None
+        return {}
 
     def _enforce(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        level, seen = EnforcementInputs.of(step.inputs).level, []
+        level = EnforcementInputs.of(step.inputs).level
+        reported_levels = []
 
         def act(session: CliSession, approval: Approval | None) -> None:
             session.set_enforcement(level, approval)
-            seen.append(session.enforcement())
+            reported_levels.append(session.enforcement())
 
         yield from self.use(Admins).act(step, QuorumTopic.CLUSTER, act)
-        return {"mtls_enforcement": seen[0]}
+        return {"mtls_enforcement": reported_levels[0]}
 
     def _certificate(self, step: Step) -> str:
         inputs = AnchorInputs.of(step.inputs)
         return inputs.certificate or _certificates().anchor(inputs.path or "")
 
     def _anchor(self, step: Step) -> Anchor | None:
-        wanted = self._certificate(step).strip()
+        pem = self._certificate(step).strip()
         with self._opened(step) as console:
-            return next((each for each in console.anchors() if each.certificate.strip() == wanted), None)
+            return next((anchor for anchor in console.anchors() if anchor.certificate.strip() == pem), None)
 
 
 def _certificates() -> ClientCertificates:
@@ -330,8 +348,8 @@ def _certificates() -> ClientCertificates:
 
 
 def _with_anchor_file(uses: Callable[[Step, StepResults], Uses]) -> Callable[[Step, StepResults], Uses]:
-    def with_file(step: Step, found: StepResults) -> Uses:
-        used = uses(step, found)
-        return replace(used, files=(*used.files, AnchorInputs.of(step.inputs).path or ""))
+    def with_file(step: Step, results: StepResults) -> Uses:
+        step_uses = uses(step, results)
+        return replace(step_uses, files=(*step_uses.files, AnchorInputs.of(step.inputs).path or ""))
 
     return with_file

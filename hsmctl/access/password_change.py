@@ -64,14 +64,15 @@ class PasswordChanges(Service):
     """Plans and runs the change of a password."""
 
     def plan(
-        self, cluster: Cluster, access: AdminAccess, user: HsmUser, setting: tuple[Step, ...], sink: str
+        self, cluster: Cluster, access: AdminAccess, user: HsmUser, setting_steps: tuple[Step, ...], sink: str
     ) -> PasswordPlan:
         """The steps that set the password, with what comes before and after them."""
         passwords = self.use(Passwords)
         place = passwords.place(user.name, sink, cluster)
-        if not sink and place not in ("", FROM_CONTEXT) and is_filled(passwords.storage(place, user.name)):
-            return self._plan_rotation(cluster, access, RoleInputs.of(setting[0].inputs), setting, place)
-        return self._plan_given(cluster, access, user, setting, place)
+        is_contexts_storage = not sink and place not in ("", FROM_CONTEXT)
+        if is_contexts_storage and is_filled(passwords.storage(place, user.name)):
+            return self._plan_rotation(cluster, access, RoleInputs.of(setting_steps[0].inputs), setting_steps, place)
+        return self._plan_given(cluster, access, user, setting_steps, place)
 
     def runners(self) -> Mapping[str, Runner]:
         """How the steps are run."""
@@ -86,17 +87,17 @@ class PasswordChanges(Service):
             ),
         }
 
-    def new_password(self, step: Step, found: StepResults) -> Wait[Secret]:
+    def new_password(self, step: Step, earlier_results: StepResults) -> Wait[Secret]:
         """The password that a step sets; a generated one is saved first."""
         user = RoleInputs.of(step.inputs)
-        if user.rotate and FINGERPRINT in found:
-            return (yield from self.use(PasswordRotation).staged(self._storage(step), found[FINGERPRINT]))
+        if user.rotate and FINGERPRINT in earlier_results:
+            return (yield from self.use(PasswordRotation).staged(self._storage(step), earlier_results[FINGERPRINT]))
         # In the plans of earlier versions, the step that sets a pending password also saves it.
         cluster_id = AdminAccess.of(step.inputs).cluster_id
         return (yield from self.use(Passwords).provided(user.sink, user.name, cluster_id, pending=bool(user.rotate)))
 
     def _plan_rotation(
-        self, cluster: Cluster, access: AdminAccess, user: RoleInputs, setting: tuple[Step, ...], place: str
+        self, cluster: Cluster, access: AdminAccess, user: RoleInputs, setting_steps: tuple[Step, ...], place: str
     ) -> PasswordPlan:
         """Replace the password in a place, which keeps the old one until the HSMs have the new one."""
         rotation = self.use(PasswordRotation)
@@ -114,7 +115,7 @@ class PasswordChanges(Service):
             setting_inputs.update(self._old_password(cluster, user.name, kept_in).stored())
         says = f"save a new password in {pending.says}"
         steps.append(access.step(AccessAction.STAGE_PASSWORD, says, Effect.WAIT, inputs))
-        steps += [replace(step, inputs={**step.inputs, **setting_inputs}) for step in setting]
+        steps += [replace(step, inputs={**step.inputs, **setting_inputs}) for step in setting_steps]
         says = f"replace the old password in {storage.says}"
         steps.append(access.step(AccessAction.PROMOTE_PASSWORD, says, Effect.CHANGE, inputs))
         warnings = list(storage.replacement_warnings())
@@ -124,31 +125,31 @@ class PasswordChanges(Service):
         return PasswordPlan(steps=tuple(steps), preconditions=(sole_use,), warnings=tuple(warnings))
 
     def _plan_given(
-        self, cluster: Cluster, access: AdminAccess, user: HsmUser, setting: tuple[Step, ...], place: str
+        self, cluster: Cluster, access: AdminAccess, user: HsmUser, setting_steps: tuple[Step, ...], place: str
     ) -> PasswordPlan:
         """Set the password in a place, a new one if that is empty, or a typed one; nothing stored is replaced."""
         passwords = self.use(Passwords)
-        role = RoleInputs.of(setting[0].inputs).role
+        role = RoleInputs.of(setting_steps[0].inputs).role
         warnings = []
         usual_place = passwords.place_of(self._usual_source(cluster, user.name), user.name)
         if usual_place not in ("", place):
             warnings.append(f"the context still reads the old password from {passwords.says(usual_place, user.name)}")
-            old = self._old_password(cluster, user.name).stored()
-            setting = tuple(replace(step, inputs={**step.inputs, **old}) for step in setting)
+            old_password = self._old_password(cluster, user.name).stored()
+            setting_steps = tuple(replace(step, inputs={**step.inputs, **old_password}) for step in setting_steps)
         if not place or not passwords.has(place, user.name, cluster):
-            return PasswordPlan(steps=setting, warnings=tuple(warnings))
+            return PasswordPlan(steps=setting_steps, warnings=tuple(warnings))
         where = passwords.says(place, user.name)
         says = f"check that the password in {where} is not the current one"
-        if not _is_own(access, user.name):
+        if not _is_own_password(access, user.name):
             if not self._may_be_current(cluster, user.name, place):
-                return PasswordPlan(steps=setting, warnings=tuple(warnings))
+                return PasswordPlan(steps=setting_steps, warnings=tuple(warnings))
             if user.mfa or not user.sound:
                 warnings.append(f"the password in {where} may be the current one; {user.name} cannot log in to test it")
-                return PasswordPlan(steps=setting, warnings=tuple(warnings))
+                return PasswordPlan(steps=setting_steps, warnings=tuple(warnings))
             says += f", with one login of {user.name}"
         inputs = RoleInputs(name=user.name, role=role, sink=place)
         check = access.step(AccessAction.CHECK_PASSWORD, says, Effect.WAIT, inputs)
-        return PasswordPlan(steps=(check, *setting), warnings=tuple(warnings))
+        return PasswordPlan(steps=(check, *setting_steps), warnings=tuple(warnings))
 
     def _usual_source(self, cluster: Cluster, name: str) -> Source | None:
         """Where the context reads a user's password, for changes or for keys."""
@@ -178,7 +179,7 @@ class PasswordChanges(Service):
         access = AdminAccess.of(step.inputs)
         passwords = self.use(Passwords)
         password = passwords.saved(user.sink, user.name, access.cluster_id)
-        if _is_own(access, user.name):
+        if _is_own_password(access, user.name):
             is_current = password == self.use(Admins).password(access)
         else:
             yield f"testing the login of {user.name}"
@@ -207,15 +208,17 @@ class PasswordChanges(Service):
         yield from self.use(PasswordRotation).keep(storage, suffix)
         return {KEPT_IN: storage.copy(suffix).says}
 
-    def _stage(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        password = yield from self.use(PasswordRotation).stage(self._storage(step), keep_stale=KEPT_IN in found)
+    def _stage(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        password = yield from self.use(PasswordRotation).stage(
+            self._storage(step), keep_stale=KEPT_IN in earlier_results
+        )
         return {FINGERPRINT: fingerprint(password)}
 
-    def _change(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        password = yield from self.new_password(step, found)
+    def _change(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        password = yield from self.new_password(step, earlier_results)
         return (yield from self._set(step, password))
 
-    def _change_again(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _change_again(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         """An admin who changes its own password may have the new one already, so that one is tried first.
 
         Raises:
@@ -223,8 +226,8 @@ class PasswordChanges(Service):
         """
         user = RoleInputs.of(step.inputs)
         access = AdminAccess.of(step.inputs)
-        password = yield from self.new_password(step, found)
-        if not _is_own(access, user.name):
+        password = yield from self.new_password(step, earlier_results)
+        if not _is_own_password(access, user.name):
             return (yield from self._set(step, password))
         if not self.connection.breaker.has_refused(access.cluster_id, Login(access.admin, password)):
             with suppress(PinRefused):
@@ -245,7 +248,7 @@ class PasswordChanges(Service):
         breaker = self.connection.breaker
 
         def change(session: CliSession, approval: Approval | None) -> None:
-            if _is_own(access, user.name):  # if the answer is lost, the new password must be tried again
+            if _is_own_password(access, user.name):  # if the answer is lost, the new password must be tried again
                 breaker.forget(access.cluster_id, Login(access.admin, password))
             session.change_password(user.name, user.role, password, approval)
 
@@ -253,29 +256,29 @@ class PasswordChanges(Service):
         breaker.forget(access.cluster_id, Login(user.name, password))
         return {"user": user.name}
 
-    def _promote(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _promote(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         user = RoleInputs.of(step.inputs)
         storage = self._storage(step)
-        if FINGERPRINT in found:
-            password = yield from self.use(PasswordRotation).staged(storage, found[FINGERPRINT])
+        if FINGERPRINT in earlier_results:
+            password = yield from self.use(PasswordRotation).staged(storage, earlier_results[FINGERPRINT])
         else:
             password = yield from self.use(Passwords).visible(storage.pending(), storage.pending().read)
         results: StepResults = {}
-        if KEPT_IN not in found and not holds(storage, password):
+        if KEPT_IN not in earlier_results and not holds(storage, password):
             # A clone may have been made since the plan, and earlier versions planned no copy.
             cluster = self.account.cluster(AdminAccess.of(step.inputs).cluster_id)
             if self.use(PasswordSharing).needs_copy(cluster, user.name, user.role, user.sink):
-                results = yield from self._keep(step, found)
+                results = yield from self._keep(step, earlier_results)
         yield from self.use(PasswordRotation).promote(storage, password)
         return results
 
-    def _promote_again(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _promote_again(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         """In an operation of an earlier version, only the absence of a pending password shows that it is done."""
         storage = self._storage(step)
-        if FINGERPRINT not in found and storage.pending().read() is None:
+        if FINGERPRINT not in earlier_results and storage.pending().read() is None:
             storage.pending().discard()
             return {}
-        return (yield from self._promote(step, found))
+        return (yield from self._promote(step, earlier_results))
 
     def _storage(self, step: Step) -> PasswordStorage:
         user = RoleInputs.of(step.inputs)
@@ -288,14 +291,14 @@ class PasswordChanges(Service):
         return self.use(Passwords).says(user.sink, user.name)
 
 
-def setting_uses(step: Step, found: StepResults) -> Uses:
+def setting_uses(step: Step, earlier_results: StepResults) -> Uses:
     """What a step uses in which an admin sets a password."""
-    admin = admin_uses(step, found)
+    admin = admin_uses(step, earlier_results)
     place = place_uses(step.inputs.get("sink", ""))
     return replace(admin, files=(*admin.files, *place.files), keyring=(*admin.keyring, *place.keyring))
 
 
-def _is_own(access: AdminAccess, name: str) -> bool:
+def _is_own_password(access: AdminAccess, name: str) -> bool:
     """Whether the admin who logs in is the user whose password changes."""
     return access.admin.lower() == name.lower()
 

@@ -30,14 +30,15 @@ class PasswordRotation(Service):
     def copy_suffix(self, storage: PasswordStorage) -> str:
         """The suffix for a copy of the stored password: that of a copy which a refused change left, else a new one."""
         for operation in self.connection.operations.all():
-            if operation.state is not OperationState.REFUSED:
+            if operation.state is not OperationState.REFUSED or not operation.plan.steps:
                 continue
-            inputs = operation.plan.steps[0].inputs if operation.plan.steps else {}
+            inputs = operation.plan.steps[0].inputs
             suffix = inputs.get("copy_suffix")
-            if not suffix or inputs.get("sink") != storage.word or KEPT_IN not in operation.found:
+            made_copy = inputs.get("sink") == storage.word and KEPT_IN in operation.found
+            if not suffix or not made_copy:
                 continue
-            kept = storage.copy(suffix).read()
-            if kept is not None and holds(storage, kept):
+            copied_password = storage.copy(suffix).read()
+            if copied_password is not None and holds(storage, copied_password):
                 return suffix
         return self.new_suffix()
 
@@ -60,7 +61,7 @@ class PasswordRotation(Service):
         copy.check_free()
         yield f"writing {copy.says}"
         storage.keep(suffix)
-        yield from self._shown(copy, password)
+        yield from self._wait_until_stored(copy, password)
 
     def stage(self, storage: PasswordStorage, *, keep_stale: bool) -> Wait[Secret]:
         """Save a new password as the pending one; with `keep_stale`, one that may be set somewhere is copied first."""
@@ -71,7 +72,7 @@ class PasswordRotation(Service):
         yield f"writing {pending.says}"
         pending.replace(password)
         pending.read()  # it has the format of the old value, which can be another user's
-        yield from self._shown(pending, password)
+        yield from self._wait_until_stored(pending, password)
         return password
 
     def has_stale(self, storage: PasswordStorage) -> bool:
@@ -80,10 +81,10 @@ class PasswordRotation(Service):
         if password is None:
             return False
         operations = self.connection.operations.all()
-        refused = (operation for operation in operations if operation.state is OperationState.REFUSED)
-        return all(operation.found.get(FINGERPRINT) != fingerprint(password) for operation in refused)
+        refused_operations = (operation for operation in operations if operation.state is OperationState.REFUSED)
+        return all(operation.found.get(FINGERPRINT) != fingerprint(password) for operation in refused_operations)
 
-    def staged(self, storage: PasswordStorage, expected: str) -> Wait[Secret]:
+    def staged(self, storage: PasswordStorage, expected_fingerprint: str) -> Wait[Secret]:
         """The password with this fingerprint: pending, or already in place.
 
         Raises:
@@ -95,7 +96,7 @@ class PasswordRotation(Service):
         def read_own() -> Secret | None:
             for place in (pending, storage):
                 password = place.read()
-                if password is not None and fingerprint(password) == expected:
+                if password is not None and fingerprint(password) == expected_fingerprint:
                     return password
             return None
 
@@ -112,14 +113,16 @@ class PasswordRotation(Service):
         if not holds(storage, password):
             yield f"writing {storage.says}"
             storage.replace(password)
-            yield from self._shown(storage, password)
+            yield from self._wait_until_stored(storage, password)
         if storage.pending().read() in (None, password):
             storage.pending().discard()
         self.connection.passwords.forget()
 
-    def _shown(self, storage: PasswordStorage, password: Secret) -> Wait[None]:
+    def _wait_until_stored(self, storage: PasswordStorage, password: Secret) -> Wait[None]:
         def read_new() -> Secret | None:
-            return password if holds(storage, password) else None
+            if holds(storage, password):
+                return password
+            return None
 
         yield from self.use(Passwords).visible(storage, read_new)
 

@@ -31,12 +31,13 @@ class PasswordSharing(Service):
     def sole_use(self, cluster: Cluster, user: str, place: str) -> Precondition:
         """The precondition for replacing a password: no other cluster is logged in to with it."""
         where = self.use(Passwords).says(place, user)
-        readers = [other for other in self._readers(cluster, user, place) if self._may_have(other, user)]
+        readers = [other for other in self._readers(cluster, user, place) if self._may_have_user(other, user)]
+        why = some([reader.cluster_id for reader in readers]) if readers else ""
         return Precondition(
             what=f"no other cluster reads the password of {user} from {where}",
             problem=f"another cluster reads the password of {user} from {where}",
             holds=not readers,
-            why=some([reader.cluster_id for reader in readers]) if readers else "",
+            why=why,
             fix=(
                 f"add --sink WHERE with an empty place, then name that place in "
                 f"[context.{self.context.name}.cluster.{cluster.cluster_id}]; see hsmctl help unattended"
@@ -48,7 +49,7 @@ class PasswordSharing(Service):
 
         Backups need an admin's. Any cluster can be a clone, also one in another region or outside the context.
         """
-        if role is Role.ADMIN or cluster.source_backup_id or self._others(cluster):
+        if role is Role.ADMIN or cluster.source_backup_id or self._other_clusters(cluster):
             return True
         return any(place in self._places(context, user) for context in self._other_contexts())
 
@@ -71,7 +72,7 @@ class PasswordSharing(Service):
         readers: list[Cluster] = []
         if place == FROM_CONTEXT:  # a command can answer differently for each cluster
             return readers
-        for other in self._others(cluster):
+        for other in self._other_clusters(cluster):
             contexts = [context for context in self._other_contexts() if other.cluster_id in context.clusters]
             if not self.context.clusters or other.cluster_id in self.context.clusters:
                 contexts.append(self.context)
@@ -80,15 +81,10 @@ class PasswordSharing(Service):
                 readers.append(other)
         return readers
 
-    def _others(self, cluster: Cluster) -> list[Cluster]:
-        """The other clusters of the region that have users; a restored one has them before its first HSM."""
-        return [
-            other
-            for other in self.account.described()
-            if other.cluster_id != cluster.cluster_id
-            and other.state not in _DELETED
-            and (other.source_backup_id or other.state not in _WITHOUT_USERS)
-        ]
+    def _other_clusters(self, cluster: Cluster) -> list[Cluster]:
+        """The other clusters of the region that have users."""
+        clusters = self.account.described()
+        return [other for other in clusters if other.cluster_id != cluster.cluster_id and _has_users(other)]
 
     def _other_contexts(self) -> list[Context]:
         if self.connection.in_lab:
@@ -104,8 +100,16 @@ class PasswordSharing(Service):
         sources += [token.password for token in tokens if token.user.lower() == user]
         return {self.use(Passwords).place_of(source, user) for source in sources}
 
-    def _may_have(self, cluster: Cluster, user: str) -> bool:
+    def _may_have_user(self, cluster: Cluster, user: str) -> bool:
         """Whether a cluster has the user, or cannot be asked."""
         with suppress(HsmctlError), self.connection.console.open(cluster.cluster_id) as console:
-            return any(listed.name == user for listed in console.users())
+            return any(listed_user.name == user for listed_user in console.users())
         return True
+
+
+def _has_users(cluster: Cluster) -> bool:
+    if cluster.state in _DELETED:
+        return False
+    if cluster.source_backup_id:  # a restored cluster has them before its first HSM
+        return True
+    return cluster.state not in _WITHOUT_USERS

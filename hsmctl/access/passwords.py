@@ -49,9 +49,9 @@ class Passwords(Service):
         """The place of a source of the context."""
         if source is None or source.kind is SourceKind.PROMPT:
             return ""
-        if source.kind in (SourceKind.FD, SourceKind.COMMAND) or (
-            source.kind is SourceKind.KEYRING and "/" in source.where[0]
-        ):
+        if source.kind in (SourceKind.FD, SourceKind.COMMAND):
+            return FROM_CONTEXT
+        if source.kind is SourceKind.KEYRING and "/" in source.where[0]:  # keyring:SERVICE/USER cannot name it
             return FROM_CONTEXT
         return self.storage(f"{source.kind}:{'/'.join(source.where)}", user).word
 
@@ -65,11 +65,15 @@ class Passwords(Service):
             why = f"{PLACEHOLDER} is replaced only in the context, and only where the cluster is known"
             raise UsageError(place, why, "write the cluster's name in its place")
         source = aws_source(place)
-        return AwsPassword(self.aws, source, user) if source else password_storage(place)
+        if source:
+            return AwsPassword(self.aws, source, user)
+        return password_storage(place)
 
     def says(self, place: str, user: str) -> str:
         """The place, for plans and messages."""
-        return "the source set in the context" if place == FROM_CONTEXT else self.storage(place, user).says
+        if place == FROM_CONTEXT:
+            return "the source set in the context"
+        return self.storage(place, user).says
 
     def has(self, place: str, user: str, cluster: Cluster | str | None = None) -> bool:
         """Whether the place holds a password to set.
@@ -77,7 +81,11 @@ class Passwords(Service):
         Raises:
             UsageError: it holds one that must not be set.
         """
-        password = self.saved(place, user, cluster) if place == FROM_CONTEXT else self.storage(place, user).read()
+        password: Secret | None
+        if place == FROM_CONTEXT:
+            password = self.saved(place, user, cluster)
+        else:
+            password = self.storage(place, user).read()
         if password is None:
             return False
         check_settable(password, self.says(place, user))
@@ -91,11 +99,12 @@ class Passwords(Service):
         """
         if place == FROM_CONTEXT:
             context = self.connection.context_of(cluster)
-            own = context.password if user == context.user.lower() else None
-            source = context.password_source(user) or own or Source(SourceKind.PROMPT)
+            key_user_source = context.password if user == context.user.lower() else None
+            source = context.password_source(user) or key_user_source or Source(SourceKind.PROMPT)
             return self.connection.secret(source, Prompt(PromptKind.PASSWORD, user), cluster)
         storage = self.storage(place, user)
-        if (password := storage.read()) is None:
+        password = storage.read()
+        if password is None:
             raise Conflict(storage.says, "the saved password is missing", "find out who moved or deleted it")
         return password
 
@@ -114,7 +123,9 @@ class Passwords(Service):
         if place == FROM_CONTEXT:
             password = self.saved(place, user, cluster)
         else:
-            storage = self.storage(place, user).pending() if pending else self.storage(place, user)
+            storage = self.storage(place, user)
+            if pending:
+                storage = storage.pending()
             password = storage.read() or (yield from self.save(storage, new_password()))
         check_settable(password, self.says(place, user))
         return password
@@ -128,8 +139,8 @@ class Passwords(Service):
         yield f"writing {storage.says}"
         self._make_cluster_folder(storage.word)
         storage.put(password)
-        stored = yield from self.visible(storage, storage.read)
-        if stored != password:
+        stored_password = yield from self.visible(storage, storage.read)
+        if stored_password != password:
             raise Conflict(
                 storage.says,
                 "someone else has saved a different password there",

@@ -109,7 +109,8 @@ class Quorums(AdminPlans):
     def plan_register(self, cluster: Cluster, access: AdminAccess, key: str) -> Plan:
         """Plan to register the user who logs in as an approver with this key. It replaces an earlier key."""
         with self.connection.console.open(cluster.cluster_id, access.host) as console:
-            role = Role.CRYPTO_USER if find(console.users(), access.admin).role == Role.CRYPTO_USER else Role.ADMIN
+            user = find(console.users(), access.admin)
+        role = Role.CRYPTO_USER if user.role == Role.CRYPTO_USER else Role.ADMIN
         key = planned_key(key)
         says = f"register {key} as the approval key of {access.admin}"
         step = access.step(AccessAction.REGISTER_APPROVER, says, Effect.CHANGE, ApproverInputs(key=key, role=role))
@@ -126,17 +127,25 @@ class Quorums(AdminPlans):
         """
         state = self.state(cluster, access.host)
         check_value(state.admins, state.values, service, value)
-        says = f"set the {service} quorum to {_said(approvals(value))} (currently {_said(state.values[service])})"
+        new_text = _approvals_text(approvals(value))
+        says = f"set the {service} quorum to {new_text} (currently {_approvals_text(state.values[service])})"
         step = access.step(
             AccessAction.SET_QUORUM, says, Effect.CHANGE, QuorumValueInputs(service=service, value=value)
         )
-        effects, title = ChangeEffects(service=QuorumTopic.QUORUM), f"quorum {service} = {_said(approvals(value))}"
-        return self._plan(cluster, access, title, (step,), effects, _open_to_one(state.values, service, value))
+        effects = ChangeEffects(service=QuorumTopic.QUORUM)
+        title = f"quorum {service} = {new_text}"
+        return self._plan(
+            cluster, access, title, (step,), effects, _single_admin_warnings(state.values, service, value)
+        )
 
     def plan_delete_tokens(self, cluster: Cluster, access: AdminAccess, *, everybody: bool) -> Plan:
         """Plan to delete the admin's open tokens, or those of all users."""
-        whose = "all users" if everybody else access.admin
-        inputs = TokenDeletionInputs(everybody="yes" if everybody else "")
+        if everybody:
+            whose = "all users"
+            inputs = TokenDeletionInputs(everybody="yes")
+        else:
+            whose = access.admin
+            inputs = TokenDeletionInputs(everybody="")
         step = access.step(AccessAction.DELETE_TOKENS, f"delete the open tokens of {whose}", Effect.CHANGE, inputs)
         return self._plan(cluster, access, f"delete the quorum tokens of {whose}", (step,), ChangeEffects())
 
@@ -148,20 +157,22 @@ class Quorums(AdminPlans):
         return registration(access.cluster_id, access.admin.lower(), factor.public_key)
 
     def _set(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        wanted = QuorumValueInputs.of(step.inputs)
+        inputs = QuorumValueInputs.of(step.inputs)
 
         def act(session: CliSession, approval: Approval | None) -> None:
-            session.set_quorum_value(wanted.service, wanted.value, approval)
+            session.set_quorum_value(inputs.service, inputs.value, approval)
 
         yield from self.use(Admins).act(step, QuorumTopic.QUORUM, act)
-        return wanted.results
+        return inputs.results
 
     def _is_set(self, step: Step, _: StepResults) -> StepResults | None:
         """The value, if it is already set."""
-        wanted = QuorumValueInputs.of(step.inputs)
+        inputs = QuorumValueInputs.of(step.inputs)
         with self._opened(step) as console:
-            now = console.quorum()[0].get(wanted.service)
-        return wanted.results if now == approvals(wanted.value) else None
+            values, _tokens = console.quorum()
+        if values.get(inputs.service) == approvals(inputs.value):
+            return inputs.results
+        return None
 
     def _delete(self, step: Step, _: StepResults) -> Wait[StepResults]:
         everybody = bool(TokenDeletionInputs.of(step.inputs).everybody)
@@ -169,12 +180,16 @@ class Quorums(AdminPlans):
         return {}
 
 
-def _said(value: int | None) -> str:
+def _approvals_text(value: int | None) -> str:
     """The approvals that a service needs, in words."""
-    return "different on each HSM" if value is None else str(value) if value else "off"
+    if value is None:
+        return "different on each HSM"
+    if value:
+        return str(value)
+    return "off"
 
 
-def _open_to_one(values: QuorumValues, service: QuorumTopic, value: int) -> tuple[str, ...]:
+def _single_admin_warnings(values: QuorumValues, service: QuorumTopic, value: int) -> tuple[str, ...]:
     """A warning if one admin alone could switch the new quorum off again."""
     if service is QuorumTopic.QUORUM or not approvals(value) or values.get(QuorumTopic.QUORUM) != 0:
         return ()

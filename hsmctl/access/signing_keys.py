@@ -37,7 +37,7 @@ class SigningKeyOpener(Service):
             return open_key_file(place, passphrase, for_hsm=for_hsm)
         name = KeyName.parse(place)
         replica = self._token(name.uri)
-        key, public = self.use(KeyCertificates).public((replica,), name, seconds=_SECONDS)
+        key, public_pem = self.use(KeyCertificates).public((replica,), name, seconds=_SECONDS)
         is_ec = key.key_type == "EC"
         if not is_ec and key.key_type != "RSA":
             raise UsageError(place, "not an RSA or EC key", "hsmctl key generate rsa --size 2048")
@@ -46,28 +46,26 @@ class SigningKeyOpener(Service):
                 place, f"CloudHSM accepts only RSA keys of {BITS} bits", "hsmctl key generate rsa --size 2048"
             )
 
+        algorithm = "ecdsa" if is_ec else "rsa-pkcs"
+
         def sign(digest: bytes) -> bytes:
-            options = SignatureOptions(algorithm="ecdsa" if is_ec else "rsa-pkcs", der=is_ec, prehashed=True)
+            options = SignatureOptions(algorithm=algorithm, der=is_ec, prehashed=True)
             return self.use(KeySignatures).sign((replica,), name, [digest], options, seconds=_SECONDS).signature
 
-        return SigningKey(public.decode(), sign)
+        return SigningKey(public_pem.decode(), sign)
 
     def _token(self, uri: Uri) -> Replica:
-        known = self._tokens()
-        wanted = (uri.token or b"").decode(errors="replace")
-        if wanted not in known:
-            have = ", ".join(known) or "none"
-            raise Conflict(
-                f"no token {wanted}" if wanted else "no token in the URI",
-                f"the context has: {have}",
-                "'pkcs11:token=…;object=…'",
-            )
-        return known[wanted]
+        tokens = self._tokens()
+        name = (uri.token or b"").decode(errors="replace")
+        if name not in tokens:
+            what = f"no token {name}" if name else "no token in the URI"
+            raise Conflict(what, f"the context has: {', '.join(tokens) or 'none'}", "'pkcs11:token=…;object=…'")
+        return tokens[name]
 
     def _tokens(self) -> Mapping[str, Replica]:
         """The context's tokens; in the lab, each HSM is one too."""
-        clusters = self.plane.clusters() if self.connection.in_lab else ()
-        return {
-            **{each.name: each for cluster in clusters for each in self.connection.replicas(cluster)},
-            **self.connection.tokens_by_name(),
-        }
+        tokens: dict[str, Replica] = {}
+        if self.connection.in_lab:
+            for cluster in self.plane.clusters():
+                tokens |= {hsm.name: hsm for hsm in self.connection.replicas(cluster)}
+        return tokens | self.connection.tokens_by_name()

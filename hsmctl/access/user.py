@@ -100,17 +100,18 @@ class UserAccounts(AdminPlans):
             Conflict: the user exists.
         """
         name = check_name(name)
-        known = {user.name: user for user in self.list(cluster, access.host).users}
-        if name in known:
-            step = f"hsmctl user repair {shell_word(name)}" if not known[name].sound else "hsmctl user list"
-            raise Conflict(f"user {name} exists", f"role {known[name].role}, coverage {known[name].coverage}", step)
+        users = {user.name: user for user in self.list(cluster, access.host).users}
+        if name in users:
+            user = users[name]
+            fix = "hsmctl user list" if user.sound else f"hsmctl user repair {shell_word(name)}"
+            raise Conflict(f"user {name} exists", f"role {user.role}, coverage {user.coverage}", fix)
         inputs = CreationInputs(name=name, role=role)
         create = access.step(AccessAction.CREATE_USER, f"create {name} as {role}", Effect.CHANGE, inputs)
         steps = (create, _check_step(access, name))
         plan = self._user_plan(cluster, access, f"create user {name}", steps, ChangeEffects(user=name), sink)
         place = self.use(Passwords).place(name, sink, cluster)
-        reused = self.use(PasswordSharing).reuse_warnings(cluster, name, place)
-        return replace(plan, warnings=(*plan.warnings, *reused))
+        reuse_warnings = self.use(PasswordSharing).reuse_warnings(cluster, name, place)
+        return replace(plan, warnings=(*plan.warnings, *reuse_warnings))
 
     def plan_delete(self, cluster: Cluster, access: AdminAccess, name: str) -> Plan:
         """Plan to delete a user from every HSM. CloudHSM refuses if the user owns keys.
@@ -130,8 +131,8 @@ class UserAccounts(AdminPlans):
             Conflict: there is no such user, or HSMs disagree about its role.
         """
         user = self._find(cluster, access, name)
-        *setting, check = _password_steps(access, user)
-        change = self.use(PasswordChanges).plan(cluster, access, user, tuple(setting), sink)
+        *setting_steps, check = _password_steps(access, user)
+        change = self.use(PasswordChanges).plan(cluster, access, user, tuple(setting_steps), sink)
         title = f"change the password of {user.name}"
         plan = self._user_plan(cluster, access, title, (*change.steps, check), _effects_on_approver(user), sink)
         return replace(
@@ -226,63 +227,75 @@ class UserAccounts(AdminPlans):
         sink: str = "",
     ) -> Plan:
         """A plan for which the quorum of the service `user` may have to approve."""
-        guarded = replace(effects, service=QuorumTopic.USER)
-        steps = tuple(self._placed(step, sink, cluster) for step in steps)
-        return self._plan(cluster, access, title, steps, guarded, _warnings(effects))
+        with_quorum = replace(effects, service=QuorumTopic.USER)
+        steps = tuple(self._with_password_place(step, sink, cluster) for step in steps)
+        return self._plan(cluster, access, title, steps, with_quorum, _warnings(effects))
 
-    def _create(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        new = CreationInputs.of(step.inputs)
-        name = new.name
-        role = new.role
+    def _create(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        inputs = CreationInputs.of(step.inputs)
+        name = inputs.name
+        role = inputs.role
         cluster_id = AdminAccess.of(step.inputs).cluster_id
-        if not new.current and self._user(step) is None:
-            password = yield from self.use(PasswordChanges).new_password(step, found)
-        elif new.sink:
-            password = self.use(Passwords).saved(new.sink, name, cluster_id)
+        if not inputs.current and self._user(step) is None:
+            password = yield from self.use(PasswordChanges).new_password(step, earlier_results)
+        elif inputs.sink:
+            password = self.use(Passwords).saved(inputs.sink, name, cluster_id)
         else:
             yield f"{name} already exists on some HSMs: enter its current password, so that it is the same on all"
             password = self.connection.asked(Prompt(PromptKind.CURRENT_PASSWORD, name), cluster_id)
-        yield from self._approved(step, lambda session, approval: session.create_user(name, role, password, approval))
+        yield from self._as_admin(step, lambda session, approval: session.create_user(name, role, password, approval))
         return {"user": name}
 
     def _created(self, step: Step, _: StepResults) -> StepResults | None:
         """The user, if every HSM has it. Otherwise the step runs again and creates it on the others."""
         user = self._user(step)
-        return {"user": user.name} if user and user.coverage == FULL else None
+        if user and user.coverage == FULL:
+            return {"user": user.name}
+        return None
 
     def _delete(self, step: Step, _: StepResults) -> Wait[StepResults]:
         user = DeletionInputs.of(step.inputs)
-        yield from self._approved(step, lambda session, approval: session.delete_user(user.name, user.role, approval))
+        yield from self._as_admin(step, lambda session, approval: session.delete_user(user.name, user.role, approval))
         return {}
 
     def _deleted(self, step: Step, _: StepResults) -> StepResults | None:
         user = self._user(step)
-        return {} if user is None or user.role not in (DeletionInputs.of(step.inputs).role, INCONSISTENT) else None
+        if user is None:
+            return {}
+        if user.role in (DeletionInputs.of(step.inputs).role, INCONSISTENT):
+            return None
+        return {}  # only the user with the other role remains
 
     def _enrol(self, step: Step, _: StepResults) -> Wait[StepResults]:
         user = MfaInputs.of(step.inputs)
-        name, role, factor = user.name, user.role, self.use(Admins).signing_key(user.key)
+        name = user.name
+        role = user.role
+        factor = self.use(Admins).signing_key(user.key)
         password = self.connection.asked(Prompt(PromptKind.PASSWORD, name), AdminAccess.of(step.inputs).cluster_id)
-        yield from self._approved(
+        yield from self._as_admin(
             step, lambda session, approval: session.register_mfa(name, role, password, factor, approval)
         )
         return {"user": name}
 
     def _enrolled(self, step: Step, _: StepResults) -> StepResults | None:
         user = self._user(step)
-        return {"user": user.name} if user and user.mfa == "enabled" else None
+        if user and user.mfa == "enabled":
+            return {"user": user.name}
+        return None
 
-    def _disenrol(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _disenrol(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         user = RoleInputs.of(step.inputs)
-        password = yield from self.use(PasswordChanges).new_password(step, found)
-        yield from self._approved(
+        password = yield from self.use(PasswordChanges).new_password(step, earlier_results)
+        yield from self._as_admin(
             step, lambda session, approval: session.deregister_mfa(user.name, user.role, password, approval)
         )
         return {"user": user.name}
 
     def _disenrolled(self, step: Step, _: StepResults) -> StepResults | None:
         user = self._user(step)
-        return {"user": user.name} if user and not user.mfa else None
+        if user and not user.mfa:
+            return {"user": user.name}
+        return None
 
     def _check(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Check that the user is now on every HSM, or deleted from every HSM.
@@ -290,19 +303,21 @@ class UserAccounts(AdminPlans):
         Raises:
             Partial: an HSM missed the change.
         """
-        wanted = CoverageInputs.of(step.inputs)
-        name = wanted.name
+        inputs = CoverageInputs.of(step.inputs)
         yield "checking the coverage"
         user = self._user(step)
-        if bool(wanted.gone) == (user is not None) or (user and user.coverage != FULL):
-            said = f"coverage {user.coverage}" if user else "the user does not exist"
-            raise Partial(
-                f"user {name}", f"the change is not on every HSM: {said}", f"hsmctl user repair {shell_word(name)}"
-            )
-        again = self.clock.now() + AGAIN
-        return {"coverage": user.coverage if user else "gone", "look_again_at": f"{again:%Y-%m-%d %H:%M} UTC"}
+        if user is None:
+            if not inputs.gone:
+                raise _missed_change(inputs.name, "the user does not exist")
+            coverage = "gone"
+        else:
+            if inputs.gone or user.coverage != FULL:
+                raise _missed_change(inputs.name, f"coverage {user.coverage}")
+            coverage = user.coverage
+        look_again_at = self.clock.now() + AGAIN
+        return {"coverage": coverage, "look_again_at": f"{look_again_at:%Y-%m-%d %H:%M} UTC"}
 
-    def _approved(self, step: Step, act: Act) -> Wait[None]:
+    def _as_admin(self, step: Step, act: Act) -> Wait[None]:
         """Log the admin in, collect approvals if needed, and run the change in the same session."""
         yield from self.use(Admins).act(step, QuorumTopic.USER, act)
 
@@ -312,41 +327,54 @@ class UserAccounts(AdminPlans):
         with self._opened(step) as console:
             return next((user for user in console.users() if user.name == name), None)
 
-    def _placed(self, step: Step, sink: str, cluster: Cluster) -> Step:
+    def _with_password_place(self, step: Step, sink: str, cluster: Cluster) -> Step:
         """The step with the place of the password that it sets, if it sets one and that is not typed."""
         if step.action not in _SETTING or {"current", "rotate"} & step.inputs.keys():
             return step
-        user, passwords = RoleInputs.of(step.inputs), self.use(Passwords)
-        if not (place := passwords.place(user.name, sink, cluster)):
+        user = RoleInputs.of(step.inputs)
+        passwords = self.use(Passwords)
+        place = passwords.place(user.name, sink, cluster)
+        if not place:
             return step
         how = "the password in" if passwords.has(place, user.name, cluster) else "a new password, saved first in"
         says = f"{step.says}, with {how} {passwords.says(place, user.name)}"
         return replace(step, says=says, inputs={**step.inputs, "sink": place})
 
 
+def _missed_change(name: str, state: str) -> Partial:
+    return Partial(f"user {name}", f"the change is not on every HSM: {state}", f"hsmctl user repair {shell_word(name)}")
+
+
+def _is_locked(user: HsmUser) -> bool:
+    """Whether the user is locked on at least one HSM."""
+    return Trouble.LOCKED in user.troubles or Trouble.LOCKED_SOMEWHERE in user.troubles
+
+
 def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequence[Step]:
     """The steps for the first problem of the user. They repair the others as well."""
     if Trouble.ROLE in user.troubles and role is not None:
         # Delete only the user with the wrong role: the correct one may own keys, and then it cannot be deleted.
-        wrong = Role.ADMIN if role is Role.CRYPTO_USER else Role.CRYPTO_USER
-        return (_delete_step(access, user.name, wrong), _replicate_step(access, user.name, role))
+        wrong_role = Role.ADMIN if role is Role.CRYPTO_USER else Role.CRYPTO_USER
+        return (_delete_step(access, user.name, wrong_role), _replicate_step(access, user.name, role))
     if Trouble.COVERAGE in user.troubles:
         return (_replicate_step(access, user.name, _role(user)),)
     if user.mfa == INCONSISTENT:
         return (_remove_mfa_step(access, user),)
-    if {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE} & set(user.troubles):
-        return _password_steps(access, user)[:-1]
-    fix = f"hsmctl {user.troubles[0].repair} {shell_word(user.name)}" if user.troubles else "hsmctl user list"
-    raise Conflict(f"user {user.name}", user.problems or "it does not need a repair", fix)
+    if _is_locked(user):
+        return _password_steps(access, user)[:-1]  # the caller adds the check
+    if not user.troubles:
+        raise Conflict(f"user {user.name}", "it does not need a repair", "hsmctl user list")
+    raise Conflict(f"user {user.name}", user.problems, f"hsmctl {user.troubles[0].repair} {shell_word(user.name)}")
 
 
 def _password_steps(access: AdminAccess, user: HsmUser) -> tuple[Step, ...]:
     """The steps that set a password. For a locked user MFA is disabled first, because it would block the change."""
     inputs = RoleInputs(name=user.name, role=_role(user))
     change = access.step(AccessAction.CHANGE_PASSWORD, f"set the password of {user.name}", Effect.CHANGE, inputs)
-    locked = bool({Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE} & set(user.troubles))
-    first = (_remove_mfa_step(access, user),) if user.mfa and locked else ()
-    return (*first, change, _check_step(access, user.name))
+    check = _check_step(access, user.name)
+    if user.mfa and _is_locked(user):
+        return (_remove_mfa_step(access, user), change, check)
+    return (change, check)
 
 
 def _remove_mfa_step(access: AdminAccess, user: HsmUser) -> Step:
@@ -374,23 +402,31 @@ def _delete_step(access: AdminAccess, name: str, role: str) -> Step:
 
 
 def _check_step(access: AdminAccess, name: str, *, gone: bool = False) -> Step:
-    says = f"check that {name} is deleted from every HSM" if gone else f"check that {name} is on every HSM"
-    return access.step(
-        AccessAction.CHECK_USER, says, Effect.WAIT, CoverageInputs(name=name, gone="yes" if gone else "")
-    )
+    if gone:
+        says = f"check that {name} is deleted from every HSM"
+        inputs = CoverageInputs(name=name, gone="yes")
+    else:
+        says = f"check that {name} is on every HSM"
+        inputs = CoverageInputs(name=name)
+    return access.step(AccessAction.CHECK_USER, says, Effect.WAIT, inputs)
 
 
 def _effects_on_approver(user: HsmUser) -> ChangeEffects:
     """What a change of password or MFA affects: it ends the user's registration as an approver."""
-    return ChangeEffects(user=user.name, loses=user.name if user.quorum else "")
+    if user.quorum:
+        return ChangeEffects(user=user.name, loses=user.name)
+    return ChangeEffects(user=user.name)
 
 
 def _warnings(effects: ChangeEffects) -> tuple[str, ...]:
     """What remains to be done afterwards: an approver must register again, and KMS must know its user's password."""
-    register = f"hsmctl quorum register {shell_word(effects.loses)}"
-    approver = f"{effects.loses} must register as an approver again afterwards: {register}"
-    kms = "KMS needs this password before it can connect: hsmctl kms store repair --ask-password"
-    return (*((approver,) if effects.loses else ()), *((kms,) if effects.user == KMS_USER else ()))
+    warnings = []
+    if effects.loses:
+        register = f"hsmctl quorum register {shell_word(effects.loses)}"
+        warnings.append(f"{effects.loses} must register as an approver again afterwards: {register}")
+    if effects.user == KMS_USER:
+        warnings.append("KMS needs this password before it can connect: hsmctl kms store repair --ask-password")
+    return tuple(warnings)
 
 
 def _role(user: HsmUser) -> Role:
@@ -413,6 +449,8 @@ def _check_order(users: Sequence[HsmUser], admin: str) -> None:
         Conflict: the admin has a problem.
     """
     if not find(users, admin).sound:
-        others = [each.name for each in users if each.sound and each.role == Role.ADMIN]
-        fix = f"--admin {shell_word(others[0])}" if others else "restore a backup: every admin has a problem"
+        other_admins = [user.name for user in users if user.sound and user.role == Role.ADMIN]
+        fix = "restore a backup: every admin has a problem"
+        if other_admins:
+            fix = f"--admin {shell_word(other_admins[0])}"
         raise Conflict(f"admin {admin}", "this admin is inconsistent too; another admin must repair it first", fix)

@@ -77,7 +77,7 @@ class ClientCheck:
 @verb("list", "hsmctl -c prod client list", "hsmctl --lab client list -o json")
 def list_clients(session: Session) -> int:
     """List the client hosts of the context."""
-    return session.show(LIST, tuple(map(_host, session.connection.context.clients)))
+    return session.show(LIST, tuple(map(_host_row, session.connection.context.clients)))
 
 
 @verb(
@@ -97,24 +97,26 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     """
     connection = session.connection
     session.check_account(cluster)
-    found = connection.account.only(cluster)
+    target = connection.account.only(cluster)
     rows: list[FindingRow] = []
-    seen: dict[str, Sequence[CoverageFinding | str]] = {}
-    names = hosts or connection.host_names(found, connection.clients.names())
+    problems_by_subject: dict[str, Sequence[CoverageFinding | str]] = {}
+    names = hosts or connection.host_names(target, connection.clients.names())
     seconds = max(1.0, deadline - session.age())
-    for name, outcome in connection.use(ClientSetups).check(found, names, seconds=seconds, connect=True):
-        if not isinstance(outcome, Failed):
-            seen |= of_client(name, outcome.value)
-        rows += [_silent(name, outcome)] if isinstance(outcome, Failed) else map(_row, outcome.value)
-    ordered = tuple(sorted(rows, key=lambda row: names.index(row.host)))
+    for name, outcome in connection.use(ClientSetups).check(target, names, seconds=seconds, connect=True):
+        if isinstance(outcome, Failed):
+            rows.append(_unreadable_row(name, outcome))
+        else:
+            problems_by_subject |= of_client(name, outcome.value)
+            rows += map(_row, outcome.value)
+    sorted_rows = tuple(sorted(rows, key=lambda row: names.index(row.host)))
     document = ClientCheck(
-        cluster_id=found.cluster_id,
+        cluster_id=target.cluster_id,
         hosts=len(names),
-        unreachable=sum(f"client {name}" not in seen for name in names),
-        findings=ordered,
-        sync_check=exchange_findings(session, found.cluster_id, seen),
+        unreachable=sum(f"client {name}" not in problems_by_subject for name in names),
+        findings=sorted_rows,
+        sync_check=exchange_findings(session, target.cluster_id, problems_by_subject),
     )
-    return session.show(CHECK, document, region=found.region, code=_code(document))
+    return session.show(CHECK, document, region=target.region, code=_exit_code(document))
 
 
 @verb(
@@ -210,7 +212,8 @@ def _pair(certificate: str | None, key: str | None) -> CertificatePaths | None:
     return None
 
 
-def _host(entry: ClientEntry) -> ClientHostRow:
+def _host_row(entry: ClientEntry) -> ClientHostRow:
+    exec_program = entry.exec[0] if entry.exec else None
     return ClientHostRow(
         name=entry.name,
         host=entry.host or None,
@@ -218,7 +221,7 @@ def _host(entry: ClientEntry) -> ClientHostRow:
         source=entry.source or None,
         cli=entry.cli or None,
         config_folder=entry.config_folder or None,
-        exec=entry.exec[0] if entry.exec else None,
+        exec=exec_program,
     )
 
 
@@ -233,23 +236,26 @@ def _row(finding: ClientFinding) -> FindingRow:
     )
 
 
-def _silent(name: str, failed: Failed) -> FindingRow:
+def _unreadable_row(name: str, failed: Failed) -> FindingRow:
     """A host that could not be read. It never counts as correctly configured."""
-    says, fix = str(failed.error), failed.error.hint or None
+    says = str(failed.error)
+    fix = failed.error.hint or None
     return FindingRow(host=name, component="host", what="reached", level="unknown", says=says, fix=fix)
 
 
-def _code(found: ClientCheck) -> ExitCode:
-    if any(row.level == FindingLevel.BAD for row in found.findings):
+def _exit_code(document: ClientCheck) -> ExitCode:
+    if any(row.level == FindingLevel.BAD for row in document.findings):
         return ExitCode.NO
-    if found.unreachable:
-        return ExitCode.UNKNOWN if found.unreachable == found.hosts else ExitCode.PARTIAL
-    return ExitCode.OK
+    if not document.unreachable:
+        return ExitCode.OK
+    if document.unreachable == document.hosts:
+        return ExitCode.UNKNOWN
+    return ExitCode.PARTIAL
 
 
-def _check_lines(found: ClientCheck, page: Page) -> Iterator[str]:
-    yield _says(found)
-    shown = [row for row in found.findings if page.wide or row.level != FindingLevel.OK]
+def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
+    yield _summary(document)
+    rows = [row for row in document.findings if page.wide or row.level != FindingLevel.OK]
     columns: tuple[Column[FindingRow], ...] = (
         Column(title="", cell=lambda row: FindingLevel(row.level).mark.glyph),
         Column(title="CLIENT", cell=lambda row: row.host),
@@ -257,19 +263,21 @@ def _check_lines(found: ClientCheck, page: Page) -> Iterator[str]:
         Column(title="WHAT", cell=lambda row: row.what),
         Column(title="FOUND", cell=lambda row: row.says),
     )
-    if shown:
-        yield from table(columns, shown, wide=page.wide, width=page.width)
-    yield from dict.fromkeys(f"fix: {row.fix}" for row in shown if row.fix)
+    if rows:
+        yield from table(columns, rows, wide=page.wide, width=page.width)
+    yield from dict.fromkeys(f"fix: {row.fix}" for row in rows if row.fix)
     yield from dict.fromkeys(
         f"to fix all of these: hsmctl client fix {shell_word(row.host)}"
-        for row in shown
+        for row in rows
         if row.fix in _covered_by_fix(row.host)
     )
-    tried = {row.host for row in found.findings if row.what in ("connection", "reached")}
-    if untried := dict.fromkeys(row.host for row in found.findings if row.host not in tried):
-        yield f"Skipped the connection test on {', '.join(untried)} (needs cloudhsm-cli and an initialized, ACTIVE HSM)"
-    if found.sync_check:
-        yield found.sync_check
+    tested_hosts = {row.host for row in document.findings if row.what in ("connection", "reached")}
+    untested_hosts = dict.fromkeys(row.host for row in document.findings if row.host not in tested_hosts)
+    if untested_hosts:
+        names = ", ".join(untested_hosts)
+        yield f"Skipped the connection test on {names} (needs cloudhsm-cli and an initialized, ACTIVE HSM)"
+    if document.sync_check:
+        yield document.sync_check
 
 
 def _covered_by_fix(host: str) -> tuple[str, ...]:
@@ -277,36 +285,50 @@ def _covered_by_fix(host: str) -> tuple[str, ...]:
     return f"hsmctl client configure {shell_word(host)}", f"hsmctl client install-ca {shell_word(host)}"
 
 
-def _says(found: ClientCheck) -> str:
+def _summary(document: ClientCheck) -> str:
     """The verdict in a sentence."""
-    bad = sum(row.level == FindingLevel.BAD for row in found.findings)
-    warn = sum(row.level == FindingLevel.WARN for row in found.findings)
-    if bad or warn:
-        sign = Mark.BAD if bad else Mark.ATTENTION
-        return f"{sign.glyph} {counted(bad, 'error')}, {counted(warn, 'warning')} on {counted(found.hosts, 'client')}"
-    if found.unreachable:
-        return f"{Mark.UNREADABLE.glyph} {found.unreachable} of {counted(found.hosts, 'client')} could not be read"
-    return f"{Mark.REPORTED.glyph} {counted(found.hosts, 'client')} configured for {found.cluster_id}"
+    errors = sum(row.level == FindingLevel.BAD for row in document.findings)
+    warnings = sum(row.level == FindingLevel.WARN for row in document.findings)
+    clients = counted(document.hosts, "client")
+    if errors or warnings:
+        mark = Mark.BAD if errors else Mark.ATTENTION
+        return f"{mark.glyph} {counted(errors, 'error')}, {counted(warnings, 'warning')} on {clients}"
+    if document.unreachable:
+        return f"{Mark.UNREADABLE.glyph} {document.unreachable} of {clients} could not be read"
+    return f"{Mark.REPORTED.glyph} {clients} configured for {document.cluster_id}"
 
 
-def _verdict(found: ClientCheck) -> Check:
+def _case(row: FindingRow) -> Case:
     levels = {"ok": Level.OK, "warn": Level.WARNING, "bad": Level.CRITICAL, "unknown": Level.UNKNOWN}
-    cases = [
-        Case(
-            labels={"client": row.host, "component": row.component, "what": row.what},
-            level=levels[row.level],
-            says="" if row.level == FindingLevel.OK else row.says,
-        )
-        for row in found.findings
-    ]
+    says = "" if row.level == FindingLevel.OK else row.says
+    labels = {"client": row.host, "component": row.component, "what": row.what}
+    return Case(labels=labels, level=levels[row.level], says=says)
+
+
+def _verdict(document: ClientCheck) -> Check:
+    cases = [_case(row) for row in document.findings]
     order = (Level.CRITICAL, Level.UNKNOWN, Level.WARNING, Level.OK)
     worst = next((level for level in order if any(case.level is level for case in cases)), Level.UNKNOWN)
     return Check(
         level=worst,
-        says=_says(found)[2:],
-        figures={"hosts": found.hosts, "unreachable": found.unreachable},
+        says=_summary(document)[2:],  # without its sign
+        figures={"hosts": document.hosts, "unreachable": document.unreachable},
         cases=cases,
     )
+
+
+def _host_cell(row: ClientHostRow) -> str:
+    if row.host:
+        return row.host
+    if row.exec:
+        return row.exec
+    if row.name == "local":
+        return "this machine"
+    return "–"
+
+
+def _host_names(document: ClientCheck) -> list[str]:
+    return list(dict.fromkeys(row.host for row in document.findings))
 
 
 LIST = list_view(
@@ -314,7 +336,7 @@ LIST = list_view(
     ClientHostRow,
     (
         Column(title="CLIENT", cell=lambda row: row.name),
-        Column(title="HOST", cell=lambda row: row.host or row.exec or ("this machine" if row.name == "local" else "–")),
+        Column(title="HOST", cell=_host_cell),
         Column(title="USER", cell=lambda row: row.user or ""),
         Column(title="SOURCE", cell=lambda row: row.source or ""),
         Column(title="CLI", cell=lambda row: row.cli or "", wide=True),
@@ -327,7 +349,7 @@ CHECK: View[ClientCheck] = View(
     schema="client.check@1",
     document=ClientCheck,
     lines=_check_lines,
-    names=lambda found: dict.fromkeys(row.host for row in found.findings),
-    items=lambda found: found.findings,
+    names=_host_names,
+    items=lambda document: document.findings,
     check=_verdict,
 )

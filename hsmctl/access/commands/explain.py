@@ -31,11 +31,13 @@ def noun(session: Session, text: tuple[str, ...]) -> int:
 
     Exit 1 if nothing in the text is known.
     """
-    found = explained(_read() if text == ("-",) else " ".join(text))
-    return session.show_local(VIEW, found, code=ExitCode.OK if found else ExitCode.NO)
+    error_text = _standard_input() if text == ("-",) else " ".join(text)
+    explanations = explained(error_text)
+    code = ExitCode.OK if explanations else ExitCode.NO
+    return session.show_local(VIEW, explanations, code=code)
 
 
-def _read() -> str:
+def _standard_input() -> str:
     """Standard input.
 
     Raises:
@@ -46,18 +48,18 @@ def _read() -> str:
     return decoded(read_limited(sys.stdin.buffer, "standard input", _LONGEST), "standard input", strict=False)
 
 
-def _lines(found: tuple[Explanation, ...], _: Page) -> Iterator[str]:
-    for each in found:
-        yield f"{each.found}  ({each.source}; {each.page})"
-        yield f"  {each.means}"
-        yield f"  next: {each.next}"
+def _lines(explanations: tuple[Explanation, ...], _: Page) -> Iterator[str]:
+    for explanation in explanations:
+        yield f"{explanation.found}  ({explanation.source}; {explanation.page})"
+        yield f"  {explanation.means}"
+        yield f"  next: {explanation.next}"
 
 
 VIEW: View[tuple[Explanation, ...]] = View(
     schema="explain@1",
     document=tuple[Explanation, ...],
     lines=_lines,
-    names=lambda found: [each.found for each in found],
-    items=lambda found: found,
+    names=lambda explanations: [explanation.found for explanation in explanations],
+    items=lambda explanations: explanations,
     nothing="unknown error; the log on the client host may say more: /opt/cloudhsm/run",
 )

@@ -72,9 +72,10 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
     No login is needed, so it cannot show whether mTLS is enforced. Exit 1 if an HSM lacks an anchor.
     """
     connection = session.connection
-    found = _document(connection.use(MutualTls).state(connection.account.only(cluster), client))
-    code = ExitCode.NO if any(row.coverage != FULL for row in found.anchors) else ExitCode.OK
-    return session.show(STATUS, found, region=connection.aws.plane.region, code=code)
+    document = _document(connection.use(MutualTls).state(connection.account.only(cluster), client))
+    is_missing_somewhere = any(row.coverage != FULL for row in document.anchors)
+    code = ExitCode.NO if is_missing_somewhere else ExitCode.OK
+    return session.show(STATUS, document, region=connection.aws.plane.region, code=code)
 
 
 @verb("register", "hsmctl -c prod mtls register clients-ca.pem")
@@ -153,7 +154,7 @@ noun = Noun("mtls", "Manage mutual TLS (client certificates).", status, register
 
 def _sources(session: Session, cluster_id: str) -> Precondition:
     """Whether only registered clients can reach the HSMs, according to the network's configuration."""
-    base = Precondition(
+    precondition = Precondition(
         what="only registered clients can reach the HSMs",
         problem="hosts other than the registered clients may reach the HSMs",
         holds=False,
@@ -162,10 +163,10 @@ def _sources(session: Session, cluster_id: str) -> Precondition:
         waiver="--allow-sources",
     )
     try:
-        found = reaching(session, cluster_id)
+        sources = reaching(session, cluster_id)
     except HsmctlError as error:
-        return replace(base, why=f"unknown: {error}")
-    return replace(base, holds=not found, why=", ".join(found))
+        return replace(precondition, why=f"unknown: {error}")
+    return replace(precondition, holds=not sources, why=", ".join(sources))
 
 
 def _document(state: MtlsState) -> MtlsStatus:
@@ -175,37 +176,53 @@ def _document(state: MtlsState) -> MtlsStatus:
         active=state.active,
         connected=state.connected,
         anchors=tuple(
-            AnchorRow(reference=each.reference, coverage=each.coverage, ends=state.ends[each.reference])
-            for each in state.anchors
+            AnchorRow(reference=anchor.reference, coverage=anchor.coverage, ends=state.ends[anchor.reference])
+            for anchor in state.anchors
         ),
         hosts=tuple(ShowsRow(host=host, shows=not why, why=why or None) for host, why in state.hosts.items()),
     )
 
 
-def _lines(found: MtlsStatus, page: Page) -> Iterator[str]:
-    if not found.anchors:
+def _anchor_glyph(row: AnchorRow) -> str:
+    mark = Mark.REPORTED if row.coverage == FULL else Mark.BAD
+    return mark.glyph
+
+
+def _host_glyph(row: ShowsRow) -> str:
+    mark = Mark.INFERRED if row.shows else Mark.UNPROVEN
+    return mark.glyph
+
+
+def _certificate_cell(row: ShowsRow) -> str:
+    if row.shows:
+        return "yes"
+    return row.why or "no"
+
+
+def _lines(document: MtlsStatus, page: Page) -> Iterator[str]:
+    if not document.anchors:
         yield "No trust anchor is registered. To set up mTLS: hsmctl mtls register FILE"
-    anchors: tuple[Column[AnchorRow], ...] = (
-        Column(title="", cell=lambda row: (Mark.REPORTED if row.coverage == FULL else Mark.BAD).glyph),
+    anchor_columns: tuple[Column[AnchorRow], ...] = (
+        Column(title="", cell=_anchor_glyph),
         Column(title="ANCHOR", cell=lambda row: row.reference),
         Column(title="COVERAGE", cell=lambda row: row.coverage),
         Column(title="EXPIRES", cell=lambda row: instant(row.ends)),
     )
-    hosts: tuple[Column[ShowsRow], ...] = (
-        Column(title="", cell=lambda row: (Mark.INFERRED if row.shows else Mark.UNPROVEN).glyph),
+    host_columns: tuple[Column[ShowsRow], ...] = (
+        Column(title="", cell=_host_glyph),
         Column(title="CLIENT", cell=lambda row: row.host),
-        Column(title="PRESENTS CERTIFICATE", cell=lambda row: "yes" if row.shows else row.why or "no"),
+        Column(title="PRESENTS CERTIFICATE", cell=_certificate_cell),
     )
-    if found.anchors:
-        yield from table(anchors, found.anchors, wide=page.wide, width=page.width)
-    yield from table(hosts, found.hosts, wide=page.wide, width=page.width)
-    yield f"Read from {found.host}, which is connected to {connected_hsms(found.connected, found.active)}"
+    if document.anchors:
+        yield from table(anchor_columns, document.anchors, wide=page.wide, width=page.width)
+    yield from table(host_columns, document.hosts, wide=page.wide, width=page.width)
+    yield f"Read from {document.host}, which is connected to {connected_hsms(document.connected, document.active)}"
 
 
 STATUS: View[MtlsStatus] = View(
     schema="mtls.status@1",
     document=MtlsStatus,
     lines=_lines,
-    names=lambda found: [row.reference for row in found.anchors],
-    items=lambda found: found.anchors,
+    names=lambda document: [row.reference for row in document.anchors],
+    items=lambda document: document.anchors,
 )

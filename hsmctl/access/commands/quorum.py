@@ -105,10 +105,11 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
     HSMs disagree about a value.
     """
     connection = session.connection
-    found = _document(connection.use(Quorums).state(connection.account.only(cluster), client))
-    wrong = found.approvers < found.needed or None in found.values.values()
-    code = ExitCode.NO if wrong else ExitCode.OK
-    return session.show(STATUS, found, region=connection.aws.plane.region, code=code)
+    document = _document(connection.use(Quorums).state(connection.account.only(cluster), client))
+    too_few_approvers = document.approvers < document.needed
+    hsms_disagree = None in document.values.values()
+    code = ExitCode.NO if too_few_approvers or hsms_disagree else ExitCode.OK
+    return session.show(STATUS, document, region=connection.aws.plane.region, code=code)
 
 
 @verb("register", "hsmctl -c prod quorum register alice --key alice.pem")
@@ -158,9 +159,11 @@ def set_value(session: Session, service: str, value: int, reach: AdminOptions, o
 @passphrase_file_option
 def sign(session: Session, bundle: str, user: str, key: str, *, replaced: bool) -> int:
     """Approve the request in a bundle by signing it. This works off-line; the request is printed first."""
-    signing = (session.connection if key.startswith(SCHEME) else session.without_context).use(ApprovalSigner)
-    asked = signing.read(bundle)
-    session.out.say(f"request of {asked.asked_by} on {asked.cluster_id}: {asked.says}")
+    # Only a key on a token needs the context.
+    connection = session.connection if key.startswith(SCHEME) else session.without_context
+    signing = connection.use(ApprovalSigner)
+    request = signing.read(bundle)
+    session.out.say(f"request of {request.asked_by} on {request.cluster_id}: {request.says}")
     return session.show_local(SIGN, _signed(signing.sign(bundle, user, key, replaced=replaced)))
 
 
@@ -180,13 +183,13 @@ def list_tokens(session: Session, cluster: str | None, client: str | None) -> in
     --bundle FILE, waits for the signatures and continues in the same session.
     """
     connection = session.connection
-    found = connection.use(Quorums).state(connection.account.only(cluster), client)
-    if found.tokens is None:
-        why = f"{found.host} could not list them; some SDK versions require a login"
+    state = connection.use(Quorums).state(connection.account.only(cluster), client)
+    if state.tokens is None:
+        why = f"{state.host} could not list them; some SDK versions require a login"
         raise Denied(
             "cannot list the open quorum tokens", why, "on that host: cloudhsm-cli, login, quorum token-sign list"
         )
-    return session.show(TOKENS, tuple(map(_token, found.tokens)), region=connection.aws.plane.region)
+    return session.show(TOKENS, tuple(map(_token, state.tokens)), region=connection.aws.plane.region)
 
 
 @verb("delete", "hsmctl -c prod quorum delete", "hsmctl -c prod quorum delete --everybody", rare=True)
@@ -210,14 +213,15 @@ noun = Noun("quorum", "Manage quorum approvals.", status, register, set_value, s
 
 
 def _document(state: QuorumState) -> QuorumStatus:
-    needed = largest(state.values)
+    largest_value = largest(state.values)
+    approvers_needed = largest_value + 1 if largest_value else 0
     return QuorumStatus(
         cluster_id=state.cluster_id,
         host=state.host,
         active=state.active,
         connected=state.connected,
         values=state.values,
-        needed=needed + 1 if needed else 0,
+        needed=approvers_needed,
         approvers=len(approvers(state.admins)),
         admins=tuple(map(_approver, state.admins)),
         tokens=tuple(map(_token, state.tokens or ())),
@@ -253,57 +257,87 @@ def _signed(bundle: ApprovalBundle) -> SignedBundle:
     )
 
 
-def _status_lines(found: QuorumStatus, page: Page) -> Iterator[str]:
-    values = ", ".join(
-        f"{name} = {'differs between HSMs' if value is None else value or 'off'}"
-        for name, value in found.values.items()
-    )
-    off = bool(found.values) and all(value == 0 for value in found.values.values())
-    yield "No quorum is set: one admin can make any change" if off else f"Quorum values: {values}"
-    enough = Mark.REPORTED if found.approvers >= found.needed else Mark.BAD
-    needed = f"; {found.needed} needed (quorum plus one spare)" if found.needed else ""
-    yield f"{enough.glyph} Admins registered as approvers: {found.approvers} of {len(found.admins)}{needed}"
+def _values_line(values: Mapping[str, int | None]) -> str:
+    if values and all(value == 0 for value in values.values()):
+        return "No quorum is set: one admin can make any change"
+    texts = ", ".join(f"{service} = {_value_text(value)}" for service, value in values.items())
+    return f"Quorum values: {texts}"
+
+
+def _value_text(value: int | None) -> str:
+    if value is None:
+        return "differs between HSMs"
+    if value == 0:
+        return "off"
+    return str(value)
+
+
+def _approvers_line(document: QuorumStatus) -> str:
+    mark = Mark.REPORTED if document.approvers >= document.needed else Mark.BAD
+    line = f"{mark.glyph} Admins registered as approvers: {document.approvers} of {len(document.admins)}"
+    if document.needed:
+        line += f"; {document.needed} needed (quorum plus one spare)"
+    return line
+
+
+def _approver_glyph(row: ApproverRow) -> str:
+    mark = Mark.REPORTED if row.approves else Mark.UNPROVEN
+    return mark.glyph
+
+
+def _status_lines(document: QuorumStatus, page: Page) -> Iterator[str]:
+    yield _values_line(document.values)
+    yield _approvers_line(document)
     columns: tuple[Column[ApproverRow], ...] = (
-        Column(title="", cell=lambda row: (Mark.REPORTED if row.approves else Mark.UNPROVEN).glyph),
+        Column(title="", cell=_approver_glyph),
         Column(title="ADMIN", cell=lambda row: row.name),
         Column(title="REGISTERED", cell=lambda row: row.registered or "no"),
     )
-    yield from table(columns, found.admins, wide=page.wide, width=page.width)
-    if found.tokens:
+    yield from table(columns, document.admins, wide=page.wide, width=page.width)
+    if document.tokens:
         yield "Open quorum tokens"
-        yield from table(_TOKENS, found.tokens, wide=page.wide, width=page.width)
-    if not found.tokens_known:
-        yield f"Could not list open quorum tokens on {found.host} (some SDK versions require a login)"
-    yield f"Read from {found.host}, which is connected to {found.connected} of {found.active} ACTIVE HSMs"
+        yield from table(_TOKENS, document.tokens, wide=page.wide, width=page.width)
+    if not document.tokens_known:
+        yield f"Could not list open quorum tokens on {document.host} (some SDK versions require a login)"
+    yield f"Read from {document.host}, which is connected to {document.connected} of {document.active} ACTIVE HSMs"
+
+
+def _expiry_cell(row: QuorumTokenRow) -> str:
+    if row.seconds is None:
+        return ""
+    return f"{row.seconds} s"
 
 
 _TOKENS: tuple[Column[QuorumTokenRow], ...] = (
     Column(title="BY", cell=lambda row: row.user),
     Column(title="FOR", cell=lambda row: row.service),
     Column(title="APPROVED", cell=lambda row: f"{_number(row.approvals)} of {_number(row.required)}"),
-    Column(title="EXPIRES IN", cell=lambda row: "" if row.seconds is None else f"{row.seconds} s"),
+    Column(title="EXPIRES IN", cell=_expiry_cell),
     Column(title="COVERAGE", cell=lambda row: row.coverage or ""),
     Column(title="KEY", cell=lambda row: row.key_reference or ""),
 )
 
 
 def _number(value: int | None) -> str:
-    return "?" if value is None else str(value)
+    if value is None:
+        return "?"
+    return str(value)
 
 
-def _signed_lines(signed: SignedBundle, _: Page) -> Iterator[str]:
-    missing = signed.needs - len(signed.signers)
-    yield f"{Mark.PROVED.glyph} signed: {signed.says}"
-    yield f"  {len(signed.signers)} of {signed.needs} approvals: {', '.join(signed.signers)}"
-    yield f"  {'complete' if missing <= 0 else f'{missing} more needed'}; expires {instant(signed.expires_at)}"
+def _signed_lines(bundle: SignedBundle, _: Page) -> Iterator[str]:
+    missing = bundle.needs - len(bundle.signers)
+    yield f"{Mark.PROVED.glyph} signed: {bundle.says}"
+    yield f"  {len(bundle.signers)} of {bundle.needs} approvals: {', '.join(bundle.signers)}"
+    progress = "complete" if missing <= 0 else f"{missing} more needed"
+    yield f"  {progress}; expires {instant(bundle.expires_at)}"
 
 
 STATUS: View[QuorumStatus] = View(
     schema="quorum.status@1",
     document=QuorumStatus,
     lines=_status_lines,
-    names=lambda found: [row.name for row in found.admins if row.approves],
-    items=lambda found: found.admins,
+    names=lambda document: [row.name for row in document.admins if row.approves],
+    items=lambda document: document.admins,
 )
 TOKENS = list_view(
     "quorum.token@1",
@@ -316,5 +350,5 @@ SIGN: View[SignedBundle] = View(
     schema="quorum.sign@1",
     document=SignedBundle,
     lines=_signed_lines,
-    names=lambda signed: signed.signers,
+    names=lambda bundle: bundle.signers,
 )

@@ -78,14 +78,15 @@ def list_users(session: Session, cluster: str | None, client: str | None) -> int
     Exit 1 if a user is locked or not the same on every HSM, 6 if the client host is not connected to all HSMs.
     """
     connection = session.connection
-    chosen = connection.account.only(cluster)
-    found, active = connection.use(UserAccounts).list(chosen, client), tuple(hsm.hsm_id for hsm in chosen.active_hsms)
+    target = connection.account.only(cluster)
+    listing = connection.use(UserAccounts).list(target, client)
+    active = tuple(hsm.hsm_id for hsm in target.active_hsms)
     report = judge(
-        ClusterEvidence(cluster_id=found.cluster_id, active=active, connected=found.connected, users=found.users)
+        ClusterEvidence(cluster_id=listing.cluster_id, active=active, connected=listing.connected, users=listing.users)
     )
-    shown = replace(document(found), sync_check=exchange_findings(session, found.cluster_id, seen_in(report)))
+    user_list = replace(document(listing), sync_check=exchange_findings(session, listing.cluster_id, seen_in(report)))
     return session.show(
-        LIST, shown, region=connection.aws.plane.region, warnings=_warnings(found), code=report.exit_code
+        LIST, user_list, region=connection.aws.plane.region, warnings=_warnings(listing), code=report.exit_code
     )
 
 
@@ -153,8 +154,10 @@ def repair_user(session: Session, name: str, role: str | None, reach: AdminOptio
 
     It chooses the fix. The single fixes are `user unlock`, `user replicate` and `user change-password`.
     """
-    wanted = Role(role) if role else None
-    return run_change(session, options, lambda: _users(session).plan_repair(*reach.resolve(session), name, wanted))
+    correct_role = Role(role) if role else None
+    return run_change(
+        session, options, lambda: _users(session).plan_repair(*reach.resolve(session), name, correct_role)
+    )
 
 
 @verb(
@@ -205,14 +208,14 @@ def _users(session: Session) -> UserAccounts:
     return session.connection.use(UserAccounts)
 
 
-def document(found: Users) -> UserList:
+def document(listing: Users) -> UserList:
     """The document of a list of users."""
     return UserList(
-        cluster_id=found.cluster_id,
-        host=found.host,
-        active=found.active,
-        connected=found.connected,
-        users=tuple(map(_row, found.users)),
+        cluster_id=listing.cluster_id,
+        host=listing.host,
+        active=listing.active,
+        connected=listing.connected,
+        users=tuple(map(_row, listing.users)),
     )
 
 
@@ -228,40 +231,57 @@ def _row(user: HsmUser) -> UserRow:
     )
 
 
-def _warnings(found: Users) -> tuple[str, ...]:
+def _warnings(listing: Users) -> tuple[str, ...]:
     """A warning if the client host does not see every HSM."""
-    if found.connected >= found.active:
+    if listing.connected >= listing.active:
         return ()
-    return (
-        f"{found.host} is connected to {found.connected} of {found.active} ACTIVE HSMs; the others were not checked",
-    )
+    connected = f"{listing.connected} of {listing.active} ACTIVE HSMs"
+    return (f"{listing.host} is connected to {connected}; the others were not checked",)
 
 
-def _lines(found: UserList, page: Page) -> Iterator[str]:
+def _glyph(row: UserRow) -> str:
+    mark = Mark.BAD if row.troubles else Mark.REPORTED
+    return mark.glyph
+
+
+def _locked_cell(row: UserRow) -> str:
+    if row.locked == "false":
+        return "no"
+    return row.locked
+
+
+def _problem_cell(row: UserRow) -> str:
+    return "; ".join(Trouble(trouble).words for trouble in row.troubles)
+
+
+def _lines(user_list: UserList, page: Page) -> Iterator[str]:
     columns: tuple[Column[UserRow], ...] = (
-        Column(title="", cell=lambda row: (Mark.BAD if row.troubles else Mark.REPORTED).glyph),
+        Column(title="", cell=_glyph),
         Column(title="USER", cell=lambda row: row.name),
         Column(title="ROLE", cell=lambda row: row.role),
-        Column(title="LOCKED", cell=lambda row: "no" if row.locked == "false" else row.locked),
+        Column(title="LOCKED", cell=_locked_cell),
         Column(title="MFA", cell=lambda row: row.mfa or ""),
         Column(title="QUORUM", cell=lambda row: row.quorum or ""),
         Column(title="COVERAGE", cell=lambda row: row.coverage),
-        Column(title="PROBLEM", cell=lambda row: "; ".join(Trouble(each).words for each in row.troubles)),
+        Column(title="PROBLEM", cell=_problem_cell),
     )
-    yield from table(columns, found.users, wide=page.wide, width=page.width)
-    yield f"Read from {found.host}, which is connected to {connected_hsms(found.connected, found.active)}"
+    yield from table(columns, user_list.users, wide=page.wide, width=page.width)
+    yield f"Read from {user_list.host}, which is connected to {connected_hsms(user_list.connected, user_list.active)}"
     yield "Skipped keys, quorum values and trust anchors"
-    if found.sync_check:
-        yield found.sync_check
-    for row in found.users:
-        if row.troubles and (trouble := Trouble(row.troubles[0])) is not Trouble.UNKNOWN:
-            yield f"fix: hsmctl {trouble.repair} {shell_word(row.name)}"
+    if user_list.sync_check:
+        yield user_list.sync_check
+    for row in user_list.users:
+        if not row.troubles:
+            continue
+        first_trouble = Trouble(row.troubles[0])
+        if first_trouble is not Trouble.UNKNOWN:
+            yield f"fix: hsmctl {first_trouble.repair} {shell_word(row.name)}"
 
 
 LIST: View[UserList] = View(
     schema="user.list@1",
     document=UserList,
     lines=_lines,
-    names=lambda found: [row.name for row in found.users],
-    items=lambda found: found.users,
+    names=lambda user_list: [row.name for row in user_list.users],
+    items=lambda user_list: user_list.users,
 )

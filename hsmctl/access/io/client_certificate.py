@@ -36,10 +36,10 @@ class ClientCertificates:
             raise UsageError(
                 path, f"a trust anchor can have at most {MAX_ANCHOR_BYTES} bytes", "register the CA certificate alone"
             )
-        found = _loaded(text, path)
-        if not _is_authority(found):
+        certificate = _parse(text, path)
+        if not _is_authority(certificate):
             raise UsageError(path, "not a CA certificate", "register the CA that issued the client certificates")
-        _check_key(found, path)
+        _check_key(certificate, path)
         return text
 
     def ends(self, certificate: str) -> datetime:
@@ -48,7 +48,7 @@ class ClientCertificates:
         Raises:
             UsageError: it is not a certificate.
         """
-        return _loaded(certificate, "certificate").not_valid_after_utc
+        return _parse(certificate, "certificate").not_valid_after_utc
 
     def check(self, certificate: str, anchors: Sequence[str], until: datetime) -> None:
         """Check that a trust anchor issued the certificate and that it is valid until this time.
@@ -57,25 +57,27 @@ class ClientCertificates:
             Conflict: no anchor issued it, or it expires earlier.
             UsageError: it is not a certificate.
         """
-        found = _loaded(certificate, "client certificate")
-        if not any(_issued(found, anchor) for anchor in anchors):
+        parsed_certificate = _parse(certificate, "client certificate")
+        if not any(_is_issued_by(parsed_certificate, anchor) for anchor in anchors):
             raise Conflict("client certificate", "it was not issued by a registered trust anchor", "hsmctl mtls status")
-        if found.not_valid_after_utc < until:
+        if parsed_certificate.not_valid_after_utc < until:
             raise Conflict(
-                "client certificate", f"it expires {found.not_valid_after_utc:%Y-%m-%d}", "issue a new certificate"
+                "client certificate",
+                f"it expires {parsed_certificate.not_valid_after_utc:%Y-%m-%d}",
+                "issue a new certificate",
             )
 
 
-def _loaded(text: str, what: str) -> x509.Certificate:
+def _parse(text: str, what: str) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificates(text.encode())[0]
     except (ValueError, IndexError) as error:
         raise UsageError(what, "not a certificate in PEM", "openssl x509 -noout -in FILE") from error
 
 
-def _issued(certificate: x509.Certificate, anchor: str) -> bool:
+def _is_issued_by(certificate: x509.Certificate, anchor: str) -> bool:
     try:
-        certificate.verify_directly_issued_by(_loaded(anchor, "trust anchor"))
+        certificate.verify_directly_issued_by(_parse(anchor, "trust anchor"))
     except (ValueError, TypeError, InvalidSignature, UsageError):
         return False
     return True
@@ -92,9 +94,9 @@ def _is_authority(certificate: x509.Certificate) -> bool:
 def _check_key(certificate: x509.Certificate, path: str) -> None:
     """Refuse a key that CloudHSM does not accept."""
     key = certificate.public_key()
-    good = isinstance(key, rsa.RSAPublicKey) and key.key_size in _RSA_BITS
-    good = good or (isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, _CURVES))
-    if not good:
+    is_allowed_rsa = isinstance(key, rsa.RSAPublicKey) and key.key_size in _RSA_BITS
+    is_allowed_ec = isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, _CURVES)
+    if not is_allowed_rsa and not is_allowed_ec:
         raise UsageError(
             path, "CloudHSM accepts EC P-256, P-384, P-521 and RSA 2048, 3072, 4096", "use a CA with such a key"
         )

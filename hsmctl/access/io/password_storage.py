@@ -130,7 +130,7 @@ class PasswordFile:
         with explained(self._path, "read"):
             if not self._path.exists() or self._is_empty():
                 return None
-        return read_secret(Source(SourceKind.FILE, (str(self._path),)), _nobody)
+        return read_secret(Source(SourceKind.FILE, (str(self._path),)), _refuse_prompt)
 
     def pending(self) -> PasswordFile:
         """The file beside this one for the next password."""
@@ -161,8 +161,8 @@ class PasswordFile:
 
     def _is_empty(self) -> bool:
         with suppress(OSError):
-            found = self._path.lstat()
-            return stat.S_ISREG(found.st_mode) and not found.st_size
+            status = self._path.lstat()
+            return stat.S_ISREG(status.st_mode) and not status.st_size
         return False
 
 
@@ -246,5 +246,5 @@ class PasswordKeyring:
         return keyring_password(self._service, self._user)
 
 
-def _nobody() -> Secret:
+def _refuse_prompt() -> Secret:
     raise UsageError("cannot read the saved password", "it cannot be entered at a prompt")

@@ -31,16 +31,16 @@ _NEW_KEY = f"openssl genrsa -out NEW_FILE {BITS}"
 
 def open_key_file(place: str, passphrase: Callable[[], Secret], *, for_hsm: bool) -> SigningKey:
     """Load the key of a PEM file. `passphrase` is called only if the file is encrypted."""
-    key = _loaded(place, _private(Path(place)), passphrase)
+    key = _parse_key(place, _read_private_file(Path(place)), passphrase)
     if for_hsm and not (isinstance(key, rsa.RSAPrivateKey) and key.key_size == BITS):
         raise UsageError(place, f"CloudHSM accepts only RSA keys of {BITS} bits", _NEW_KEY)
     if not isinstance(key, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey):
         raise UsageError(place, "not an RSA or EC key", _NEW_KEY)
-    public = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
-    return SigningKey(public.decode(), partial(_signature, key))
+    public_pem = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
+    return SigningKey(public_pem.decode(), partial(_signature, key))
 
 
-def _private(path: Path) -> bytes:
+def _read_private_file(path: Path) -> bytes:
     """Read the file, if only its owner can read it."""
     try:
         with path.open("rb") as stream:
@@ -51,7 +51,7 @@ def _private(path: Path) -> bytes:
         raise UsageError(str(path), error.strerror or str(error), "give a PEM file with an RSA key") from error
 
 
-def _loaded(place: str, data: bytes, passphrase: Callable[[], Secret]) -> object:
+def _parse_key(place: str, data: bytes, passphrase: Callable[[], Secret]) -> object:
     """Parse the key. The passphrase is asked for only if the file is encrypted."""
     data = b"".join(block.pem for block in pem_blocks(data, place))
     try:
