@@ -19,14 +19,16 @@ from support.schema_check import validate
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
-from hsmctl.base.errors import PinRefused
+from hsmctl.base.errors import Conflict, PinRefused
 from hsmctl.base.secret import Secret, Source, SourceKind
-from hsmctl.base.settings import Context
+from hsmctl.base.settings import Context, ContextKind
+from hsmctl.change.rules.operation import StepState
 from hsmctl.cluster.io.certificate_rules import in_issuing_order
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Connection
 from hsmctl.host.rules.client_check import UNCONFIGURED
+from hsmctl.initialization.cluster_up import ClusterUp, may_be_replaced
 from hsmctl.initialization.rules.up_steps import stages
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
@@ -281,3 +283,75 @@ def test_nothing_is_bought_if_the_context_trusts_another_ca(region: EmptyRegion)
     other_ca.write_text(certificates.root("other", world.NOW).pem)
     ran = region.run(*UP, context=replace(CONTEXT, customer_ca=other_ca))
     assert ("is a different CA" in ran.err, region.plane.held) == (True, {}), ran.err
+
+
+def test_a_deleted_cluster_leaves_its_name_free_and_an_unknown_id_is_no_name(region: EmptyRegion) -> None:
+    old = region.plane.create_cluster(hsm_type="hsm2m.medium", subnets="abc", mode="FIPS", tags={"Name": "orders"})
+    region.plane.held[old.cluster_id] = replace(old, state=ClusterState.DELETED)
+    service = region.hsmctl().use(ClusterUp)
+    assert service.find("orders") is None
+    with pytest.raises(Conflict):
+        service.find("cluster-a2b3c4d5e6z")
+
+
+def test_only_an_open_operation_of_the_same_name_is_continued(region: EmptyRegion) -> None:
+    region.journal.left = 4
+    with pytest.raises(Killed):
+        region.run(*UP)
+    assert region.hsmctl().use(ClusterUp).interrupted("orders") is not None
+    assert region.hsmctl().use(ClusterUp).interrupted("staging") is None
+    assert region.run(*UP).code == 0
+    assert region.hsmctl().use(ClusterUp).interrupted("orders") is None
+
+
+@pytest.mark.parametrize(
+    ("action", "state", "replaceable"),
+    [
+        ("create-cluster", StepState.UNCERTAIN, False),
+        ("wait-cluster", StepState.UNCERTAIN, False),
+        ("create-hsm", StepState.UNCERTAIN, False),
+        ("wait-hsm", StepState.UNCERTAIN, False),
+        ("create-hsm", StepState.FAILED, True),
+        ("add-user", StepState.UNCERTAIN, True),
+    ],
+)
+def test_no_new_plan_takes_over_while_aws_may_be_creating_something(action, state, replaceable) -> None:
+    next_step = SimpleNamespace(step=SimpleNamespace(action=action), state=state)
+    later_step = SimpleNamespace(step=SimpleNamespace(action="create-hsm"), state=StepState.UNCERTAIN)
+    assert may_be_replaced(SimpleNamespace(left=(next_step, later_step))) is replaceable
+
+
+def test_nothing_is_bought_without_a_ca_or_a_place_for_the_admins_password(region: EmptyRegion) -> None:
+    in_aws = replace(CONTEXT, kind=ContextKind.AWS)
+    assert "no CA given" in region.run(*UP, context=in_aws).err
+    new_ca = (*UP, "--ca-key-out", f"{region.folder}/new/ca.key")
+    assert "nowhere to save" in region.run(*new_ca, context=replace(in_aws, passwords={})).err
+    assert (region.plane.held, region.stored.secrets) == ({}, {})
+
+
+def test_nothing_is_bought_if_the_file_of_a_new_ca_exists(region: EmptyRegion) -> None:
+    key = region.folder / "ca.key"
+    key.write_text("another key")
+    ran = region.run(*UP, "--ca-key-out", str(key))
+    assert (str(key) in ran.err, key.read_text(), region.plane.held) == (True, "another key", {})
+
+
+def test_a_complete_cluster_keeps_its_hsms_and_accepts_its_own_mode(region: EmptyRegion) -> None:
+    region.run(*UP)
+    ran = region.run("cluster", "up", "orders", "--hsms", "2", "--mode", "fips")
+    assert (ran.code, "its 3 HSMs are all kept" in ran.err) == (0, True), ran.err
+    region.check_complete()
+
+
+@pytest.mark.parametrize(
+    ("options", "context", "warning"),
+    [
+        (("--hsms", "1"), CONTEXT, "with one HSM"),
+        (("--skip-identity", "a test cluster"), CONTEXT, "stays marked UNVERIFIED"),
+        ((), replace(CONTEXT, passwords={"admin": CONTEXT.passwords["admin"]}), "adds a second admin"),
+    ],
+)
+def test_the_plan_warns_only_of_what_applies(region: EmptyRegion, options, context: Context, warning: str) -> None:
+    dry_run = ("cluster", "up", "orders", "--dry-run")
+    assert warning not in region.run(*dry_run).out
+    assert warning in region.run(*dry_run, *options, context=context).out
