@@ -41,12 +41,14 @@ def registration(cluster_id: str, user: str, public_key: str) -> dict[str, str]:
 
 def registered_keys(journal: Journal, cluster_id: str) -> dict[str, str]:
     """The fingerprint of the last key of each user."""
-    found = (record.get("found") for record in journal.records() if record.get("kind") == "step-done")
-    return {
-        str(each["approver"]): str(each["approval_key"])
-        for each in found
-        if isinstance(each, Mapping) and each.get("cluster_id") == cluster_id and "approval_key" in each
-    }
+    fingerprints = {}
+    for record in journal.records():
+        results = record.get("found")
+        if record.get("kind") != "step-done" or not isinstance(results, Mapping):
+            continue
+        if results.get("cluster_id") == cluster_id and "approval_key" in results:
+            fingerprints[str(results["approver"])] = str(results["approval_key"])
+    return fingerprints
 
 
 def fingerprint(public_key: str) -> str:
@@ -100,7 +102,8 @@ class Approvals(Service):
             if len(signed.signers) >= needed:
                 return signed.token
             yield f"the token expired with {len(signed.signers)} of {needed} signatures; sign the new one"
-            self.clock.sleep(_MARGIN.total_seconds() if request.key_reference else 0)  # its token cannot be deleted
+            if request.key_reference:
+                self.clock.sleep(_MARGIN.total_seconds())  # a key's token cannot be deleted, so it must expire
         raise Unreachable(
             request.says,
             f"not enough approvals for {MAX_TOKENS} tokens",
@@ -119,22 +122,23 @@ class Approvals(Service):
             says=request.says,
             asked_by=request.asked_by,
             needs=needed,
-            expires_at=self.clock.now() + _life(session.tokens() or (), request),
+            expires_at=self.clock.now() + _lifetime(session.tokens() or (), request),
             token=token,
             approvers={name: keys.get(name, "") for name in approvers},
         )
         FileBundles().write(request.path, bundle)
         return bundle
 
-    def _wait_for_signatures(self, path: str, asked: ApprovalBundle) -> Generator[str, None, ApprovalBundle]:
+    def _wait_for_signatures(self, path: str, written_bundle: ApprovalBundle) -> Generator[str, None, ApprovalBundle]:
         """Wait until the bundle has enough signatures, or until its token expires."""
-        bundle = asked
-        while (
-            len(bundle.signers) < asked.needs and (left := asked.expires_at - _MARGIN - self.clock.now()) > timedelta()
-        ):
-            yield _waiting(bundle, left)
+        bundle = written_bundle
+        while len(bundle.signers) < written_bundle.needs:
+            time_left = written_bundle.expires_at - _MARGIN - self.clock.now()
+            if time_left <= timedelta():
+                break
+            yield _progress_text(bundle, time_left)
             self.clock.sleep(_POLL_SECONDS)
-            bundle = asked.merged(FileBundles().collect(path))
+            bundle = written_bundle.merged(FileBundles().collect(path))
         return bundle
 
 
@@ -147,15 +151,16 @@ def _new_token(session: CliSession, request: ApprovalRequest) -> Approval:
     if request.key_reference:
         return session.new_token(request.service, request.key_reference)
     tokens = session.tokens()
-    if any(_is_for(request, each) for each in tokens or ()):
+    if any(_is_for(request, token) for token in tokens or ()):
         session.delete_tokens(everybody=False)
     try:
         return session.new_token(request.service)
     except Unreachable:
         raise
     except HsmctlError:
-        mine = request.asked_by.lower()
-        if others := sorted({each.user for each in tokens or () if each.service == request.service} - {mine}):
+        own_name = request.asked_by.lower()
+        requesters = {token.user for token in tokens or () if token.service == request.service}
+        if others := sorted(requesters - {own_name}):
             fix = "wait until it expires, or delete it: hsmctl quorum delete --everybody"
             why = f"{', '.join(others)} already requested approval, and only one token can be open per service"
             raise Conflict(request.says, why, fix) from None
@@ -165,10 +170,12 @@ def _new_token(session: CliSession, request: ApprovalRequest) -> Approval:
         return session.new_token(request.service)
 
 
-def _life(tokens: Sequence[QuorumToken], request: ApprovalRequest) -> timedelta:
+def _lifetime(tokens: Sequence[QuorumToken], request: ApprovalRequest) -> timedelta:
     """The lifetime of the token, from the list of open tokens if it contains that."""
-    found = [each.seconds for each in tokens if _is_for(request, each) and each.seconds]
-    return timedelta(seconds=min(found)) if found else TOKEN_LIFE
+    lifetimes = [token.seconds for token in tokens if _is_for(request, token) and token.seconds]
+    if lifetimes:
+        return timedelta(seconds=min(lifetimes))
+    return TOKEN_LIFE
 
 
 def _is_for(request: ApprovalRequest, token: QuorumToken) -> bool:
@@ -176,9 +183,12 @@ def _is_for(request: ApprovalRequest, token: QuorumToken) -> bool:
     return (token.user, token.service) == (request.asked_by.lower(), request.service)
 
 
-def _waiting(bundle: ApprovalBundle, left: timedelta) -> str:
+def _progress_text(bundle: ApprovalBundle, time_left: timedelta) -> str:
     """The signers and the time that is left, in a text that changes once a minute."""
-    signers = f" ({', '.join(bundle.signers)})" if bundle.signers else ""
-    minutes = int(left.total_seconds() // 60)
-    ends = f"{minutes} min" if minutes else "less than a minute"
-    return f"{len(bundle.signers)} of {bundle.needs} signed{signers}; {ends} left"
+    signed = f"{len(bundle.signers)} of {bundle.needs} signed"
+    if bundle.signers:
+        signed += f" ({', '.join(bundle.signers)})"
+    minutes = int(time_left.total_seconds() // 60)
+    if minutes:
+        return f"{signed}; {minutes} min left"
+    return f"{signed}; less than a minute left"

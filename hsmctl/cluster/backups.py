@@ -29,7 +29,7 @@ from hsmctl.cluster.rules.backup import (
 from hsmctl.cluster.rules.past_drills import PastDrill, failure_of, past_drills, without_failed
 from hsmctl.connection import Service
 
-_LIMIT = timedelta(hours=4)
+_COPY_TIME_LIMIT = timedelta(hours=4)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,8 +63,11 @@ class Backups(Service):
 
     def list(self, cluster_id: str | None = None, *, shared: bool = False) -> tuple[Backup, ...]:
         """The backups of a cluster, of the region, or shared by other accounts; newest first."""
-        found = self.use(AwsBackups).shared() if shared else self.plane.backups(cluster_id)
-        return tuple(sorted(found, key=lambda backup: str(backup.created), reverse=True))
+        if shared:
+            backups: Sequence[Backup] = self.use(AwsBackups).shared()
+        else:
+            backups = self.plane.backups(cluster_id)
+        return tuple(sorted(backups, key=lambda backup: str(backup.created), reverse=True))
 
     def show(self, backup_id: str) -> Backup:
         """The backup with this id.
@@ -80,14 +83,17 @@ class Backups(Service):
     def inspect(self, backup_id: str) -> BackupDetails:
         """The backup with its sharing and whether it can be deleted."""
         backup = self.show(backup_id)
-        accounts = shared_with(self.use(AwsBackups).policy(backup.arn)) if backup.arn else ()
+        accounts: tuple[str, ...] = ()
+        if backup.arn:
+            accounts = shared_with(self.use(AwsBackups).policy(backup.arn))
         return BackupDetails(backup=backup, shared_with=accounts, deletable=self._deletable(backup))
 
-    def check(self, clusters: Sequence[Cluster], most: timedelta) -> tuple[BackupAge, ...]:
-        """Compare the age of each cluster's newest READY backup with the maximum `most`."""
-        now, drills = self.clock.now(), self.drills()
-        ages = (checked(each, self.plane.backups(each.cluster_id), now, most) for each in clusters)
-        return tuple(with_drills(each, drills) for each in ages)
+    def check(self, clusters: Sequence[Cluster], max_age: timedelta) -> tuple[BackupAge, ...]:
+        """Compare the age of each cluster's newest READY backup with `max_age`."""
+        now = self.clock.now()
+        drills = self.drills()
+        ages = (checked(cluster, self.plane.backups(cluster.cluster_id), now, max_age) for cluster in clusters)
+        return tuple(with_drills(age, drills) for age in ages)
 
     def drills(self) -> tuple[PastDrill, ...]:
         """The drills of all clusters that passed or failed, newest first."""
@@ -100,7 +106,8 @@ class Backups(Service):
     def failures(self, *backups: Backup) -> tuple[str, ...]:
         """A warning for each of these backups that failed a drill."""
         drills = self.drills()
-        return tuple(dict.fromkeys(str(failed) for each in backups if (failed := failure_of(each, drills))))
+        failed_drills = [failure_of(backup, drills) for backup in backups]
+        return tuple(dict.fromkeys(str(drill) for drill in failed_drills if drill))
 
     def plan_copy(self, backup: Backup, region: str) -> Plan:
         """Copy the backup to another region and wait until the copy is READY.
@@ -138,8 +145,8 @@ class Backups(Service):
             BackupAction.DELETE_BACKUP, f"delete {backup.backup_id}", backup, "cloudhsm:DeleteBackup", Effect.DESTROY
         )
         step = replace(step, preconditions=(self._deletable(backup),))
-        grace = f"the deletion is permanent after 7 days; until then: hsmctl backup restore {backup.backup_id}"
-        return self._plan(f"delete {backup.backup_id}", backup, (step,), is_ready(backup), warnings=(grace,))
+        warning = f"the deletion is permanent after 7 days; until then: hsmctl backup restore {backup.backup_id}"
+        return self._plan(f"delete {backup.backup_id}", backup, (step,), is_ready(backup), warnings=(warning,))
 
     def plan_restore(self, backup: Backup) -> Plan:
         """Cancel the backup's pending deletion."""
@@ -158,12 +165,16 @@ class Backups(Service):
 
     def plan_retain(self, backup: Backup, *, for_ever: bool) -> Plan:
         """Exempt the backup from the retention policy, or apply the policy again."""
-        what = "retain" if for_ever else "release"
-        words = "forever" if for_ever else "to its retention policy"
-        says = f"{what} {backup.backup_id} {words}"
+        if for_ever:
+            verb = "retain"
+            how_long = "forever"
+        else:
+            verb = "release"
+            how_long = "to its retention policy"
+        says = f"{verb} {backup.backup_id} {how_long}"
         step = _step(BackupAction.RETAIN_BACKUP, says, backup, "cloudhsm:ModifyBackupAttributes")
         step = replace(step, inputs=_Retention(backup=backup.backup_id, for_ever=str(for_ever).lower()).stored())
-        return self._plan(f"{what} {backup.backup_id}", backup, (step,))
+        return self._plan(f"{verb} {backup.backup_id}", backup, (step,))
 
     def plan_share(self, backup: Backup, accounts: Sequence[str]) -> Plan:
         """Share the backup with more accounts, so that they can restore it.
@@ -172,12 +183,12 @@ class Backups(Service):
             UsageError: an account id is invalid.
         """
         check_accounts(accounts)
-        every = sorted({*shared_with(self.use(AwsBackups).policy(backup.arn)), *accounts})
+        all_accounts = sorted({*shared_with(self.use(AwsBackups).policy(backup.arn)), *accounts})
         warnings = (
             *self.failures(backup),
             "to make it appear in the other accounts' lists, run: aws ram promote-resource-share-created-from-policy",
         )
-        return self._sharing(f"share {backup.backup_id}", backup, every, warnings)
+        return self._sharing_plan(f"share {backup.backup_id}", backup, all_accounts, warnings)
 
     def plan_unshare(self, backup: Backup, accounts: Sequence[str]) -> Plan:
         """Stop sharing the backup with these accounts, or with all if none is given.
@@ -185,14 +196,16 @@ class Backups(Service):
         Raises:
             Conflict: the backup is not shared with one of them.
         """
-        shared = shared_with(self.use(AwsBackups).policy(backup.arn))
-        missing = [account for account in accounts if account not in shared]
-        if missing or not shared:
+        current_accounts = shared_with(self.use(AwsBackups).policy(backup.arn))
+        missing = [account for account in accounts if account not in current_accounts]
+        if missing or not current_accounts:
             what = f"{backup.backup_id} is not shared with {', '.join(missing) or 'any account'}"
-            raise Conflict(what, f"it is shared with: {', '.join(shared) or 'none'}", "hsmctl backup inspect")
-        left = [account for account in shared if accounts and account not in accounts]
+            raise Conflict(what, f"it is shared with: {', '.join(current_accounts) or 'none'}", "hsmctl backup inspect")
+        remaining = []
+        if accounts:
+            remaining = [account for account in current_accounts if account not in accounts]
         warnings = ("clusters already restored from it are not affected",)
-        return self._sharing(f"unshare {backup.backup_id}", backup, left, warnings)
+        return self._sharing_plan(f"unshare {backup.backup_id}", backup, remaining, warnings)
 
     def playbook(self) -> Playbook:
         """How plans about backups are run."""
@@ -210,28 +223,31 @@ class Backups(Service):
         return Playbook(runners, {CAN_BE_DELETED: self._read_deletable})
 
     def _copies(self, step: Step) -> Sequence[Backup]:
-        wanted = _Copy.of(step.inputs)
-        return self.use(AwsBackups).copies(wanted.backup, wanted.region)
+        inputs = _Copy.of(step.inputs)
+        return self.use(AwsBackups).copies(inputs.backup, inputs.region)
 
     def _known_copies(self, step: Step, _: StepResults) -> StepResults:
         return {"known_copies": " ".join(copy.backup_id for copy in self._copies(step))}
 
-    def _copy(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        known, wanted = self._known_copies(step, found), _Copy.of(step.inputs)
+    def _copy(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        known_copies = self._known_copies(step, results)
+        inputs = _Copy.of(step.inputs)
         yield "calling CopyBackupToRegion"
-        self.use(AwsBackups).copy(wanted.backup, wanted.region)
-        return known
+        self.use(AwsBackups).copy(inputs.backup, inputs.region)
+        return known_copies
 
-    def _copied(self, step: Step, found: StepResults) -> StepResults | None:
+    def _copied(self, step: Step, results: StepResults) -> StepResults | None:
         """Done if there is a copy that did not exist before."""
-        new = self._new_copy(step, found)
-        return {"known_copies": found.get("known_copies", "")} if new else None
+        new_copy = self._new_copy(step, results)
+        if new_copy:
+            return {"known_copies": results.get("known_copies", "")}
+        return None
 
-    def _new_copy(self, step: Step, found: StepResults) -> Backup | None:
-        known = found.get("known_copies", "").split()
-        return next((copy for copy in self._copies(step) if copy.backup_id not in known), None)
+    def _new_copy(self, step: Step, results: StepResults) -> Backup | None:
+        known_ids = results.get("known_copies", "").split()
+        return next((copy for copy in self._copies(step) if copy.backup_id not in known_ids), None)
 
-    def _wait_copy(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _wait_copy(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Find the new copy, because AWS does not return its id, and wait until it is READY.
 
         Raises:
@@ -239,20 +255,22 @@ class Backups(Service):
         """
 
         def look() -> Backup | None:
-            copy = self._new_copy(step, found)
+            copy = self._new_copy(step, results)
             if copy is not None and copy.state is BackupState.DELETED:
                 raise Conflict(f"the copy {copy.backup_id} failed", "AWS shows it as DELETED", "start the copy again")
             return copy
 
         copy = yield from until(
             look,
-            lambda copy: copy is not None and copy.state is BackupState.READY,
-            lambda copy: f"{copy.backup_id} is {copy.state.upper()}" if copy else "AWS does not list the copy yet",
+            _is_ready_copy,
+            _copy_progress,
             clock=self.clock,
             every=self.connection.poll_interval,
-            limit=_LIMIT,
+            limit=_COPY_TIME_LIMIT,
         )
-        return {"copy_id": copy.backup_id} if copy else {}
+        if copy:
+            return {"copy_id": copy.backup_id}
+        return {}
 
     def _delete(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "calling DeleteBackup"
@@ -260,8 +278,11 @@ class Backups(Service):
         return {}
 
     def _deleted(self, step: Step, _: StepResults) -> StepResults | None:
-        gone = (BackupState.PENDING_DELETION, BackupState.DELETED)
-        return {} if self.show(BackupInputs.of(step.inputs).backup).state in gone else None
+        deleted_states = (BackupState.PENDING_DELETION, BackupState.DELETED)
+        backup = self.show(BackupInputs.of(step.inputs).backup)
+        if backup.state in deleted_states:
+            return {}
+        return None
 
     def _restore(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "calling RestoreBackup"
@@ -269,7 +290,10 @@ class Backups(Service):
         return {}
 
     def _restored(self, step: Step, _: StepResults) -> StepResults | None:
-        return {} if self.show(BackupInputs.of(step.inputs).backup).state is BackupState.READY else None
+        backup = self.show(BackupInputs.of(step.inputs).backup)
+        if backup.state is BackupState.READY:
+            return {}
+        return None
 
     def _retain(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "calling ModifyBackupAttributes"
@@ -279,27 +303,36 @@ class Backups(Service):
 
     def _share(self, step: Step, _: StepResults) -> Wait[StepResults]:
         sharing = _Sharing.of(step.inputs)
-        arn, accounts = sharing.arn, sharing.accounts
-        yield "calling PutResourcePolicy" if accounts else "calling DeleteResourcePolicy"
-        self.use(AwsBackups).share(arn, sharing_policy(arn, accounts) if accounts else None)
+        if sharing.accounts:
+            yield "calling PutResourcePolicy"
+            self.use(AwsBackups).share(sharing.arn, sharing_policy(sharing.arn, sharing.accounts))
+        else:
+            yield "calling DeleteResourcePolicy"
+            self.use(AwsBackups).share(sharing.arn, None)
         return {}
 
     def _unshared(self, step: Step, _: StepResults) -> StepResults | None:
         """Done if the policy was to be deleted and is gone. Setting a policy can be repeated."""
         sharing = _Sharing.of(step.inputs)
-        return None if sharing.accounts or self.use(AwsBackups).policy(sharing.arn) else {}
+        if sharing.accounts or self.use(AwsBackups).policy(sharing.arn):
+            return None
+        return {}
 
     def _read_deletable(self, precondition: Precondition, _: StepResults) -> Precondition:
         return self._deletable(self.show(BackupInputs.of(precondition.inputs).backup))
 
     def _deletable(self, backup: Backup) -> Precondition:
         """Check whether the backup can be deleted now."""
-        clusters = self.plane.clusters([backup.cluster_id]) if backup.cluster_id else ()
-        backups = self.plane.backups(backup.cluster_id) if backup.cluster_id else ()
-        return can_be_deleted(backup, backups, clusters[0] if clusters else None, self.drills())
+        if not backup.cluster_id:  # a copy from another region
+            return can_be_deleted(backup, (), None, self.drills())
+        cluster = next(iter(self.plane.clusters([backup.cluster_id])), None)
+        backups = self.plane.backups(backup.cluster_id)
+        return can_be_deleted(backup, backups, cluster, self.drills())
 
-    def _sharing(self, title: str, backup: Backup, accounts: Sequence[str], warnings: tuple[str, ...]) -> Plan:
-        says = f"share it with {', '.join(accounts)}" if accounts else "stop sharing it"
+    def _sharing_plan(self, title: str, backup: Backup, accounts: Sequence[str], warnings: tuple[str, ...]) -> Plan:
+        says = "stop sharing it"
+        if accounts:
+            says = f"share it with {', '.join(accounts)}"
         step = _step(BackupAction.SHARE_BACKUP, says, backup, "cloudhsm:PutResourcePolicy")
         step = replace(
             step, inputs=_Sharing(backup=backup.backup_id, arn=backup.arn, accounts=tuple(accounts)).stored()
@@ -317,6 +350,16 @@ class Backups(Service):
         return self.connection.plan(
             "backup", title, None, steps, preconditions, subject=backup.backup_id, warnings=warnings
         )
+
+
+def _is_ready_copy(copy: Backup | None) -> bool:
+    return copy is not None and copy.state is BackupState.READY
+
+
+def _copy_progress(copy: Backup | None) -> str:
+    if copy is None:
+        return "AWS does not list the copy yet"
+    return f"{copy.backup_id} is {copy.state.upper()}"
 
 
 def _step(action: str, says: str, backup: Backup, permission: str, effect: Effect = Effect.CHANGE) -> Step:

@@ -35,15 +35,15 @@ from hsmctl.cluster.rules.safety_checks import MIGRATION_LIMIT, existing_hsms, h
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
 
-_PER_HSM = timedelta(minutes=30)
+_MIGRATION_TIME_PER_HSM = timedelta(minutes=30)
 """How long the migration takes for each HSM (user guide, hsm1-to-hsm2-migration)."""
 
-_RESTORED = (
+_RESTORE_WARNINGS = (
     "do not initialize this cluster: its first HSM restores users, keys and policies",
     "clients need the customer CA of the original cluster",
     "the restore brings back keys and users deleted since the backup, and old passwords and mTLS settings",
 )
-_LIMITED = (
+_MIGRATION_WARNINGS = (
     "until the cluster is ACTIVE again, keys, users, quorum and the number of HSMs cannot be changed",
     "a rollback is possible for 24 hours; it loses everything created after the cluster became ACTIVE",
     "all clients that connected in the last 7 days must use SDK 5.9 or newer; hsmctl cannot check this",
@@ -54,11 +54,11 @@ _LIMITED = (
 _RESTORE_WAIT = wait_cluster_step("uninitialized", "initialized", "active", says="wait until the cluster is created")
 
 
-_LIMIT = timedelta(hours=1)
+_TIME_LIMIT = timedelta(hours=1)
 _LISTED_WITHIN = 120.0
 """Seconds after which AWS must list a new cluster."""
-_LEAVING = (ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
-_NEVER_READY = (*_LEAVING, ClusterState.DEGRADED)
+_DELETION_STATES = (ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
+_NEVER_READY = (*_DELETION_STATES, ClusterState.DEGRADED)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -86,31 +86,40 @@ class Clusters(Service):
             UsageError: CloudHSM never accepts these options.
             Conflict: the backup does not exist, is not READY or has another mode.
         """
-        backup = self._backup(wanted.backup) if wanted.backup else None
-        wanted = replace(wanted, mode=wanted.mode or (backup.mode if backup else "") or "FIPS")
+        backup = None
+        if wanted.backup:
+            backup = self._backup(wanted.backup)
+        backup_mode = backup.mode if backup else ""
+        wanted = replace(wanted, mode=wanted.mode or backup_mode or "FIPS")
         check_options(wanted.hsm_type, wanted.mode, wanted.subnets, wanted.retention_days)
         if backup is not None:
-            _check_fits(backup, wanted)
+            _check_restorable(backup, wanted)
         subnets = self.use(AwsClusterPlacement).subnets(wanted.subnets)
         preconditions = (
             *subnet_checks(wanted.subnets, subnets, wanted.network_type),
             zones_check(subnets).waived_by(waivers.get(SafetyCheck.ZONES, "")),
             quota_check(
-                sum(each.state is not ClusterState.DELETED for each in self.plane.clusters()),
+                sum(cluster.state is not ClusterState.DELETED for cluster in self.plane.clusters()),
                 self.use(AwsClusterPlacement).quota(),
             ),
         )
         plan = self.plan_create_unchecked(wanted, preconditions)
         if backup is None:
             return plan
-        passwords = self.use(ReplacedPasswords).of_backup(backup)
-        return replace(plan, warnings=(*self.use(Backups).failures(backup), *plan.warnings, *passwords))
+        password_warnings = self.use(ReplacedPasswords).of_backup(backup)
+        return replace(plan, warnings=(*self.use(Backups).failures(backup), *plan.warnings, *password_warnings))
 
     def plan_create_unchecked(self, wanted: NewCluster, preconditions: tuple[Precondition, ...] = ()) -> Plan:
         """Create a cluster without checking options, subnets and quota; the lab also makes what AWS no longer does."""
-        what = f"restore {wanted.backup} to a new cluster" if wanted.backup else "create a cluster"
-        steps = create_cluster_step(wanted), _RESTORE_WAIT if wanted.backup else wait_cluster_step("uninitialized")
-        warnings = _RESTORED if wanted.backup else ()
+        if wanted.backup:
+            what = f"restore {wanted.backup} to a new cluster"
+            wait = _RESTORE_WAIT
+            warnings: tuple[str, ...] = _RESTORE_WARNINGS
+        else:
+            what = "create a cluster"
+            wait = wait_cluster_step("uninitialized")
+            warnings = ()
+        steps = (create_cluster_step(wanted), wait)
         title = f"{what} in {self.plane.region}"
         return self.connection.plan("cluster", title, None, steps, preconditions, warnings=warnings)
 
@@ -126,24 +135,24 @@ class Clusters(Service):
             raise Conflict(
                 f"{name} has {len(existing_hsms(cluster))} HSMs", "only a cluster without HSMs can be deleted", fix
             )
-        asked = [SafetyCheck.HOLD, SafetyCheck.SETTLED, SafetyCheck.KEY_STORE]
+        checks = [SafetyCheck.HOLD, SafetyCheck.SETTLED, SafetyCheck.KEY_STORE]
         if has_keys(cluster):
-            asked.append(SafetyCheck.RESTORABLE)
-        before = self.use(SafetyChecks).before_all(cluster, *asked, waivers=waivers)
+            checks.append(SafetyCheck.RESTORABLE)
+        preconditions = self.use(SafetyChecks).before_all(cluster, *checks, waivers=waivers)
         delete = Step(
             action=ClusterAction.DELETE_CLUSTER,
             says=f"delete {name}",
             effect=Effect.DESTROY,
             permissions=("cloudhsm:DeleteCluster", "ec2:DeleteSecurityGroup"),
-            preconditions=before,
+            preconditions=preconditions,
         )
-        gone = Step(
+        wait = Step(
             action=ClusterAction.WAIT_DELETED,
             says="wait until the cluster is deleted",
             effect=Effect.WAIT,
             permissions=DESCRIBES,
         )
-        return self.connection.plan("cluster", f"delete {name}", cluster, (delete, gone))
+        return self.connection.plan("cluster", f"delete {name}", cluster, (delete, wait))
 
     def plan_retention(self, cluster: Cluster, days: int) -> Plan:
         """Change the backup retention.
@@ -153,17 +162,18 @@ class Clusters(Service):
         """
         if days not in RETENTION_DAYS:
             raise UsageError(f"{days} days", "the backup retention must be 7 to 379 days", "--retention 90")
-        shorter = cluster.backup_retention_days is not None and days < cluster.backup_retention_days
+        effect = Effect.CHANGE
+        warnings: tuple[str, ...] = ()
+        if cluster.backup_retention_days is not None and days < cluster.backup_retention_days:
+            # Backups that the shorter retention deletes can be restored for 7 days only.
+            effect = Effect.DESTROY
+            warnings = ("older backups will be deleted; to keep some of them, run hsmctl backup retain first",)
         step = Step(
             action=ClusterAction.MODIFY_CLUSTER,
             says=f"set the backup retention to {days} days",
-            # Backups that the shorter retention deletes can be restored for 7 days only.
-            effect=Effect.DESTROY if shorter else Effect.CHANGE,
+            effect=effect,
             inputs=_Modification(days=days).stored(),
             permissions=("cloudhsm:ModifyCluster",),
-        )
-        warnings = (
-            ("older backups will be deleted; to keep some of them, run hsmctl backup retain first",) if shorter else ()
         )
         title = f"keep the backups of {cluster.cluster_id} for {days} days"
         return self.connection.plan("cluster", title, cluster, (step,), warnings=warnings)
@@ -177,38 +187,37 @@ class Clusters(Service):
         name = cluster.cluster_id
         if cluster.hsm_type == hsm_type:
             raise Conflict(f"{name} is already {hsm_type}", "there is nothing to do", f"hsmctl cluster show {name}")
-        back = hsm_type == "hsm1.medium"
-        if back and (cluster.rollback_until is None or cluster.rollback_until <= self.clock.now()):
-            until = (
-                f"the rollback period expired on {cluster.rollback_until}"
-                if cluster.rollback_until
-                else "AWS offers no rollback"
-            )
-            raise Conflict(f"{name} cannot be rolled back to {hsm_type}", until, "restore a backup into a new cluster")
-        asked = (SafetyCheck.HOLD, SafetyCheck.SETTLED, SafetyCheck.COUNTS, SafetyCheck.HEALTHY)
-        before = self.use(SafetyChecks).before_all(cluster, *asked, waivers=waivers)
-        size = Precondition(
+        is_rollback = hsm_type == "hsm1.medium"
+        if is_rollback and (cluster.rollback_until is None or cluster.rollback_until <= self.clock.now()):
+            why = "AWS offers no rollback"
+            if cluster.rollback_until:
+                why = f"the rollback period expired on {cluster.rollback_until}"
+            raise Conflict(f"{name} cannot be rolled back to {hsm_type}", why, "restore a backup into a new cluster")
+        checks = (SafetyCheck.HOLD, SafetyCheck.SETTLED, SafetyCheck.COUNTS, SafetyCheck.HEALTHY)
+        preconditions = self.use(SafetyChecks).before_all(cluster, *checks, waivers=waivers)
+        size_limit = Precondition(
             what=f"the cluster has at most {MIGRATION_LIMIT} HSMs",
             problem=f"the cluster has more than {MIGRATION_LIMIT} HSMs",
             holds=len(existing_hsms(cluster)) <= MIGRATION_LIMIT,
             why=f"{len(existing_hsms(cluster))} HSMs",
             fix=f"hsmctl cluster scale {name} --to {MIGRATION_LIMIT}",
         )
+        verb = "roll back" if is_rollback else "migrate"
         return self.connection.plan(
             "cluster",
-            f"{'roll back' if back else 'migrate'} {name} from {cluster.hsm_type} to {hsm_type}",
+            f"{verb} {name} from {cluster.hsm_type} to {hsm_type}",
             cluster,
-            (_migrate_step(hsm_type, before), _wait_migrated_step(hsm_type, len(existing_hsms(cluster)))),
-            (size,),
-            warnings=_LIMITED,
+            (_migrate_step(hsm_type, preconditions), _wait_migrated_step(hsm_type, len(existing_hsms(cluster)))),
+            (size_limit,),
+            warnings=_MIGRATION_WARNINGS,
         )
 
     def plan_tag(self, cluster: Cluster, tags: Mapping[str, str]) -> Plan:
         """Set tags of a cluster."""
-        said = " ".join(f"{name}={value}" for name, value in tags.items())
+        pairs = " ".join(f"{name}={value}" for name, value in tags.items())
         step = Step(
             action=ClusterAction.TAG,
-            says=f"set tags {said}",
+            says=f"set tags {pairs}",
             inputs=tag_inputs(tags),
             permissions=("cloudhsm:TagResource",),
         )
@@ -242,7 +251,7 @@ class Clusters(Service):
         return until(
             look,
             done,
-            _states,
+            _progress_text,
             clock=self.clock,
             every=self.connection.poll_interval,
             limit=timedelta(seconds=seconds),
@@ -294,98 +303,114 @@ class Clusters(Service):
         self.plane.prepare()
         return {"known_clusters": " ".join(cluster.cluster_id for cluster in self.plane.clusters())}
 
-    def _created_cluster(self, step: Step, found: StepResults) -> StepResults | None:
+    def _created_cluster(self, step: Step, results: StepResults) -> StepResults | None:
         """Find the cluster that CreateCluster made although its answer was lost, by its type, subnets and name.
 
         Raises:
             Conflict: several new clusters match.
         """
-        known, creation = found.get("known_clusters", "").split(), ClusterCreation.of(step.inputs)
-        made = [
+        known_ids = results.get("known_clusters", "").split()
+        creation = ClusterCreation.of(step.inputs)
+        new_ids = [
             cluster.cluster_id
             for cluster in self.plane.clusters()
-            if cluster.cluster_id not in known
+            if cluster.cluster_id not in known_ids
             and cluster.hsm_type == creation.hsm_type
             and set(cluster.subnets.values()) == set(creation.subnets)
             and cluster.name in ("", tags_of(step).get("Name", ""))
         ]
-        if len(made) > 1:
+        if len(new_ids) > 1:
             raise Conflict(
                 "several new clusters match this operation",
-                ", ".join(made),
+                ", ".join(new_ids),
                 "hsmctl operation abandon ID --reason TEXT",
             )
-        return {"cluster_id": made[0]} if made else None
+        if new_ids:
+            return {"cluster_id": new_ids[0]}
+        return None
 
-    def _wait_cluster(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _wait_cluster(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Wait until the cluster has one of the step's states, and the step's HSM type if it names one."""
         awaited = AwaitedCluster.of(step.inputs)
-        wanted = {ClusterState(state) for state in awaited.state}
-        hsm_type, listed_by = awaited.hsm_type or "", self.clock.monotonic() + _LISTED_WITHIN
-        cluster_id = found["cluster_id"]
+        wanted_states = {ClusterState(state) for state in awaited.state}
+        hsm_type = awaited.hsm_type or ""
+        listed_by = self.clock.monotonic() + _LISTED_WITHIN
+        cluster_id = results["cluster_id"]
 
         def look() -> Cluster | None:
             early = self.clock.monotonic() < listed_by
-            return None if early and not self.plane.clusters([cluster_id]) else self._alive(cluster_id)
+            if early and not self.plane.clusters([cluster_id]):
+                return None
+            return self._viable_cluster(cluster_id)
 
-        yield from until(
-            look,
-            lambda cluster: cluster is not None and cluster.state in wanted and hsm_type in ("", cluster.hsm_type),
-            lambda cluster: f"{cluster_id} is " + (_described(cluster, hsm_type) if cluster else "not listed yet"),
-            clock=self.clock,
-            every=self.connection.poll_interval,
-            limit=_LIMIT if awaited.limit is None else timedelta(seconds=awaited.limit),
-        )
+        def is_reached(cluster: Cluster | None) -> bool:
+            return cluster is not None and cluster.state in wanted_states and hsm_type in ("", cluster.hsm_type)
+
+        def progress(cluster: Cluster | None) -> str:
+            if cluster is None:
+                return f"{cluster_id} is not listed yet"
+            return f"{cluster_id} is {_state_text(cluster, hsm_type)}"
+
+        limit = _TIME_LIMIT
+        if awaited.limit is not None:
+            limit = timedelta(seconds=awaited.limit)
+        yield from until(look, is_reached, progress, clock=self.clock, every=self.connection.poll_interval, limit=limit)
         return {}
 
-    def _wait_deleted(self, _: Step, found: StepResults) -> Wait[StepResults]:
+    def _wait_deleted(self, _: Step, results: StepResults) -> Wait[StepResults]:
         yield from until(
-            lambda: self.plane.clusters([found["cluster_id"]]),
-            lambda clusters: all(cluster.state is ClusterState.DELETED for cluster in clusters),
+            lambda: self.plane.clusters([results["cluster_id"]]),
+            _all_deleted,
             lambda clusters: f"{clusters[0].cluster_id} is {clusters[0].state.upper()}",
             clock=self.clock,
             every=self.connection.poll_interval,
-            limit=_LIMIT,
+            limit=_TIME_LIMIT,
         )
         return {}
 
-    def _delete(self, _: Step, found: StepResults) -> Wait[StepResults]:
+    def _delete(self, _: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling DeleteCluster"
-        self.plane.delete_cluster(found["cluster_id"])
+        self.plane.delete_cluster(results["cluster_id"])
         return {}
 
-    def _deleted(self, _: Step, found: StepResults) -> StepResults | None:
+    def _deleted(self, _: Step, results: StepResults) -> StepResults | None:
         """Done if the cluster is deleted or being deleted."""
-        clusters = self.plane.clusters([found["cluster_id"]])
-        return {} if all(cluster.state in _LEAVING for cluster in clusters) else None
+        clusters = self.plane.clusters([results["cluster_id"]])
+        if all(cluster.state in _DELETION_STATES for cluster in clusters):
+            return {}
+        return None
 
-    def _modify(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _modify(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling ModifyCluster"
-        change, edits = _Modification.of(step.inputs), self.use(AwsClusterEdits)
+        change = _Modification.of(step.inputs)
+        edits = self.use(AwsClusterEdits)
         if change.hsm_type is not None:
-            edits.change_type(found["cluster_id"], change.hsm_type)
+            edits.change_type(results["cluster_id"], change.hsm_type)
         if change.days is not None:
-            edits.keep_backups(found["cluster_id"], change.days)
+            edits.keep_backups(results["cluster_id"], change.days)
         return {}
 
-    def _modified(self, step: Step, found: StepResults) -> StepResults | None:
+    def _modified(self, step: Step, results: StepResults) -> StepResults | None:
         """Done if the cluster already has the new setting or is changing to it."""
-        cluster, change = self.account.cluster(found["cluster_id"]), _Modification.of(step.inputs)
+        cluster = self.account.cluster(results["cluster_id"])
+        change = _Modification.of(step.inputs)
         if change.hsm_type is not None:
-            return {} if cluster.state.migrating or cluster.hsm_type == change.hsm_type else None
-        return {} if cluster.backup_retention_days == change.days else None
+            is_done = cluster.state.migrating or cluster.hsm_type == change.hsm_type
+        else:
+            is_done = cluster.backup_retention_days == change.days
+        return {} if is_done else None
 
-    def _tag(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _tag(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling TagResource"
-        self.use(AwsClusterEdits).tag(_Tagged.of(step.inputs).resource or found["cluster_id"], tags_of(step))
+        self.use(AwsClusterEdits).tag(_Tagged.of(step.inputs).resource or results["cluster_id"], tags_of(step))
         return {}
 
-    def _untag(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _untag(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling UntagResource"
-        self.use(AwsClusterEdits).untag(_Tagged.of(step.inputs).resource or found["cluster_id"], list(tags_of(step)))
+        self.use(AwsClusterEdits).untag(_Tagged.of(step.inputs).resource or results["cluster_id"], list(tags_of(step)))
         return {}
 
-    def _alive(self, cluster_id: str) -> Cluster:
+    def _viable_cluster(self, cluster_id: str) -> Cluster:
         """The cluster; raises Conflict if it is DEGRADED or deleted, because waiting is then useless."""
         cluster = self.account.cluster(cluster_id)
         if cluster.state in _NEVER_READY:
@@ -394,7 +419,7 @@ class Clusters(Service):
         return cluster
 
 
-def _check_fits(backup: Backup, wanted: NewCluster) -> None:
+def _check_restorable(backup: Backup, wanted: NewCluster) -> None:
     """Refuse a restore that CloudHSM would refuse (user guide, cluster-hsm-types)."""
     if backup.state is not BackupState.READY:
         raise Conflict(
@@ -408,7 +433,7 @@ def _check_fits(backup: Backup, wanted: NewCluster) -> None:
         )
 
 
-def _migrate_step(hsm_type: str, before: tuple[Precondition, ...]) -> Step:
+def _migrate_step(hsm_type: str, preconditions: tuple[Precondition, ...]) -> Step:
     return Step(
         action=ClusterAction.MODIFY_CLUSTER,
         says=f"start the migration to {hsm_type}",
@@ -416,29 +441,35 @@ def _migrate_step(hsm_type: str, before: tuple[Precondition, ...]) -> Step:
         inputs=_Modification(hsm_type=hsm_type).stored(),
         states=frozenset({ClusterState.ACTIVE}),
         permissions=("cloudhsm:ModifyCluster",),
-        preconditions=before,
+        preconditions=preconditions,
     )
 
 
-def _wait_migrated_step(hsm_type: str, hsms: int) -> Step:
-    limit = _PER_HSM * max(1, hsms) * 3
+def _wait_migrated_step(hsm_type: str, hsm_count: int) -> Step:
+    limit = _MIGRATION_TIME_PER_HSM * max(1, hsm_count) * 3
     return Step(
         action=ClusterAction.WAIT_CLUSTER,
         says=f"wait until the cluster is ACTIVE with {hsm_type} HSMs",
         effect=Effect.WAIT,
         inputs=AwaitedCluster(state=("active",), hsm_type=hsm_type, limit=limit.total_seconds()).stored(),
         permissions=DESCRIBES,
-        usual=_PER_HSM * max(1, hsms),
+        usual=_MIGRATION_TIME_PER_HSM * max(1, hsm_count),
     )
 
 
-def _described(cluster: Cluster, hsm_type: str) -> str:
+def _all_deleted(clusters: Sequence[Cluster]) -> bool:
+    return all(cluster.state is ClusterState.DELETED for cluster in clusters)
+
+
+def _state_text(cluster: Cluster, hsm_type: str) -> str:
     """The cluster's state, and how many HSMs already have the new type, if there is one."""
-    done = sum(1 for hsm in cluster.hsms if hsm.hsm_type == hsm_type)
-    return cluster.state + (f", {done} of {len(cluster.hsms)} HSMs are {hsm_type}" if hsm_type else "")
+    if not hsm_type:
+        return cluster.state
+    migrated = sum(1 for hsm in cluster.hsms if hsm.hsm_type == hsm_type)
+    return f"{cluster.state}, {migrated} of {len(cluster.hsms)} HSMs are {hsm_type}"
 
 
-def _states(cluster: Cluster) -> str:
+def _progress_text(cluster: Cluster) -> str:
     """The state of a cluster and of its HSMs that are not ACTIVE."""
-    moving = [f"{hsm.hsm_id} is {hsm.state.upper()}" for hsm in cluster.hsms if hsm.state is not HsmState.ACTIVE]
-    return ", ".join((f"{cluster.cluster_id} is {cluster.state.upper()}", *moving))
+    inactive_hsms = [f"{hsm.hsm_id} is {hsm.state.upper()}" for hsm in cluster.hsms if hsm.state is not HsmState.ACTIVE]
+    return ", ".join((f"{cluster.cluster_id} is {cluster.state.upper()}", *inactive_hsms))

@@ -49,7 +49,7 @@ KEEP_IP_LEAVES = 3
 """ACTIVE HSMs that must remain when an HSM is deleted before its replacement exists."""
 
 
-_LIMIT = timedelta(hours=1)
+_TIME_LIMIT = timedelta(hours=1)
 _CLIENT_SECONDS = 60.0
 _REPLACED_WITHIN = timedelta(minutes=10)
 """How long to wait for the replacement of an HSM that disappeared; AWS documents no figure."""
@@ -66,7 +66,7 @@ class Hsms(Service):
         """
         check_may_add(cluster, zones)
         title = f"add {counted(len(zones), 'HSM')} to {cluster.cluster_id}"
-        return self._plan(title, cluster, self._adding(cluster, zones, waivers), joining=len(zones))
+        return self._plan(title, cluster, self._addition_steps(cluster, zones, waivers), joining=len(zones))
 
     def plan_remove(self, cluster: Cluster, names: Sequence[str], waivers: Waivers) -> Plan:
         """Delete these HSMs, given by id or IP address, one after the other.
@@ -77,7 +77,7 @@ class Hsms(Service):
         hsms = [find_hsm(cluster, name) for name in dict.fromkeys(names)]
         keep = Counter(hsm_counts(cluster))
         keep.subtract(hsm.zone for hsm in hsms)
-        steps = self._removing(cluster, hsms, keep, {}, waivers)
+        steps = self._removal_steps(cluster, hsms, keep, {}, waivers)
         title = f"remove {counted(len(hsms), 'HSM')} from {cluster.cluster_id}"
         return self._plan(title, cluster, steps, leaving=hsms)
 
@@ -87,24 +87,25 @@ class Hsms(Service):
         Raises:
             Conflict: the cluster's state does not allow it, or the cluster already has these counts.
         """
-        between = scale_change(
-            cluster, wanted, self.use(SafetyChecks).last_counts(cluster) if has_keys(cluster) else {}
-        )
-        if not between.add and not between.remove:
-            where = " ".join(f"{zone[-1:]}:{count}" for zone, count in sorted(wanted.items()))
+        key_counts: Mapping[str, float] = {}
+        if has_keys(cluster):
+            key_counts = self.use(SafetyChecks).last_counts(cluster)
+        change = scale_change(cluster, wanted, key_counts)
+        if not change.add and not change.remove:
+            counts_text = " ".join(f"{zone[-1:]}:{count}" for zone, count in sorted(wanted.items()))
             raise Conflict(
-                f"{cluster.cluster_id} already has this size", where, f"hsmctl hsm list {cluster.cluster_id}"
+                f"{cluster.cluster_id} already has this size", counts_text, f"hsmctl hsm list {cluster.cluster_id}"
             )
         steps: tuple[Step, ...] = ()
-        if between.add:
-            check_may_add(cluster, between.add)
-            steps = self._adding(cluster, between.add, waivers)
-        if between.add and between.remove:
+        if change.add:
+            check_may_add(cluster, change.add)
+            steps = self._addition_steps(cluster, change.add, waivers)
+        if change.add and change.remove:
             steps = (*steps, compare_counts_step(cluster))
-        joining = Counter(between.add)
-        steps = (*steps, *self._removing(cluster, between.remove, wanted, joining, waivers))
+        joining = Counter(change.add)
+        steps = (*steps, *self._removal_steps(cluster, change.remove, wanted, joining, waivers))
         title = f"scale {cluster.cluster_id} from {len(existing_hsms(cluster))} to {sum(wanted.values())} HSMs"
-        return self._plan(title, cluster, steps, joining=len(between.add), leaving=between.remove)
+        return self._plan(title, cluster, steps, joining=len(change.add), leaving=change.remove)
 
     def plan_scale_to(self, cluster: Cluster, total: int, waivers: Waivers) -> Plan:
         """Scale to this total, balanced over the zones; see `plan_scale`."""
@@ -124,14 +125,20 @@ class Hsms(Service):
         """
         hsm = find_hsm(cluster, name)
         check_may_create_hsm(cluster, hsm.zone)
-        steps = self._in_place(cluster, hsm, waivers) if keep_ip else self._beside(cluster, hsm, waivers)
-        at = f" at {hsm.address}" if keep_ip else ""
-        return self._plan(f"replace {hsm.hsm_id} of {cluster.cluster_id}{at}", cluster, steps, leaving=[hsm], joining=1)
+        title = f"replace {hsm.hsm_id} of {cluster.cluster_id}"
+        if keep_ip:
+            steps = self._delete_then_add(cluster, hsm, waivers)
+            title += f" at {hsm.address}"
+        else:
+            steps = self._add_then_delete(cluster, hsm, waivers)
+        return self._plan(title, cluster, steps, leaving=[hsm], joining=1)
 
     def runners(self) -> Mapping[str, Runner]:
         """The runner of each step."""
         return {
-            ClusterAction.CREATE_HSM: Runner(self._create, self._created, self._known, late=self.connection.grace_time),
+            ClusterAction.CREATE_HSM: Runner(
+                self._create, self._created, self._known_hsms, late=self.connection.grace_time
+            ),
             ClusterAction.WAIT_HSM: Runner(self._wait),
             ClusterAction.DELETE_HSM: Runner(self._delete, self._deleted, self._known_backups, fresh_checks=True),
             ClusterAction.WAIT_GONE: Runner(self._wait_gone),
@@ -140,24 +147,27 @@ class Hsms(Service):
             ClusterAction.CHECK_ADDRESSES: Runner(self._check_clients),
         }
 
-    def _adding(self, cluster: Cluster, zones: Sequence[str], waivers: Waivers) -> tuple[Step, ...]:
+    def _addition_steps(self, cluster: Cluster, zones: Sequence[str], waivers: Waivers) -> tuple[Step, ...]:
         """A client finds new HSMs through one that it knows; after a time without HSMs it may know none."""
-        old = self.old_addresses(cluster)
-        steps = asking_for(add_steps(cluster, zones, self._healthy(cluster, waivers)), old)
-        return (*steps, check_clients_step()) if has_keys(cluster) and not existing_hsms(cluster) else steps
+        addresses = self.old_addresses(cluster)
+        steps = asking_for(add_steps(cluster, zones, self._health_checks(cluster, waivers)), addresses)
+        if has_keys(cluster) and not existing_hsms(cluster):
+            return (*steps, check_clients_step())
+        return steps
 
-    def _beside(self, cluster: Cluster, hsm: Hsm, waivers: Waivers) -> tuple[Step, ...]:
-        zone, joining = hsm.zone, {hsm.zone: 1}
+    def _add_then_delete(self, cluster: Cluster, hsm: Hsm, waivers: Waivers) -> tuple[Step, ...]:
+        zone = hsm.zone
+        joining = {hsm.zone: 1}
         # The health of the HSM that is replaced does not matter, only that of the others.
-        healthy = self._healthy(cluster, waivers, frozenset({hsm.hsm_id}))
+        health_checks = self._health_checks(cluster, waivers, frozenset({hsm.hsm_id}))
         return (
-            *add_steps(cluster, [zone], healthy),
+            *add_steps(cluster, [zone], health_checks),
             compare_counts_step(cluster),
-            *self._removing(cluster, [hsm], hsm_counts(cluster), joining, waivers),
+            *self._removal_steps(cluster, [hsm], hsm_counts(cluster), joining, waivers),
         )
 
-    def _in_place(self, cluster: Cluster, hsm: Hsm, waivers: Waivers) -> tuple[Step, ...]:
-        remaining = [each for each in cluster.active_hsms if each.hsm_id != hsm.hsm_id]
+    def _delete_then_add(self, cluster: Cluster, hsm: Hsm, waivers: Waivers) -> tuple[Step, ...]:
+        remaining = [other for other in cluster.active_hsms if other.hsm_id != hsm.hsm_id]
         if len(remaining) < KEEP_IP_LEAVES:
             raise Conflict(
                 f"{hsm.hsm_id} cannot keep its address",
@@ -170,12 +180,12 @@ class Hsms(Service):
         keep[hsm.zone] -= 1
         wanted = keep[hsm.zone] + 1
         return (
-            *self._removing(cluster, [hsm], keep, {}, waivers),
+            *self._removal_steps(cluster, [hsm], keep, {}, waivers),
             create_step(cluster, hsm.zone, wanted, "hsm_0", (), hsm.address),
             wait_step(hsm.zone, wanted, "hsm_0"),
         )
 
-    def _removing(
+    def _removal_steps(
         self,
         cluster: Cluster,
         hsms: Sequence[Hsm],
@@ -186,13 +196,15 @@ class Hsms(Service):
         """Steps that check and delete these HSMs; if none remains, also one that waits for the backup."""
         if not hsms:
             return ()
-        leaving = Removal(hsm_ids=frozenset(hsm.hsm_id for hsm in hsms), keep=dict(keep), joining=dict(joining))
-        before = self.use(SafetyChecks).before_removal(cluster, leaving, waivers)
+        removal = Removal(hsm_ids=frozenset(hsm.hsm_id for hsm in hsms), keep=dict(keep), joining=dict(joining))
+        preconditions = self.use(SafetyChecks).before_removal(cluster, removal, waivers)
         to_nothing = not sum(keep.values()) and has_keys(cluster)
-        steps = remove_steps(cluster, hsms, before, joining, to_nothing=to_nothing)
-        return (*steps, wait_backup_step(cluster)) if to_nothing else steps
+        steps = remove_steps(cluster, hsms, preconditions, joining, to_nothing=to_nothing)
+        if to_nothing:
+            return (*steps, wait_backup_step(cluster))
+        return steps
 
-    def _healthy(
+    def _health_checks(
         self, cluster: Cluster, waivers: Waivers, leaving: frozenset[str] = frozenset()
     ) -> tuple[Precondition, ...]:
         return self.use(SafetyChecks).before_all(cluster, SafetyCheck.HEALTHY, waivers=waivers, leaving=leaving)
@@ -200,204 +212,219 @@ class Hsms(Service):
     def _plan(
         self, title: str, cluster: Cluster, steps: tuple[Step, ...], *, joining: int = 0, leaving: Sequence[Hsm] = ()
     ) -> Plan:
-        about = self.use(SafetyChecks).before_all(cluster, SafetyCheck.HOLD, waivers={}) if leaving else ()
+        preconditions: tuple[Precondition, ...] = ()
+        if leaving:
+            preconditions = self.use(SafetyChecks).before_all(cluster, SafetyCheck.HOLD, waivers={})
         total = len(existing_hsms(cluster)) + joining
         warnings = []
         if joining and total > DOCUMENTED_MOST:
             warnings.append(f"AWS documents a maximum of {DOCUMENTED_MOST} HSMs for a cluster and may refuse more")
-        if leaving and not total - len(leaving) and has_keys(cluster):
+        if leaving and len(leaving) == total and has_keys(cluster):
             warnings += (
                 "without HSMs no client can use the keys; hsmctl cluster scale restores them from the backup",
                 "the restore requests the old IP addresses; if AWS assigns others, reconfigure the clients",
             )
+        cost = self._cost(joining - len(leaving))
         return self.connection.plan(
-            "cluster", title, cluster, steps, about, warnings=tuple(warnings), cost=self._cost(joining - len(leaving))
+            "cluster", title, cluster, steps, preconditions, warnings=tuple(warnings), cost=cost
         )
 
-    def _cost(self, more: int) -> str:
+    def _cost(self, added_hsms: int) -> str:
         """The change of the cost, as text."""
-        if self.context.price_per_hour is None or not more:
+        if self.context.price_per_hour is None or not added_hsms:
             return ""
-        return f"{more * self.context.price_per_hour:+.2f} USD per hour"
+        return f"{added_hsms * self.context.price_per_hour:+.2f} USD per hour"
 
-    def _known(self, step: Step, found: StepResults) -> StepResults:
+    def _known_hsms(self, step: Step, results: StepResults) -> StepResults:
         self.plane.prepare()
-        return {"known_hsms": " ".join(hsm.hsm_id for hsm in self._in_zone(HsmCreation.of(step.inputs).zone, found))}
+        return {"known_hsms": " ".join(hsm.hsm_id for hsm in self._in_zone(HsmCreation.of(step.inputs).zone, results))}
 
-    def _create(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _create(self, step: Step, results: StepResults) -> Wait[StepResults]:
         creation = HsmCreation.of(step.inputs)
-        hsms = self._in_zone(creation.zone, found)
+        hsms = self._in_zone(creation.zone, results)
         if len(hsms) >= creation.wanted:
             yield f"{creation.zone} has {len(hsms)} HSMs already"
             return {}
         yield "calling CreateHsm"
         try:
-            hsm = self.plane.create_hsm(found["cluster_id"], creation.zone, creation.address or creation.old_address)
+            hsm = self.plane.create_hsm(results["cluster_id"], creation.zone, creation.address or creation.old_address)
         except CloudHsmRefusal as refusal:
             if not creation.old_address:
                 raise
             yield f"AWS refused {creation.old_address} ({refusal.why}); requesting any free address"
-            hsm = self.plane.create_hsm(found["cluster_id"], creation.zone)
+            hsm = self.plane.create_hsm(results["cluster_id"], creation.zone)
         return {creation.name: hsm.hsm_id}
 
-    def _created(self, step: Step, found: StepResults) -> StepResults | None:
+    def _created(self, step: Step, results: StepResults) -> StepResults | None:
         """Done if the zone has the wanted number of HSMs: CreateHsm worked although its answer was lost."""
         creation = HsmCreation.of(step.inputs)
-        hsms = self._in_zone(creation.zone, found)
+        hsms = self._in_zone(creation.zone, results)
         if len(hsms) < creation.wanted:
             return None
-        known = found.get("known_hsms", "").split()
-        made = sorted((hsm for hsm in hsms if hsm.hsm_id not in known), key=_is_older)
-        return {creation.name: made[0].hsm_id} if made else {}
+        known_ids = results.get("known_hsms", "").split()
+        new_hsms = sorted((hsm for hsm in hsms if hsm.hsm_id not in known_ids), key=_is_older)
+        if new_hsms:
+            return {creation.name: new_hsms[0].hsm_id}
+        return {}
 
-    def _wait(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _wait(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Wait until the zone has the wanted number of ACTIVE HSMs, also if CloudHSM replaces one meanwhile."""
         creation = HsmCreation.of(step.inputs)
-        zone, wanted = creation.zone, creation.wanted
-        hsm_id, missing_since = found.get(creation.name, ""), list[float]()
+        zone = creation.zone
+        wanted = creation.wanted
+        hsm_id = results.get(creation.name, "")
+        missing_since = list[float]()
 
         def look() -> Cluster:
-            cluster = self.account.cluster(found["cluster_id"])
-            listed = len(existing_hsms(cluster, zone)) >= wanted
-            # While the new HSM is not listed yet, one that has failed is an earlier one.
-            check_created(cluster, _awaited(cluster, zone, hsm_id) if listed else {hsm_id})
-            if listed:
+            cluster = self.account.cluster(results["cluster_id"])
+            if len(existing_hsms(cluster, zone)) >= wanted:
+                check_created(cluster, _awaited_ids(cluster, zone, hsm_id))
                 missing_since.clear()
             else:
+                # While the new HSM is not listed yet, one that has failed is an earlier one.
+                check_created(cluster, {hsm_id})
                 missing_since.append(self.clock.monotonic())
-                self._check_missing(cluster, creation, found, missing_since[0])
+                self._check_missing(cluster, creation, results, missing_since[0])
             return cluster
 
         cluster = yield from self._until(
             look,
-            lambda cluster: _arrived(cluster, zone, wanted, hsm_id),
-            lambda cluster: _moving(cluster, zone),
+            lambda cluster: _is_zone_ready(cluster, zone, wanted, hsm_id),
+            lambda cluster: _progress_text(cluster, zone),
         )
         addresses = {hsm.hsm_id: hsm.address or "" for hsm in existing_hsms(cluster, zone)}
-        return {f"{creation.name}_address": addresses[hsm_id]} if hsm_id in addresses else {}
+        if hsm_id in addresses:
+            return {f"{creation.name}_address": addresses[hsm_id]}
+        return {}
 
-    def _check_missing(self, cluster: Cluster, creation: HsmCreation, found: StepResults, since: float) -> None:
+    def _check_missing(self, cluster: Cluster, creation: HsmCreation, results: StepResults, since: float) -> None:
         """Stop waiting if an HSM disappeared and was not replaced in time."""
         if self.clock.monotonic() - since > _REPLACED_WITHIN.total_seconds():
-            hsm_id = found.get(creation.name, f"an HSM in {creation.zone}")
+            hsm_id = results.get(creation.name, f"an HSM in {creation.zone}")
             raise Conflict(
                 f"{hsm_id} no longer exists",
                 f"CloudHSM did not replace it within {_REPLACED_WITHIN.total_seconds() / 60:.0f} min",
                 f"hsmctl hsm list {cluster.cluster_id}",
             )
 
-    def _delete(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
         deletion = HsmDeletion.of(step.inputs)
-        hsms = self._in_zone(deletion.zone, found)
+        hsms = self._in_zone(deletion.zone, results)
         if len(hsms) <= deletion.keep:
             yield f"{deletion.zone} has {len(hsms)} HSMs already"
             return {}
-        hsm = _to_delete(deletion, [hsm for hsm in hsms if hsm.hsm_id not in found.values()])
+        hsm = _to_delete(deletion, [hsm for hsm in hsms if hsm.hsm_id not in results.values()])
         if hsm.hsm_id != deletion.hsm:
             yield f"CloudHSM replaced {deletion.hsm} with {hsm.hsm_id}"
-        known = self._known_backups(step, found)
+        known_backups = self._known_backups(step, results)
         yield "calling DeleteHsm"
-        self.plane.delete_hsm(found["cluster_id"], hsm.hsm_id)
-        return known
+        self.plane.delete_hsm(results["cluster_id"], hsm.hsm_id)
+        return known_backups
 
-    def _known_backups(self, step: Step, found: StepResults) -> StepResults:
+    def _known_backups(self, step: Step, results: StepResults) -> StepResults:
         """Before the last HSM is deleted: the ids of all backups, to recognize the new one later."""
         if HsmDeletion.of(step.inputs).last is None:
             return {}
-        return {"known_backups": " ".join(each.backup_id for each in self.plane.backups(found["cluster_id"]))}
+        return {"known_backups": " ".join(backup.backup_id for backup in self.plane.backups(results["cluster_id"]))}
 
-    def _deleted(self, step: Step, found: StepResults) -> StepResults | None:
+    def _deleted(self, step: Step, results: StepResults) -> StepResults | None:
         """Done if the zone has no more HSMs than it should keep."""
         deletion = HsmDeletion.of(step.inputs)
-        if len(self._in_zone(deletion.zone, found)) > deletion.keep:
+        if len(self._in_zone(deletion.zone, results)) > deletion.keep:
             return None
-        return {name: value for name, value in found.items() if name == "known_backups"}
+        return {name: value for name, value in results.items() if name == "known_backups"}
 
-    def _wait_gone(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _wait_gone(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Wait until AWS does not list the HSM any more; it can be listed for minutes after DeleteHsm was accepted."""
         deletion = HsmDeletion.of(step.inputs)
-        zone, awaited = deletion.zone, {deletion.hsm}
-        listed = {hsm.hsm_id: hsm for hsm in self.account.cluster(found["cluster_id"]).hsms if hsm.zone == zone}
-        if not awaited & listed.keys():
+        zone = deletion.zone
+        awaited = {deletion.hsm}
+        hsms_by_id = {hsm.hsm_id: hsm for hsm in self.account.cluster(results["cluster_id"]).hsms if hsm.zone == zone}
+        if not awaited & hsms_by_id.keys():
             # CloudHSM had replaced it, so the HSM that was deleted has another id.
-            awaited = {name for name, hsm in listed.items() if hsm.state is HsmState.DELETE_IN_PROGRESS}
+            awaited = {hsm_id for hsm_id, hsm in hsms_by_id.items() if hsm.state is HsmState.DELETE_IN_PROGRESS}
         yield from self._until(
-            lambda: self.account.cluster(found["cluster_id"]),
-            lambda cluster: (
-                cluster.state is not ClusterState.UPDATE_IN_PROGRESS
-                and not any(hsm.hsm_id in awaited and hsm.state is not HsmState.DELETED for hsm in cluster.hsms)
-            ),
-            lambda cluster: _moving(cluster, zone),
+            lambda: self.account.cluster(results["cluster_id"]),
+            lambda cluster: _are_gone(cluster, awaited),
+            lambda cluster: _progress_text(cluster, zone),
         )
         return {}
 
-    def _wait_counts(self, _: Step, found: StepResults) -> Wait[StepResults]:
+    def _wait_counts(self, _: Step, results: StepResults) -> Wait[StepResults]:
         yield from self._until(
-            lambda: self.use(SafetyChecks).counts(self.account.cluster(found["cluster_id"])),
+            lambda: self.use(SafetyChecks).counts(self.account.cluster(results["cluster_id"])),
             lambda counts: counts.holds,
             lambda counts: counts.why,
         )
         return {}
 
-    def _wait_backup(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _wait_backup(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Wait for a READY backup that did not exist before the last HSM was deleted.
 
         Raises:
             Unreachable: no new backup appeared in time.
         """
-        cluster_id, known = found["cluster_id"], found.get("known_backups", "").split()
+        cluster_id = results["cluster_id"]
+        known_ids = results.get("known_backups", "").split()
 
-        def new() -> Backup | None:
-            return newest_ready([b for b in self.plane.backups(cluster_id) if b.backup_id not in known], cluster_id)
+        def new_backup() -> Backup | None:
+            return newest_ready(
+                [backup for backup in self.plane.backups(cluster_id) if backup.backup_id not in known_ids], cluster_id
+            )
 
         try:
             backup = yield from self._until(
-                new,
+                new_backup,
                 lambda backup: backup is not None,
                 lambda _: "no new READY backup yet",
             )
         except Unreachable as error:
             raise Unreachable(step.says, error.why, f"hsmctl backup list {cluster_id}") from error
-        return {"backup_id": backup.backup_id} if backup else {}
+        if backup:
+            return {"backup_id": backup.backup_id}
+        return {}
 
-    def _check_clients(self, _: Step, found: StepResults) -> Wait[StepResults]:
+    def _check_clients(self, _: Step, results: StepResults) -> Wait[StepResults]:
         """Say for each client host whether it names an HSM that exists. A host that cannot be read stops nothing."""
         yield from ()
-        cluster, clients = self.account.cluster(found["cluster_id"]), self.connection.clients
+        cluster = self.account.cluster(results["cluster_id"])
+        clients = self.connection.clients
         deadline = self.clock.monotonic() + _CLIENT_SECONDS
-        told = {}
+        advice_by_host = {}
         hosts = self.connection.host_names(cluster, clients.names())
         for host, state in in_parallel(hosts, clients.look, clock=self.clock, deadline=deadline):
             if isinstance(state, Failed):
-                told[f"client {host}"] = f"not checked ({state.error}): hsmctl client check {shell_word(host)}"
-            elif said := address_advice(cluster, state.value):
-                told[f"client {host}"] = said
+                advice_by_host[f"client {host}"] = (
+                    f"not checked ({state.error}): hsmctl client check {shell_word(host)}"
+                )
+            elif advice := address_advice(cluster, state.value):
+                advice_by_host[f"client {host}"] = advice
         addresses = ", ".join(hsm.address for hsm in cluster.active_hsms if hsm.address)
         return {
-            **dict(sorted(told.items())),
+            **dict(sorted(advice_by_host.items())),
             "other clients": f"not checked; each must be configured with one of {addresses}",
         }
 
-    def _in_zone(self, zone: str, found: StepResults) -> tuple[Hsm, ...]:
+    def _in_zone(self, zone: str, results: StepResults) -> tuple[Hsm, ...]:
         """The HSMs of a zone that exist or are being created."""
-        return existing_hsms(self.account.cluster(found["cluster_id"]), zone)
+        return existing_hsms(self.account.cluster(results["cluster_id"]), zone)
 
     def _until(self, look: Callable[[], T], done: Callable[[T], bool], says: Callable[[T], str]) -> Wait[T]:
-        return until(look, done, says, clock=self.clock, every=self.connection.poll_interval, limit=_LIMIT)
+        return until(look, done, says, clock=self.clock, every=self.connection.poll_interval, limit=_TIME_LIMIT)
 
 
 def wanted_counts(
-    cluster: Cluster, total: int | None, each: int | None, preferred: Collection[str] = ()
+    cluster: Cluster, total: int | None, per_zone: int | None, preferred: Collection[str] = ()
 ) -> Mapping[str, int]:
     """The counts by zone for the options `--to` or `--per-az`.
 
     Raises:
         UsageError: neither or both are given.
     """
-    if (total is None) == (each is None):
+    if (total is None) == (per_zone is None):
         raise UsageError("cluster scale", "give either --to or --per-az", "--to 4")
-    if each is not None:
-        return dict.fromkeys(cluster.subnets, each)
+    if per_zone is not None:
+        return dict.fromkeys(cluster.subnets, per_zone)
     return balanced_counts(cluster, total or 0, preferred)
 
 
@@ -415,28 +442,31 @@ def _to_delete(deletion: HsmDeletion, hsms: Sequence[Hsm]) -> Hsm:
     for hsm in hsms:
         if hsm.address and hsm.address == deletion.address:
             return hsm
-    new = [hsm for hsm in hsms if hsm.hsm_id not in deletion.known]
-    if len(new) == 1:
-        return new[0]
+    new_hsms = [hsm for hsm in hsms if hsm.hsm_id not in deletion.known]
+    if len(new_hsms) == 1:
+        return new_hsms[0]
     raise OperationFailed(
         f"{deletion.hsm} no longer exists",
-        f"{deletion.zone} has {len(new)} new HSMs, and it is unclear which one replaced it",
+        f"{deletion.zone} has {len(new_hsms)} new HSMs, and it is unclear which one replaced it",
         "choose an HSM: hsmctl hsm list, then hsmctl hsm remove ID",
     )
 
 
-def _awaited(cluster: Cluster, zone: str, hsm_id: str) -> set[str]:
+def _awaited_ids(cluster: Cluster, zone: str, hsm_id: str) -> set[str]:
     """The new HSM, or all new HSMs of its zone if its id is unknown or CloudHSM replaced it."""
-    ids = {hsm.hsm_id for hsm in cluster.hsms}
-    failed = {hsm.hsm_id for hsm in existing_hsms(cluster, zone) if hsm.creation_failed}
-    return {hsm_id} if hsm_id in ids else failed or {"none"}
+    listed_ids = {hsm.hsm_id for hsm in cluster.hsms}
+    failed_ids = {hsm.hsm_id for hsm in existing_hsms(cluster, zone) if hsm.creation_failed}
+    if hsm_id in listed_ids:
+        return {hsm_id}
+    # An empty set would mean all HSMs.
+    return failed_ids or {"none"}
 
 
 def _is_older(hsm: Hsm) -> bool:
     return hsm.state is not HsmState.CREATE_IN_PROGRESS
 
 
-def _arrived(cluster: Cluster, zone: str, wanted: int, hsm_id: str) -> bool:
+def _is_zone_ready(cluster: Cluster, zone: str, wanted: int, hsm_id: str) -> bool:
     """Whether a zone has the wanted number of HSMs, none is being created, and the HSM `hsm_id` is ACTIVE.
 
     The cluster can be UPDATE_IN_PROGRESS for a while; until then AWS refuses the next change.
@@ -447,11 +477,23 @@ def _arrived(cluster: Cluster, zone: str, wanted: int, hsm_id: str) -> bool:
     return len(hsms) >= wanted and not updating and all(hsm.state is HsmState.ACTIVE for hsm in awaited)
 
 
-def _moving(cluster: Cluster, zone: str) -> str:
+def _are_gone(cluster: Cluster, hsm_ids: Collection[str]) -> bool:
+    """Whether these HSMs are deleted and the cluster accepts the next change."""
+    if cluster.state is ClusterState.UPDATE_IN_PROGRESS:
+        return False
+    return all(hsm.state is HsmState.DELETED for hsm in cluster.hsms if hsm.hsm_id in hsm_ids)
+
+
+def _progress_text(cluster: Cluster, zone: str) -> str:
     """The HSMs of a zone that are not ACTIVE, as text."""
-    moving = [hsm for hsm in cluster.hsms if hsm.zone == zone and hsm.state is not HsmState.ACTIVE]
-    told = (f"{hsm.hsm_id} is {hsm.state.upper()}" + (f": {hsm.message}" if hsm.message else "") for hsm in moving)
-    return (
-        ", ".join(told)
-        or f"{cluster.cluster_id} is {cluster.state.upper()}, {zone} has {len(existing_hsms(cluster, zone))} HSMs"
-    )
+    inactive_hsms = [hsm for hsm in cluster.hsms if hsm.zone == zone and hsm.state is not HsmState.ACTIVE]
+    if inactive_hsms:
+        return ", ".join(map(_state_text, inactive_hsms))
+    return f"{cluster.cluster_id} is {cluster.state.upper()}, {zone} has {len(existing_hsms(cluster, zone))} HSMs"
+
+
+def _state_text(hsm: Hsm) -> str:
+    text = f"{hsm.hsm_id} is {hsm.state.upper()}"
+    if hsm.message:
+        text += f": {hsm.message}"
+    return text

@@ -12,7 +12,8 @@ from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, Statement
 from hsmctl.host.rules.user import KMS_USER
 
 _SETTERS = (PolicyRole.PROVISIONER, PolicyRole.KMS, PolicyRole.BREAK_GLASS)
-_SECRET_READ, _PARAMETER_READ = ("secretsmanager:GetSecretValue",), ("ssm:GetParameter",)
+_SECRET_READ = ("secretsmanager:GetSecretValue",)
+_PARAMETER_READ = ("ssm:GetParameter",)
 _SECRET_WRITE = (
     "secretsmanager:CreateSecret",
     "secretsmanager:PutSecretValue",
@@ -21,40 +22,42 @@ _SECRET_WRITE = (
 
 
 def password_statements(
-    role: PolicyRole, scope: PolicyScope, context: Context, named: Sequence[Source] = ()
+    role: PolicyRole, scope: PolicyScope, context: Context, sinks: Sequence[Source] = ()
 ) -> Iterator[Statement]:
-    """What a role needs for the passwords that are in AWS; those `named` can be read and saved.
+    """What a role needs for the passwords that are in AWS; the `sinks` can be read and saved.
 
     Every role that uses keys reads the crypto users' passwords. A provisioner reads and saves all of them, break-glass
     reads all, and the role kms reads all and saves that of kmsuser. That holds for every cluster.
     """
     clusters = [filled(variant, "*") for variant in every_variant(context)]
-    saved = [source for settings in clusters for source in _saved(role, settings)]
-    read = [*(source for settings in clusters for source in _read(role, settings)), *named]
+    saved_sources = [source for settings in clusters for source in _sources_to_save(role, settings)]
+    read_sources = [*(source for settings in clusters for source in _sources_to_read(role, settings)), *sinks]
 
     def arns(kind: SourceKind, sources: Sequence[Source | None], suffix: str = "") -> tuple[str, ...]:
         of_kind = [source for source in sources if source and source.kind is kind]
         return tuple(sorted({arn + suffix for source in of_kind for arn in _resources(source, scope)}))
 
-    secret, parameter, written = SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER, [*saved, *named]
-    pending = arns(parameter, written, PENDING_SUFFIX)
-    copies = (
-        *arns(parameter, written, f"{REPLACED_SUFFIX}*"),
-        *arns(parameter, written, f"{PENDING_SUFFIX}{REPLACED_SUFFIX}*"),
+    secret = SourceKind.SECRETS_MANAGER
+    parameter = SourceKind.PARAMETER
+    written_sources = [*saved_sources, *sinks]
+    pending_arns = arns(parameter, written_sources, PENDING_SUFFIX)
+    replaced_arns = (
+        *arns(parameter, written_sources, f"{REPLACED_SUFFIX}*"),
+        *arns(parameter, written_sources, f"{PENDING_SUFFIX}{REPLACED_SUFFIX}*"),
     )
     for sid, actions, resources in (
-        ("SecretsRead", _SECRET_READ, arns(secret, read)),
-        ("SecretsSave", _SECRET_WRITE, arns(secret, written)),
-        ("ParametersRead", _PARAMETER_READ, arns(parameter, read)),
-        ("ParametersSave", ("ssm:GetParameterHistory", "ssm:PutParameter"), arns(parameter, written)),
-        ("ParametersPending", ("ssm:DeleteParameter", *_PARAMETER_READ, "ssm:PutParameter"), pending),
-        ("ParametersReplaced", (*_PARAMETER_READ, "ssm:PutParameter"), copies),
+        ("SecretsRead", _SECRET_READ, arns(secret, read_sources)),
+        ("SecretsSave", _SECRET_WRITE, arns(secret, written_sources)),
+        ("ParametersRead", _PARAMETER_READ, arns(parameter, read_sources)),
+        ("ParametersSave", ("ssm:GetParameterHistory", "ssm:PutParameter"), arns(parameter, written_sources)),
+        ("ParametersPending", ("ssm:DeleteParameter", *_PARAMETER_READ, "ssm:PutParameter"), pending_arns),
+        ("ParametersReplaced", (*_PARAMETER_READ, "ssm:PutParameter"), replaced_arns),
     ):
         if resources:
             yield Statement(sid=sid, actions=actions, resources=resources)
 
 
-def _read(role: PolicyRole, context: Context) -> Iterator[Source | None]:
+def _sources_to_read(role: PolicyRole, context: Context) -> Iterator[Source | None]:
     if role is not PolicyRole.BACKUP:
         yield context.password
         yield from (context.passwords.get(user.lower()) for user in context.crypto_users)
@@ -63,7 +66,7 @@ def _read(role: PolicyRole, context: Context) -> Iterator[Source | None]:
         yield from context.passwords.values()
 
 
-def _saved(role: PolicyRole, context: Context) -> list[Source | None]:
+def _sources_to_save(role: PolicyRole, context: Context) -> list[Source | None]:
     if role is PolicyRole.PROVISIONER:
         return [context.password, *context.passwords.values()]
     if role is PolicyRole.KMS:
@@ -78,9 +81,13 @@ def _resources(source: Source, scope: PolicyScope) -> tuple[str, ...]:
     like that too, so an ARN is allowed in both readings.
     """
     name = source.aws_name
-    start = f"arn:{scope.partition}:{source.kind}:{scope.region}:{scope.account}"
+    prefix = f"arn:{scope.partition}:{source.kind}:{scope.region}:{scope.account}"
     is_arn = name.startswith("arn:")
     if source.kind is SourceKind.PARAMETER:
         name = without_version(name)
-        return (name,) if is_arn else (f"{start}:parameter/{name.lstrip('/')}",)
-    return (name, f"{name}-??????") if is_arn else (f"{start}:secret:{name}-??????",)
+        if is_arn:
+            return (name,)
+        return (f"{prefix}:parameter/{name.lstrip('/')}",)
+    if is_arn:
+        return (name, f"{name}-??????")
+    return (f"{prefix}:secret:{name}-??????",)

@@ -10,7 +10,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.control_plane import ControlPlane
 from hsmctl.base.clock import Clock
 from hsmctl.base.evidence import Outcome
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import each as in_parallel
 from hsmctl.connection import Connection
 
 _TRIES_IN_EACH_REGION = 2
@@ -25,37 +25,37 @@ class RegionSource:
     read: Callable[[], Sequence[Cluster]]
 
     def __str__(self) -> str:
-        return f"{self.context}/{self.region}" if self.context else self.region
+        if self.context:
+            return f"{self.context}/{self.region}"
+        return self.region
 
 
 @dataclass(frozen=True, slots=True)
 class RegionListing:
     """A region and its clusters, or why they could not be listed."""
 
-    place: RegionSource
+    source: RegionSource
     outcome: Outcome[Sequence[Cluster]]
 
 
-def clusters_by_region(places: Sequence[RegionSource], clock: Clock, seconds: float) -> tuple[RegionListing, ...]:
+def clusters_by_region(sources: Sequence[RegionSource], clock: Clock, seconds: float) -> tuple[RegionListing, ...]:
     """List every region, in the order given; one without an answer after `seconds` has failed."""
-    asked = [_Asked(place) for place in places]
-    outcomes = {
-        id(target): outcome
-        for target, outcome in each(
-            asked, lambda it: it.place.read(), clock=clock, deadline=clock.monotonic() + seconds
-        )
-    }
-    return tuple(RegionListing(target.place, outcomes[id(target)]) for target in asked)
+    requests = [_Request(source) for source in sources]
+    answers = in_parallel(
+        requests, lambda request: request.source.read(), clock=clock, deadline=clock.monotonic() + seconds
+    )
+    outcomes = {id(request): outcome for request, outcome in answers}
+    return tuple(RegionListing(request.source, outcomes[id(request)]) for request in requests)
 
 
 @dataclass(frozen=True, slots=True)
-class _Asked:
+class _Request:
     """Wraps a region so that equal regions are listed separately."""
 
-    place: RegionSource
+    source: RegionSource
 
     def __str__(self) -> str:
-        return str(self.place)
+        return str(self.source)
 
 
 def region_sources(
@@ -66,11 +66,15 @@ def region_sources(
     `named` shows the context's name. A region that fails is asked once more at most, so that the others need not
     wait for it.
     """
-    wanted = connection.aws.regions() if everywhere else list(regions) or [connection.aws.plane.region]
-    planes = [connection.aws.plane_in(region, _TRIES_IN_EACH_REGION) for region in wanted]
-    ids = () if everywhere or regions else connection.context.clusters
-    name = connection.context.name if named else ""
-    return [RegionSource(name, plane.region, partial(_existing, plane, ids)) for plane in planes]
+    cluster_ids: Sequence[str] = ()
+    if everywhere:
+        regions = connection.aws.regions()
+    elif not regions:
+        regions = [connection.aws.plane.region]
+        cluster_ids = connection.context.clusters
+    planes = [connection.aws.plane_in(region, _TRIES_IN_EACH_REGION) for region in regions]
+    context_name = connection.context.name if named else ""
+    return [RegionSource(context_name, plane.region, partial(_existing, plane, cluster_ids)) for plane in planes]
 
 
 def _existing(plane: ControlPlane, ids: Sequence[str]) -> Sequence[Cluster]:

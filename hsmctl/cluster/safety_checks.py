@@ -33,7 +33,7 @@ UNHEALTHY = "HsmUnhealthy"
 
 _ALWAYS = (SafetyCheck.SETTLED, SafetyCheck.KEY_STORE, SafetyCheck.SIZE, SafetyCheck.ZONES)
 _WITH_KEYS = (SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS)
-_LAST = (SafetyCheck.CUSTOMER_CA, SafetyCheck.BACKUP)
+_BEFORE_LAST_HSM = (SafetyCheck.CUSTOMER_CA, SafetyCheck.BACKUP)
 
 _COUNTS_SPAN = timedelta(minutes=15)
 LAB_COUNTS_SPAN = timedelta(seconds=150)
@@ -50,76 +50,82 @@ class SafetyChecks(Service):
 
     def before_removal(self, cluster: Cluster, leaving: Removal, waivers: Waivers) -> tuple[Precondition, ...]:
         """Run the checks for deleting HSMs."""
-        asked = [*_ALWAYS, *(_WITH_KEYS if safety_checks.has_keys(cluster) else ())]
-        if safety_checks.has_keys(cluster) and not sum(leaving.left(cluster).values()):
-            asked += _LAST
-        samples = self._samples(cluster) if safety_checks.has_keys(cluster) else Ok({})
-        return tuple(self._checked(key, cluster, leaving, samples, waivers) for key in asked)
+        checks = list(_ALWAYS)
+        samples: Outcome[Samples] = Ok({})
+        if safety_checks.has_keys(cluster):
+            checks += _WITH_KEYS
+            if not sum(leaving.left(cluster).values()):
+                checks += _BEFORE_LAST_HSM
+            samples = self._key_counts(cluster)
+        return tuple(self._checked(key, cluster, leaving, samples, waivers) for key in checks)
 
     def before_all(
         self, cluster: Cluster, *keys: SafetyCheck, waivers: Waivers, leaving: frozenset[str] = frozenset()
     ) -> tuple[Precondition, ...]:
         """Run these checks for the whole cluster; the health of HSMs in `leaving` is ignored."""
-        nothing = Removal(hsm_ids=leaving, keep={})
-        wants = SafetyCheck.COUNTS in keys
-        samples: Outcome[Samples] = self._samples(cluster) if wants else Ok({})
-        return tuple(self._checked(key, cluster, nothing, samples, waivers) for key in keys)
+        removal = Removal(hsm_ids=leaving, keep={})
+        samples: Outcome[Samples] = Ok({})
+        if SafetyCheck.COUNTS in keys:
+            samples = self._key_counts(cluster)
+        return tuple(self._checked(key, cluster, removal, samples, waivers) for key in keys)
 
     def readers(self) -> Mapping[str, Reader]:
         """The readers that repeat each check before a step; that for last copies is in `sync/removal_check.py`."""
-        return {str(key): self._read for key in SafetyCheck if key is not SafetyCheck.LAST_COPY}
+        return {str(key): self._recheck for key in SafetyCheck if key is not SafetyCheck.LAST_COPY}
 
     def counts(self, cluster: Cluster) -> Precondition:
         """Check that all ACTIVE HSMs have held the same number of token keys for some time."""
-        active = [hsm.hsm_id for hsm in cluster.active_hsms]
-        return safety_checks.equal_counts(active, self._samples(cluster), self.span)
+        active_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
+        return safety_checks.equal_counts(active_ids, self._key_counts(cluster), self.span)
 
     def last_counts(self, cluster: Cluster) -> Mapping[str, float]:
         """The last token key count of each HSM in CloudWatch; empty if CloudWatch cannot be read."""
-        samples = self._samples(cluster)
-        known = samples.value if isinstance(samples, Ok) else {}
-        return {name: values[-1].value for name, values in known.items() if values}
+        samples = self._key_counts(cluster)
+        if isinstance(samples, Failed):
+            return {}
+        return {hsm_id: values[-1].value for hsm_id, values in samples.value.items() if values}
 
-    def _read(self, precondition: Precondition, found: StepResults) -> Precondition:
+    def _recheck(self, precondition: Precondition, results: StepResults) -> Precondition:
         """Check the precondition again."""
-        clusters = self.plane.clusters([found["cluster_id"]])
+        clusters = self.plane.clusters([results["cluster_id"]])
         if not clusters:
             raise Conflict(
-                f"{found['cluster_id']} not found", "it existed when this was planned", "hsmctl cluster list"
+                f"{results['cluster_id']} not found", "it existed when this was planned", "hsmctl cluster list"
             )
-        key, leaving = SafetyCheck(precondition.key), removal_of(precondition.inputs)
-        wants = key in _WITH_KEYS
-        samples: Outcome[Samples] = self._samples(clusters[0]) if wants else Ok({})
-        now = self._checked(key, clusters[0], leaving, samples, {})
-        return now.waived_by(precondition.waived)
+        key = SafetyCheck(precondition.key)
+        removal = removal_of(precondition.inputs)
+        samples: Outcome[Samples] = Ok({})
+        if key in _WITH_KEYS:
+            samples = self._key_counts(clusters[0])
+        rechecked = self._checked(key, clusters[0], removal, samples, {})
+        return rechecked.waived_by(precondition.waived)
 
     def _checked(
-        self, key: SafetyCheck, cluster: Cluster, leaving: Removal, samples: Outcome[Samples], waivers: Waivers
+        self, key: SafetyCheck, cluster: Cluster, removal: Removal, samples: Outcome[Samples], waivers: Waivers
     ) -> Precondition:
+        active_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         checks: Mapping[SafetyCheck, Callable[[], Precondition]] = {
             SafetyCheck.SETTLED: lambda: safety_checks.settled(cluster),
             SafetyCheck.HOLD: lambda: safety_checks.no_hold(
                 cluster.cluster_id, _outcome(lambda: self.connection.holds.of(cluster.cluster_id))
             ),
             SafetyCheck.KEY_STORE: lambda: safety_checks.no_key_store(
-                cluster, leaving, _outcome(self.use(AwsKeyStores).all)
+                cluster, removal, _outcome(self.use(AwsKeyStores).all)
             ),
-            SafetyCheck.COUNTS: lambda: safety_checks.equal_counts(
-                [hsm.hsm_id for hsm in cluster.active_hsms], samples, self.span
-            ),
-            SafetyCheck.MOST_KEYS: lambda: safety_checks.not_richest(cluster, leaving, samples),
-            SafetyCheck.SIZE: lambda: safety_checks.enough_left(cluster, leaving),
-            SafetyCheck.ZONES: lambda: safety_checks.zones_left(cluster, leaving),
+            SafetyCheck.COUNTS: lambda: safety_checks.equal_counts(active_ids, samples, self.span),
+            SafetyCheck.MOST_KEYS: lambda: safety_checks.not_richest(cluster, removal, samples),
+            SafetyCheck.SIZE: lambda: safety_checks.enough_left(cluster, removal),
+            SafetyCheck.ZONES: lambda: safety_checks.zones_left(cluster, removal),
             SafetyCheck.BACKUP: lambda: safety_checks.recent_backup(cluster, self._backups(cluster), self.clock.now()),
             SafetyCheck.RESTORABLE: lambda: safety_checks.restorable(cluster, self._backups(cluster)),
             SafetyCheck.CUSTOMER_CA: lambda: safety_checks.ca_located(
                 _outcome(lambda: self.use(FileCustomerCa).located(cluster))
             ),
-            SafetyCheck.HEALTHY: lambda: safety_checks.healthy(cluster, leaving, self._unhealthy(cluster)),
+            SafetyCheck.HEALTHY: lambda: safety_checks.healthy(cluster, removal, self._unhealthy(cluster)),
         }
         return checks[key]().waived_by(waivers.get(key, ""))
 
-    def _samples(self, cluster: Cluster) -> Outcome[Samples]:
+    def _key_counts(self, cluster: Cluster) -> Outcome[Samples]:
         return self._metric(cluster, KEY_COUNT_METRIC)
 
     def _metric(self, cluster: Cluster, name: str) -> Outcome[Samples]:

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 
 import click
 
-from hsmctl.aws.cluster import Backup, BackupState
+from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted, instant
@@ -23,14 +23,14 @@ from hsmctl.cluster.backups import BackupDetails, Backups
 from hsmctl.cluster.rules.backup import BackupAge, Freshness
 from hsmctl.cluster.rules.past_drills import PastDrill, next_drill
 
-_FRESH: Mapping[str, tuple[Mark, Level]] = {
+_MARK_AND_LEVEL: Mapping[str, tuple[Mark, Level]] = {
     Freshness.FRESH: (Mark.REPORTED, Level.OK),
     Freshness.NOT_APPLICABLE: (Mark.UNPROVEN, Level.OK),
     Freshness.OLD: (Mark.BAD, Level.CRITICAL),
     Freshness.NONE: (Mark.BAD, Level.CRITICAL),
     Freshness.DRILL_FAILED: (Mark.BAD, Level.CRITICAL),
 }
-STALE = frozenset(freshness for freshness, (_, level) in _FRESH.items() if level is Level.CRITICAL)
+STALE = frozenset(freshness for freshness, (_, level) in _MARK_AND_LEVEL.items() if level is Level.CRITICAL)
 """The results for which `backup check` exits with 1."""
 
 
@@ -103,58 +103,80 @@ def backup_row(backup: Backup) -> BackupRow:
     )
 
 
-def inspected_backup(found: BackupDetails) -> BackupInspected:
+def inspected_backup(inspection: BackupDetails) -> BackupInspected:
     """The output of `backup inspect`."""
-    backup = found.backup
+    backup = inspection.backup
     # AWS restores an hsm1.medium backup to hsm2m.medium in FIPS mode.
     return BackupInspected(
         backup=backup_row(backup),
-        shared_with=found.shared_with,
-        spare=found.deletable.holds,
-        why=found.deletable.why,
+        shared_with=inspection.shared_with,
+        spare=inspection.deletable.holds,
+        why=inspection.deletable.why,
         restores_to=(f"hsm2m.medium {backup.mode or 'FIPS'}",),
     )
 
 
-def freshness_row(found: BackupAge) -> FreshnessRow:
+def freshness_row(backup_age: BackupAge) -> FreshnessRow:
     """The output row of a cluster's newest backup."""
+    newest = backup_age.newest
+    age_seconds = None
+    if backup_age.age is not None:
+        age_seconds = int(backup_age.age.total_seconds())
     return FreshnessRow(
-        cluster_id=found.cluster_id,
-        freshness=found.freshness,
-        backup_id=found.newest.backup_id if found.newest else None,
-        created=found.newest.created if found.newest else None,
-        age_seconds=None if found.age is None else int(found.age.total_seconds()),
-        failed_drill=found.failed_drill,
+        cluster_id=backup_age.cluster_id,
+        freshness=backup_age.freshness,
+        backup_id=newest.backup_id if newest else None,
+        created=newest.created if newest else None,
+        age_seconds=age_seconds,
+        failed_drill=backup_age.failed_drill,
     )
+
+
+def _instant_or_blank(moment: datetime | None) -> str:
+    if moment is None:
+        return ""
+    return instant(moment)
+
+
+def _cluster_cell(row: BackupRow) -> str:
+    return row.cluster_id or f"copy from {row.source_region}"
+
+
+def _retention_cell(row: BackupRow) -> str:
+    return "forever" if row.never_expires else ""
 
 
 def _list_lines(rows: tuple[BackupRow, ...], page: Page) -> list[str]:
     columns: tuple[Column[BackupRow], ...] = (
-        Column(title="", cell=lambda each: BackupState(each.state).mark.glyph),
-        Column(title="BACKUP", cell=lambda each: each.backup_id, shrinks=True),
-        Column(title="STATE", cell=lambda each: each.state.upper()),
-        Column(title="AGE", cell=lambda each: age(page.now, each.created), right=True),
-        Column(title="CLUSTER", cell=lambda each: each.cluster_id or f"copy from {each.source_region}", shrinks=True),
-        Column(title="RETENTION", cell=lambda each: "forever" if each.never_expires else ""),
-        Column(title="DELETED", cell=lambda each: instant(each.deleted) if each.deleted else ""),
-        Column(title="TYPE", cell=lambda each: each.hsm_type or "", wide=True),
-        Column(title="MODE", cell=lambda each: each.mode or "", wide=True),
-        Column(title="SOURCE", cell=lambda each: each.source_backup or "", wide=True),
+        Column(title="", cell=lambda row: BackupState(row.state).mark.glyph),
+        Column(title="BACKUP", cell=lambda row: row.backup_id, shrinks=True),
+        Column(title="STATE", cell=lambda row: row.state.upper()),
+        Column(title="AGE", cell=lambda row: age(page.now, row.created), right=True),
+        Column(title="CLUSTER", cell=_cluster_cell, shrinks=True),
+        Column(title="RETENTION", cell=_retention_cell),
+        Column(title="DELETED", cell=lambda row: _instant_or_blank(row.deleted)),
+        Column(title="TYPE", cell=lambda row: row.hsm_type or "", wide=True),
+        Column(title="MODE", cell=lambda row: row.mode or "", wide=True),
+        Column(title="SOURCE", cell=lambda row: row.source_backup or "", wide=True),
     )
     return table(columns, rows, wide=page.wide, width=page.width)
 
 
 def _show_lines(backup: BackupRow, page: Page) -> list[str]:
+    created = ""
+    if backup.created:
+        created = f"{instant(backup.created)} ({age(page.now, backup.created)})"
+    retention = "forever" if backup.never_expires else "by its cluster's retention policy"
     return details(
         [
             ("backup", backup.backup_id),
             ("state", backup.state.upper()),
             ("cluster", backup.cluster_id or ""),
-            ("created", f"{instant(backup.created)} ({age(page.now, backup.created)})" if backup.created else ""),
-            ("copied", instant(backup.copied) if backup.copied else ""),
+            ("created", created),
+            ("copied", _instant_or_blank(backup.copied)),
             ("from", " ".join(part for part in (backup.source_region, backup.source_backup) if part)),
-            ("deleted", instant(backup.deleted) if backup.deleted else ""),
-            ("retention", "forever" if backup.never_expires else "by its cluster's retention policy"),
+            ("deleted", _instant_or_blank(backup.deleted)),
+            ("retention", retention),
             ("type", " ".join(part for part in (backup.hsm_type, backup.mode) if part)),
             ("arn", backup.arn or ""),
             ("tags", " ".join(f"{name}={value}" for name, value in backup.tags.items())),
@@ -162,42 +184,45 @@ def _show_lines(backup: BackupRow, page: Page) -> list[str]:
     )
 
 
-def _inspect_lines(found: BackupInspected, page: Page) -> Iterator[str]:
-    yield from _show_lines(found.backup, page)
+def _inspect_lines(inspection: BackupInspected, page: Page) -> Iterator[str]:
+    yield from _show_lines(inspection.backup, page)
     yield ""
-    mark = Mark.REPORTED if found.spare else Mark.ATTENTION
-    yield f"{mark.glyph} {'can be deleted' if found.spare else 'cannot be deleted'}: {found.why}"
-    yield f"  shared with {', '.join(found.shared_with) or 'no other account'}"
-    yield f"  restores to {', '.join(found.restores_to)}; clients need the customer CA of the original cluster"
+    if inspection.spare:
+        yield f"{Mark.REPORTED.glyph} can be deleted: {inspection.why}"
+    else:
+        yield f"{Mark.ATTENTION.glyph} cannot be deleted: {inspection.why}"
+    yield f"  shared with {', '.join(inspection.shared_with) or 'no other account'}"
+    yield f"  restores to {', '.join(inspection.restores_to)}; clients need the customer CA of the original cluster"
 
 
 def _check_lines(rows: tuple[FreshnessRow, ...], page: Page) -> list[str]:
     columns: tuple[Column[FreshnessRow], ...] = (
-        Column(title="", cell=lambda each: _FRESH[each.freshness][0].glyph),
-        Column(title="CLUSTER", cell=lambda each: each.cluster_id, shrinks=True),
-        Column(title="STATUS", cell=lambda each: each.freshness),
-        Column(title="AGE", cell=lambda each: age(page.now, each.created), right=True),
-        Column(title="BACKUP", cell=lambda each: each.backup_id or "", shrinks=True),
+        Column(title="", cell=lambda row: _MARK_AND_LEVEL[row.freshness][0].glyph),
+        Column(title="CLUSTER", cell=lambda row: row.cluster_id, shrinks=True),
+        Column(title="STATUS", cell=lambda row: row.freshness),
+        Column(title="AGE", cell=lambda row: age(page.now, row.created), right=True),
+        Column(title="BACKUP", cell=lambda row: row.backup_id or "", shrinks=True),
     )
     return table(columns, rows, wide=page.wide, width=page.width)
 
 
 def _check(rows: tuple[FreshnessRow, ...]) -> Check:
-    level = max((_FRESH[each.freshness][1] for each in rows), default=Level.OK)
-    bad = [f"{each.cluster_id} {each.freshness}" for each in rows if each.freshness in STALE]
-    oldest = max((each.age_seconds or 0 for each in rows), default=0)
+    level = max((_MARK_AND_LEVEL[row.freshness][1] for row in rows), default=Level.OK)
+    stale_clusters = [f"{row.cluster_id} {row.freshness}" for row in rows if row.freshness in STALE]
+    oldest_seconds = max((row.age_seconds or 0 for row in rows), default=0)
     cases = [
-        Case(labels={"cluster": each.cluster_id}, level=_FRESH[each.freshness][1], says=each.freshness) for each in rows
+        Case(labels={"cluster": row.cluster_id}, level=_MARK_AND_LEVEL[row.freshness][1], says=row.freshness)
+        for row in rows
     ]
-    says = ", ".join(bad) or f"backups of {counted(len(rows), 'cluster')} are fresh"
-    return Check(level=level, says=says, figures={"clusters": len(rows), "oldest_seconds": oldest}, cases=cases)
+    says = ", ".join(stale_clusters) or f"backups of {counted(len(rows), 'cluster')} are fresh"
+    return Check(level=level, says=says, figures={"clusters": len(rows), "oldest_seconds": oldest_seconds}, cases=cases)
 
 
 LIST: View[tuple[BackupRow, ...]] = View(
     schema="backup.list@1",
     document=tuple[BackupRow, ...],
     lines=_list_lines,
-    names=lambda rows: [each.backup_id for each in rows],
+    names=lambda rows: [row.backup_id for row in rows],
     items=lambda rows: rows,
     nothing="no backups. AWS takes the first one when a cluster is activated",
 )
@@ -208,13 +233,13 @@ INSPECT: View[BackupInspected] = View(
     schema="backup.inspect@1",
     document=BackupInspected,
     lines=_inspect_lines,
-    names=lambda found: [found.backup.backup_id],
+    names=lambda inspection: [inspection.backup.backup_id],
 )
 CHECK: View[tuple[FreshnessRow, ...]] = View(
     schema="backup.check@1",
     document=tuple[FreshnessRow, ...],
     lines=_check_lines,
-    names=lambda rows: [each.cluster_id for each in rows],
+    names=lambda rows: [row.cluster_id for row in rows],
     items=lambda rows: rows,
     nothing="no clusters in this region",
     check=_check,
@@ -226,10 +251,10 @@ CHECK: View[tuple[FreshnessRow, ...]] = View(
 @click.option("--shared", is_flag=True, help="List the backups that other accounts share with yours.")
 def list_backups(session: Session, cluster: str | None, *, shared: bool) -> int:
     """List the backups of the region or of one cluster, newest first."""
-    found = session.connection.use(Backups).list(cluster, shared=shared)
-    warnings = session.connection.use(Backups).failures(*found)
+    backups = session.connection.use(Backups).list(cluster, shared=shared)
+    warnings = session.connection.use(Backups).failures(*backups)
     return session.show(
-        LIST, tuple(map(backup_row, found)), region=session.connection.aws.plane.region, warnings=warnings
+        LIST, tuple(map(backup_row, backups)), region=session.connection.aws.plane.region, warnings=warnings
     )
 
 
@@ -241,8 +266,9 @@ def show_backup(session: Session, backup: str) -> int:
     For its sharing, and whether it can be deleted, use `backup inspect`.
     """
     service = session.connection.use(Backups)
-    found = service.show(backup)
-    return session.show(SHOW, backup_row(found), region=service.plane.region, warnings=service.failures(found))
+    described_backup = service.show(backup)
+    warnings = service.failures(described_backup)
+    return session.show(SHOW, backup_row(described_backup), region=service.plane.region, warnings=warnings)
 
 
 @verb("inspect", "hsmctl backup inspect backup-q2w3e4r5t6y", rare=True)
@@ -250,9 +276,9 @@ def show_backup(session: Session, backup: str) -> int:
 def inspect_backup(session: Session, backup: str) -> int:
     """Show a backup, its sharing, and whether it can be deleted."""
     service = session.connection.use(Backups)
-    found = service.inspect(backup)
-    warnings = service.failures(found.backup)
-    return session.show(INSPECT, inspected_backup(found), region=service.plane.region, warnings=warnings)
+    inspection = service.inspect(backup)
+    warnings = service.failures(inspection.backup)
+    return session.show(INSPECT, inspected_backup(inspection), region=service.plane.region, warnings=warnings)
 
 
 @verb("check", "hsmctl backup check", "hsmctl backup check --max-age 26h -o nagios", checks=True)
@@ -262,11 +288,19 @@ def check_backups(session: Session, cluster: str | None, max_age: float) -> int:
     """Check the age of each cluster's newest backup. Exit 1 if one is too old or missing, or a drill failed."""
     session.check_account()
     connection = session.connection
-    clusters = (connection.account.cluster(cluster),) if cluster else connection.account.clusters()
-    found = connection.use(Backups).check(clusters, timedelta(seconds=max_age))
-    code = ExitCode.NO if any(each.freshness in STALE for each in found) else ExitCode.OK
-    warnings = [f"{failed} ({next_drill(failed, each.newest)})" for each in found if (failed := each.failed_drill)]
-    rows = tuple(map(freshness_row, found))
+    if cluster:
+        clusters: tuple[Cluster, ...] = (connection.account.cluster(cluster),)
+    else:
+        clusters = connection.account.clusters()
+    backup_ages = connection.use(Backups).check(clusters, timedelta(seconds=max_age))
+    code = ExitCode.OK
+    warnings = []
+    for backup_age in backup_ages:
+        if backup_age.freshness in STALE:
+            code = ExitCode.NO
+        if drill := backup_age.failed_drill:
+            warnings.append(f"{drill} ({next_drill(drill, backup_age.newest)})")
+    rows = tuple(map(freshness_row, backup_ages))
     return session.show(CHECK, rows, region=connection.aws.plane.region, code=code, warnings=tuple(warnings))
 
 

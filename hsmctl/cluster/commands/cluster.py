@@ -118,7 +118,7 @@ def cluster_row(cluster: Cluster, context: str | None = None) -> ClusterRow:
 
 def worst_first(rows: Iterable[ClusterRow]) -> tuple[ClusterRow, ...]:
     """The rows, those with problems first."""
-    return tuple(sorted(rows, key=lambda each: (list(Mark).index(_mark(each)), each.cluster_id)))
+    return tuple(sorted(rows, key=lambda row: (list(Mark).index(_mark(row)), row.cluster_id)))
 
 
 def _mark(row: ClusterRow) -> Mark:
@@ -156,7 +156,13 @@ def _zones(zones: Mapping[str, int]) -> str:
 
 
 def _show_lines(cluster: ClusterDetails, page: Page) -> list[str]:
-    told = details(
+    created = ""
+    if cluster.created:
+        created = f"{instant(cluster.created)} ({age(page.now, cluster.created)})"
+    rollback = ""
+    if cluster.rollback_until:
+        rollback = f"can be rolled back until {instant(cluster.rollback_until)}"
+    lines = details(
         [
             ("cluster", cluster.cluster_id),
             ("name", cluster.name or ""),
@@ -166,29 +172,32 @@ def _show_lines(cluster: ClusterDetails, page: Page) -> list[str]:
             ("type", f"{cluster.hsm_type} {cluster.mode}".strip()),
             ("network", f"{cluster.network_type} {cluster.vpc_id} {cluster.security_group}".strip()),
             ("subnets", " ".join(f"{zone}={subnet}" for zone, subnet in cluster.subnets.items())),
-            ("created", f"{instant(cluster.created)} ({age(page.now, cluster.created)})" if cluster.created else ""),
-            ("backups", _backup_words(cluster, page)),
+            ("created", created),
+            ("backups", _backups_text(cluster, page)),
             ("identity", " ".join(part for part in (cluster.identity, cluster.unverified_reason) if part)),
-            (
-                "type change",
-                f"can be rolled back until {instant(cluster.rollback_until)}" if cluster.rollback_until else "",
-            ),
+            ("type change", rollback),
             ("open operations", " ".join(cluster.operations)),
             ("restored from", cluster.source_backup_id or ""),
             ("tags", " ".join(f"{name}={value}" for name, value in cluster.tags.items())),
         ]
     )
-    hsms = ["", *table(hsm_output.HSM_COLUMNS, cluster.hsms, wide=page.wide, width=page.width)] if cluster.hsms else []
-    certificates = ["", *_certificate_table(cluster.certificates, page)] if cluster.certificates else []
-    return [*told, *hsms, *certificates]
+    if cluster.hsms:
+        lines += ["", *table(hsm_output.HSM_COLUMNS, cluster.hsms, wide=page.wide, width=page.width)]
+    if cluster.certificates:
+        lines += ["", *_certificate_table(cluster.certificates, page)]
+    return lines
 
 
-def _backup_words(cluster: ClusterDetails, page: Page) -> str:
+def _backups_text(cluster: ClusterDetails, page: Page) -> str:
     """The number of backups, the age of the newest and the retention."""
-    count = "" if cluster.backups is None else f"{cluster.backups} READY"
-    newest = f"newest {age(page.now, cluster.newest_backup_at)} old" if cluster.newest_backup_at else ""
-    kept = f"kept {cluster.backup_retention_days} days" if cluster.backup_retention_days else ""
-    return ", ".join(part for part in (count, newest, kept) if part)
+    parts = []
+    if cluster.backups is not None:
+        parts.append(f"{cluster.backups} READY")
+    if cluster.newest_backup_at:
+        parts.append(f"newest {age(page.now, cluster.newest_backup_at)} old")
+    if cluster.backup_retention_days:
+        parts.append(f"kept {cluster.backup_retention_days} days")
+    return ", ".join(parts)
 
 
 def _certificate_table(rows: tuple[ClusterCertificateRow, ...], page: Page) -> list[str]:
@@ -242,9 +251,9 @@ def list_clusters(session: Session, regions: str | None, contexts: str | None, d
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 def show_cluster(session: Session, cluster: str | None) -> int:
     """Show a cluster with its HSMs, certificates and backups."""
-    found = session.connection.account.only(cluster)
-    document, warnings = cluster_details(session, found)
-    return session.show(SHOW, document, region=found.region, warnings=warnings)
+    selected = session.connection.account.only(cluster)
+    document, warnings = cluster_details(session, selected)
+    return session.show(SHOW, document, region=selected.region, warnings=warnings)
 
 
 noun = Noun(
@@ -265,7 +274,7 @@ noun = Noun(
 )
 
 
-_PAPERS = {
+_CERTIFICATE_NAMES = {
     "cluster": "cluster",
     "hsm": "hsm",
     "aws_hardware": "aws hardware",
@@ -275,15 +284,24 @@ _PAPERS = {
 
 def cluster_details(session: Session, cluster: Cluster) -> tuple[ClusterDetails, tuple[str, ...]]:
     """All details of a cluster, and warnings about what could not be read."""
-    connection, warnings = session.connection, []
+    connection = session.connection
+    warnings = []
     backups: tuple[Backup, ...] | None = None
     try:
         backups = connection.use(Backups).list(cluster.cluster_id)
     except HsmctlError as error:
         warnings.append(f"backups not read: {error}")
-    certificates, unread = _certificates(session, cluster)
+    certificates, certificate_warnings = _certificates(session, cluster)
     initialization = connection.initializations.load(cluster.cluster_id)
-    verified = "verified" if initialization.statements else "unknown"
+    if initialization.unverified:
+        identity = "UNVERIFIED"
+    elif initialization.statements:
+        identity = "verified"
+    else:
+        identity = "unknown"
+    ready_backups = None
+    if backups is not None:
+        ready_backups = sum(backup.state is BackupState.READY for backup in backups)
     newest = newest_ready(backups or (), cluster.cluster_id)
     document = ClusterDetails(
         cluster_id=cluster.cluster_id,
@@ -304,83 +322,89 @@ def cluster_details(session: Session, cluster: Cluster) -> tuple[ClusterDetails,
         has_csr=cluster.certificates.csr is not None,
         tags=cluster.tags,
         rollback_until=cluster.rollback_until,
-        identity="UNVERIFIED" if initialization.unverified else verified,
+        identity=identity,
         unverified_reason=initialization.unverified or None,
         certificates=certificates,
-        backups=None if backups is None else sum(each.state is BackupState.READY for each in backups),
+        backups=ready_backups,
         newest_backup=newest.backup_id if newest else None,
         newest_backup_at=newest.created if newest else None,
         operations=_open_operations(session, cluster),
     )
-    return document, (*warnings, *unread)
+    return document, (*warnings, *certificate_warnings)
 
 
 def _certificates(session: Session, cluster: Cluster) -> tuple[tuple[ClusterCertificateRow, ...], tuple[str, ...]]:
     """The cluster's certificates, and warnings about those that could not be read."""
-    certificate_checker, rows, unread = session.connection.use(CertificateChecker), [], []
-    for field, what in _PAPERS.items():
+    certificate_checker = session.connection.use(CertificateChecker)
+    rows = []
+    warnings = []
+    for field, what in _CERTIFICATE_NAMES.items():
         text = getattr(cluster.certificates, field)
         if not text:
             continue
         try:
-            told = certificate_checker.describe(text)
+            summary = certificate_checker.describe(text)
         except HsmctlError as error:
-            unread.append(f"{what} certificate not read: {error}")
+            warnings.append(f"{what} certificate not read: {error}")
             continue
         row = ClusterCertificateRow(
-            what=what, subject=told.subject, issuer=told.issuer, sha256=told.sha256, expires=told.expires
+            what=what, subject=summary.subject, issuer=summary.issuer, sha256=summary.sha256, expires=summary.expires
         )
         rows.append(row)
-    return tuple(rows), tuple(unread)
+    return tuple(rows), tuple(warnings)
 
 
 def _open_operations(session: Session, cluster: Cluster) -> tuple[str, ...]:
-    every = session.connection.operations.all()
+    operations = session.connection.operations.all()
     return tuple(
-        each.operation_id for each in every if each.state is OperationState.OPEN and each.target == cluster.cluster_id
+        operation.operation_id
+        for operation in operations
+        if operation.state is OperationState.OPEN and operation.target == cluster.cluster_id
     )
 
 
 def list_regions(session: Session, regions: str | None, contexts: str | None, seconds: float) -> int:
     """List all regions in parallel; exit 6 if some failed, with the error's own code if all failed."""
-    names = split_names(contexts)
-    connections = [session.elsewhere(name) for name in names] or [session.connection]
-    wanted = split_names(regions)
-    places = [
-        place
+    context_names = split_names(contexts)
+    connections = [session.elsewhere(name) for name in context_names] or [session.connection]
+    region_names = split_names(regions)
+    sources = [
+        source
         for connection in connections
-        for place in region_sources(connection, wanted, everywhere=wanted == [ALL], named=bool(names))
+        for source in region_sources(
+            connection, region_names, everywhere=region_names == [ALL], named=bool(context_names)
+        )
     ]
-    listed = clusters_by_region(places, session.without_context.clock, seconds)
-    rows = worst_first(
-        cluster_row(cluster, each.place.context or None)
-        for each in listed
-        if isinstance(each.outcome, Ok)
-        for cluster in each.outcome.value
-    )
-    accepted = {each.place.context for each in listed if isinstance(each.outcome, Ok)}
-    failed = [
-        (each, _explained(each.outcome.error, elsewhere=each.place.context in accepted))
-        for each in listed
-        if isinstance(each.outcome, Failed)
-    ]
-    warnings = tuple(f"{each.place} could not be listed: {error}" for each, error in failed)
-    code = _code(listed, [error for _, error in failed])
-    return session.show(
-        LIST, rows, region=",".join(dict.fromkeys(place.region for place in places)), warnings=warnings, code=code
-    )
+    listings = clusters_by_region(sources, session.without_context.clock, seconds)
+    accepted_contexts = {listing.source.context for listing in listings if isinstance(listing.outcome, Ok)}
+    rows = []
+    errors = []
+    warnings = []
+    for listing in listings:
+        context = listing.source.context
+        if isinstance(listing.outcome, Ok):
+            rows += [cluster_row(cluster, context or None) for cluster in listing.outcome.value]
+        elif isinstance(listing.outcome, Failed):
+            error = _explained(listing.outcome.error, accepted_elsewhere=context in accepted_contexts)
+            errors.append(error)
+            warnings.append(f"{listing.source} could not be listed: {error}")
+    listed_regions = ",".join(dict.fromkeys(source.region for source in sources))
+    code = _exit_code(listings, errors)
+    return session.show(LIST, worst_first(rows), region=listed_regions, warnings=tuple(warnings), code=code)
 
 
-def _explained(error: HsmctlError, *, elsewhere: bool) -> HsmctlError:
+def _explained(error: HsmctlError, *, accepted_elsewhere: bool) -> HsmctlError:
     """Name the real reason if a region refuses credentials that another region of the same context accepts."""
-    if elsewhere and isinstance(error, Denied) and error.what == UNKNOWN_CREDENTIALS:
+    if accepted_elsewhere and isinstance(error, Denied) and error.what == UNKNOWN_CREDENTIALS:
         return Denied(NOT_ENABLED, error.why, error.hint)
     return error
 
 
-def _code(listed: Sequence[RegionListing], errors: Sequence[HsmctlError]) -> ExitCode:
+def _exit_code(listings: Sequence[RegionListing], errors: Sequence[HsmctlError]) -> ExitCode:
     if not errors:
         return ExitCode.OK
-    if len(errors) < len(listed):
+    if len(errors) < len(listings):
         return ExitCode.PARTIAL
-    return ExitCode.DENIED if all(isinstance(error, Denied) for error in errors) else ExitCode.UNKNOWN
+    if all(isinstance(error, Denied) for error in errors):
+        return ExitCode.DENIED
+    return ExitCode.UNKNOWN

@@ -21,8 +21,8 @@ from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE, MODES, NETWORK_TYPES
 from hsmctl.cluster.safety_checks import Waivers
 
-_AWAITED = tuple(state.value for state in ClusterState)
-_CREATION = (
+_CLUSTER_STATES = tuple(state.value for state in ClusterState)
+_CREATION_OPTIONS = (
     click.option(
         "--subnet", "subnets", metavar="ID", multiple=True, help="Subnet; repeat it for each zone. All in one VPC."
     ),
@@ -74,7 +74,7 @@ def creation_options(function: Callable[..., int]) -> Callable[..., int]:
         )
         return function(session, new=new, **others)
 
-    for option in reversed(_CREATION):
+    for option in reversed(_CREATION_OPTIONS):
         option(call)
     return call
 
@@ -118,19 +118,19 @@ def delete(session: Session, cluster: str | None, waivers: Waivers, options: Cha
 )
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option(
-    "--for", "state", type=click.Choice(_AWAITED), default="active", show_default=True, help="State to wait for."
+    "--for", "state", type=click.Choice(_CLUSTER_STATES), default="active", show_default=True, help="State to wait for."
 )
 @timeout_option("60m")
 def wait(session: Session, cluster: str | None, state: str, deadline: float) -> int:
     """Wait until a cluster reaches a state. Also waits until no HSM is being added or removed."""
-    found = session.connection.account.only(cluster)
+    selected = session.connection.account.only(cluster)
 
-    def done(each: Cluster) -> bool:
-        moving = any(hsm.state.endswith("in_progress") for hsm in each.hsms)
-        return each.state == state and not moving
+    def done(current: Cluster) -> bool:
+        hsms_are_changing = any(hsm.state.endswith("in_progress") for hsm in current.hsms)
+        return current.state == state and not hsms_are_changing
 
-    waited(session, session.connection.use(Clusters).wait(found.cluster_id, done, deadline - session.age()))
-    session.out.say(f"{found.cluster_id} is {state}")
+    waited(session, session.connection.use(Clusters).wait(selected.cluster_id, done, deadline - session.age()))
+    session.out.say(f"{selected.cluster_id} is {state}")
     return ExitCode.OK
 
 
@@ -188,10 +188,10 @@ def modify(
         raise UsageError("cluster modify", "give either --retention or --type", "--retention 120")
 
     def plan() -> Plan:
-        found = session.connection.account.only(cluster)
+        selected = session.connection.account.only(cluster)
         if retention is not None:
-            return session.connection.use(Clusters).plan_retention(found, retention)
-        return session.connection.use(Clusters).plan_migrate(found, hsm_type or "", waivers)
+            return session.connection.use(Clusters).plan_retention(selected, retention)
+        return session.connection.use(Clusters).plan_migrate(selected, hsm_type or "", waivers)
 
     return run_change(session, options, plan)
 
@@ -215,7 +215,12 @@ def modify(
 )
 @changes
 def scale(
-    session: Session, cluster: str | None, total: int | None, each: int | None, waivers: Waivers, options: ChangeOptions
+    session: Session,
+    cluster: str | None,
+    total: int | None,
+    each: int | None,
+    waivers: Waivers,
+    options: ChangeOptions,
 ) -> int:
     """Add or remove HSMs until a cluster has the given number.
 
@@ -225,8 +230,9 @@ def scale(
     """
 
     def plan() -> Plan:
-        found, hsms = session.connection.account.only(cluster), session.connection.use(Hsms)
-        scaling = hsms.plan_scale(found, wanted_counts(found, total, each, hsms.old_addresses(found)), waivers)
+        selected = session.connection.account.only(cluster)
+        hsms = session.connection.use(Hsms)
+        scaling = hsms.plan_scale(selected, wanted_counts(selected, total, each, hsms.old_addresses(selected)), waivers)
         return session.with_key_check(session.connection, scaling, waivers)
 
     return run_change(session, options, plan)
@@ -235,14 +241,14 @@ def scale(
 verbs = (create, delete, wait, tag, untag, modify, scale)
 
 
-def parse_tags(words: tuple[str, ...]) -> dict[str, str]:
+def parse_tags(arguments: tuple[str, ...]) -> dict[str, str]:
     """The tags of `NAME=VALUE` arguments.
 
     Raises:
         UsageError: an argument has no name or no equals sign.
     """
-    pairs = [word.partition("=") for word in words]
-    for (name, sign, _), word in zip(pairs, words, strict=True):
+    pairs = [word.partition("=") for word in arguments]
+    for (name, sign, _), argument in zip(pairs, arguments, strict=True):
         if not name or not sign:
-            raise UsageError(f"tag {word}", "expected NAME=VALUE", "Name=orders")
+            raise UsageError(f"tag {argument}", "expected NAME=VALUE", "Name=orders")
     return {name: value for name, _, value in pairs}

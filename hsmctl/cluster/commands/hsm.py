@@ -24,9 +24,11 @@ from hsmctl.cluster.safety_checks import Waivers
 def list_hsms(session: Session, cluster: str | None) -> int:
     """List the HSMs of a cluster, or of all clusters in the region."""
     account = session.connection.account
-    clusters = [account.cluster(cluster)] if cluster else account.clusters()
-    found = tuple(row for each in clusters for row in hsm_rows(each))
-    return session.show(LIST, found, region=session.connection.aws.plane.region)
+    if cluster:
+        rows = hsm_rows(account.cluster(cluster))
+    else:
+        rows = tuple(row for listed_cluster in account.clusters() for row in hsm_rows(listed_cluster))
+    return session.show(LIST, rows, region=session.connection.aws.plane.region)
 
 
 @verb(
@@ -62,8 +64,11 @@ def add_hsms(
         raise UsageError("hsm add", "--zone and --count cannot be used together", "use one of them")
 
     def plan() -> Plan:
-        found, hsms = session.connection.account.only(cluster), session.connection.use(Hsms)
-        return hsms.plan_add(found, zones or emptiest_zones(found, count or 1, hsms.old_addresses(found)), waivers)
+        selected = session.connection.account.only(cluster)
+        hsms = session.connection.use(Hsms)
+        return hsms.plan_add(
+            selected, zones or emptiest_zones(selected, count or 1, hsms.old_addresses(selected)), waivers
+        )
 
     return run_change(session, options, plan, reads_ahead=True)
 
@@ -115,8 +120,8 @@ def replace_hsm(
     """Replace an HSM. The old one is deleted when the new one holds the same number of keys."""
 
     def plan() -> Plan:
-        found = session.connection.account.only(cluster)
-        replacement = session.connection.use(Hsms).plan_replace(found, hsm, waivers, keep_ip=keep_ip)
+        selected = session.connection.account.only(cluster)
+        replacement = session.connection.use(Hsms).plan_replace(selected, hsm, waivers, keep_ip=keep_ip)
         return session.with_key_check(session.connection, replacement, waivers)
 
     return run_change(session, options, plan, reads_ahead=True)
@@ -128,8 +133,10 @@ def replace_hsm(
 def wait_hsms(session: Session, cluster: str | None, deadline: float) -> int:
     """Wait until every HSM of a cluster is ACTIVE."""
     cluster_id = session.connection.account.only(cluster).cluster_id
-    found = waited(session, session.connection.use(Clusters).wait(cluster_id, _all_active, deadline - session.age()))
-    return session.show(LIST, hsm_rows(found), region=found.region)
+    settled_cluster = waited(
+        session, session.connection.use(Clusters).wait(cluster_id, _all_active, deadline - session.age())
+    )
+    return session.show(LIST, hsm_rows(settled_cluster), region=settled_cluster.region)
 
 
 def _all_active(cluster: Cluster) -> bool:

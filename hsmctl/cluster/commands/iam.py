@@ -28,8 +28,10 @@ from hsmctl.cluster.rules.iam_policy import (
 )
 from hsmctl.cluster.rules.iam_warnings import policy_warnings
 
-_PRIVATE = tuple(map(ip_network, ("10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7")))
-_WIDE = {4: 8, 6: 16}
+_PRIVATE_NETWORKS = tuple(
+    map(ip_network, ("10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7"))
+)
+_TOO_WIDE = {4: 8, 6: 16}
 """By IP version, the prefix length of a range that is not one company's network."""
 
 
@@ -95,14 +97,17 @@ def show_policy(
     """
     partition = _partition(partition, within, session.stored.context.region or "", state_key)
     scope = PolicyScope(partition=partition, region=within, account=account, cluster=only, tag=tag)
-    named = [source for sink in sinks if (source := aws_source(sink))]
-    if len(named) < len(sinks):
+    sink_sources = [source for source in map(aws_source, sinks) if source]
+    if len(sink_sources) < len(sinks):
         raise UsageError("--sink", "only secrets and parameters need permissions", "secretsmanager:NAME or ssm:NAME")
-    passwords = password_statements(PolicyRole(role), scope, session.stored.context, named)
-    statements = (*policy(PolicyRole(role), scope), *passwords)
-    if url := state_url(state, "--state") if state else session.stored.context.state:
+    for_passwords = password_statements(PolicyRole(role), scope, session.stored.context, sink_sources)
+    statements = (*policy(PolicyRole(role), scope), *for_passwords)
+    url = session.stored.context.state
+    if state:
+        url = state_url(state, "--state")
+    if url:
         statements = (*statements, *state_statements(PolicyRole(role), scope, url, state_key))
-    statements = (*statements, *network_statements(statements, [_network(each) for each in networks]))
+    statements = (*statements, *network_statements(statements, [_network(network) for network in networks]))
     warnings = tuple(policy_warnings(PolicyRole(role), scope))
     return session.show_local(POLICY, Policy(role=role, statements=statements), warnings=warnings)
 
@@ -110,57 +115,66 @@ def show_policy(
 noun = Noun("iam", "Print IAM policies.", show_policy)
 
 
-def _network(given: str) -> str:
+def _network(text: str) -> str:
     """A value of --from as IAM needs it; raises UsageError if it would lock the role out, or stop nobody."""
-    if re.fullmatch(r"vpc-[0-9a-f]+", given):
-        return given
-    what, hint = f"--from {given}", "give the public address of the NAT gateway, or a VPC with an endpoint for CloudHSM"
+    if re.fullmatch(r"vpc-[0-9a-f]+", text):
+        return text
+    what = f"--from {text}"
+    hint = "give the public address of the NAT gateway, or a VPC with an endpoint for CloudHSM"
     try:
-        network = ip_network(given, strict=False)
+        network = ip_network(text, strict=False)
     except ValueError:
         raise UsageError(what, "it is neither an address range nor the id of a VPC", hint) from None
-    if network.is_loopback or any(network.network_address in each for each in _PRIVATE):
+    if network.is_loopback or any(network.network_address in private for private in _PRIVATE_NETWORKS):
         raise UsageError(what, "IAM never sees a private address as the source", hint)
-    if network.prefixlen <= _WIDE[network.version]:
+    if network.prefixlen <= _TOO_WIDE[network.version]:
         raise UsageError(what, "this range is too wide to keep strangers out", hint)
     return str(network)
 
 
-def _partition(given: str, within: str, own_region: str, state_key: str) -> str:
+def _partition(partition: str, within: str, own_region: str, state_key: str) -> str:
     """The partition of the policy's ARNs; raises UsageError if the options name different ones."""
-    named = {
-        f"--in {within}": "" if "*" in within else partition_of(within),
-        f"--partition {given}": given.strip("*"),
-        "--state-key": state_key.split(":")[1].strip("*") if state_key.startswith("arn:") else "",
-    }
-    found = {option: name for option, name in named.items() if name}
-    if len(set(found.values())) > 1:
-        why = ", ".join(f"{option} means {name}" for option, name in found.items())
+    by_option = {}
+    if "*" not in within:
+        by_option[f"--in {within}"] = partition_of(within)
+    by_option[f"--partition {partition}"] = partition.strip("*")
+    if state_key.startswith("arn:"):
+        by_option["--state-key"] = state_key.split(":")[1].strip("*")
+    by_option = {option: name for option, name in by_option.items() if name}
+    if len(set(by_option.values())) > 1:
+        why = ", ".join(f"{option} means {name}" for option, name in by_option.items())
         raise UsageError("the options name different partitions", why, "correct one of them, or leave it out")
-    return given or next(iter(found.values()), partition_of(own_region if within == "*" else within))
+    region = own_region if within == "*" else within
+    return partition or next(iter(by_option.values()), partition_of(region))
 
 
-def _lines(shown: Policy, _: Page) -> list[str]:
+def _lines(role_policy: Policy, _: Page) -> list[str]:
     """The policy as IAM's JSON."""
-    statements = [
-        {
-            "Sid": each.sid,
-            "Effect": each.effect,
-            "Action": list(each.actions),
-            "Resource": list(each.resources),
-            **(
-                {"Condition": {test: dict(pairs) for test, pairs in each.conditions.items()}} if each.conditions else {}
-            ),
-        }
-        for each in shown.statements
-    ]
+    statements = [_iam_statement(statement) for statement in role_policy.statements]
     return json.dumps({"Version": "2012-10-17", "Statement": statements}, indent=2).splitlines()
+
+
+def _iam_statement(statement: Statement) -> dict[str, object]:
+    fields: dict[str, object] = {
+        "Sid": statement.sid,
+        "Effect": statement.effect,
+        "Action": list(statement.actions),
+        "Resource": list(statement.resources),
+    }
+    if statement.conditions:
+        fields["Condition"] = {operator: dict(pairs) for operator, pairs in statement.conditions.items()}
+    return fields
+
+
+def _allowed_actions(role_policy: Policy) -> list[str]:
+    allowing = [statement for statement in role_policy.statements if statement.effect == "Allow"]
+    return [action for statement in allowing for action in statement.actions]
 
 
 POLICY: View[Policy] = View(
     schema="iam.policy@1",
     document=Policy,
     lines=_lines,
-    names=lambda shown: [action for each in shown.statements if each.effect == "Allow" for action in each.actions],
-    items=lambda shown: shown.statements,
+    names=_allowed_actions,
+    items=lambda role_policy: role_policy.statements,
 )

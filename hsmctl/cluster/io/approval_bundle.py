@@ -42,8 +42,9 @@ class FileBundles:
 
     def collect(self, path: str) -> ApprovalBundle:
         """Read a bundle with the signatures of its copies: files in the same folder whose names begin with its name."""
-        place, found = Path(path), self.read(path)
-        for copy in sorted(place.parent.glob(f"{place.name}?*")):
+        original = Path(path)
+        bundle = self.read(path)
+        for copy in sorted(original.parent.glob(f"{original.name}?*")):
             with suppress(UsageError, Conflict):
-                found = found.merged(self.read(str(copy)))
-        return found
+                bundle = bundle.merged(self.read(str(copy)))
+        return bundle

@@ -31,7 +31,7 @@ _STREAM_TIME_DELAY = timedelta(hours=2)
 
 
 class AwsAuditLog(Service):
-    """status.ports.AuditLog over CloudWatch Logs."""
+    """Reads the audit logs of a cluster's HSMs from CloudWatch Logs."""
 
     def streams(self, cluster_id: str, since: datetime) -> tuple[str, ...]:
         """The HSMs with log entries since then.
@@ -42,20 +42,20 @@ class AwsAuditLog(Service):
             Unreachable: CloudWatch Logs did not answer.
         """
         oldest = (since - _STREAM_TIME_DELAY).timestamp() * 1000
-        asked: dict[str, Any] = {"logGroupName": _group(cluster_id)}
-        found: list[str] = []
+        request: dict[str, Any] = {"logGroupName": _group(cluster_id)}
+        hsm_ids: list[str] = []
         with translated("logs:DescribeLogStreams"):
             try:
                 while True:
-                    page = self.aws.client("logs").describe_log_streams(**asked)
-                    found += [
-                        raw["logStreamName"]
-                        for raw in page["logStreams"]
-                        if raw.get("lastEventTimestamp", oldest) >= oldest
+                    page = self.aws.client("logs").describe_log_streams(**request)
+                    hsm_ids += [
+                        stream["logStreamName"]
+                        for stream in page["logStreams"]
+                        if stream.get("lastEventTimestamp", oldest) >= oldest
                     ]
                     if not page.get("nextToken"):
-                        return tuple(found)
-                    asked["nextToken"] = page["nextToken"]
+                        return tuple(hsm_ids)
+                    request["nextToken"] = page["nextToken"]
             except self.aws.client("logs").exceptions.ResourceNotFoundException as error:
                 raise Conflict(
                     f"no log group {_group(cluster_id)}",
@@ -70,25 +70,25 @@ class AwsAuditLog(Service):
             Denied: IAM does not allow logs:FilterLogEvents.
             Unreachable: CloudWatch Logs did not answer.
         """
-        asked: dict[str, Any] = {
+        request: dict[str, Any] = {
             "logGroupName": _group(cluster_id),
             "logStreamNames": [hsm_id],
             "startTime": int(since.timestamp() * 1000),
             "endTime": int(until.timestamp() * 1000),
         }
-        read: list[AuditEntry | None] = []
+        parsed_events: list[AuditEntry | None] = []
         with translated("logs:FilterLogEvents"):
             while True:
-                page = self.aws.client("logs").filter_log_events(**asked)
-                read += [_entry(raw["message"]) for raw in page["events"]]
-                if len(read) > _MAX_ENTRIES:
+                page = self.aws.client("logs").filter_log_events(**request)
+                parsed_events += [_entry(event["message"]) for event in page["events"]]
+                if len(parsed_events) > _MAX_ENTRIES:
                     why = f"more than {_MAX_ENTRIES:,} entries in this period"
                     raise Unreachable(f"audit log of {hsm_id}", why, "choose a shorter period with --since")
                 if not page.get("nextToken"):
                     break
-                asked["nextToken"] = page["nextToken"]
-        entries = [each for each in read if each is not None]
-        return AuditLogEntries(entries=entries, unreadable=len(read) - len(entries))
+                request["nextToken"] = page["nextToken"]
+        entries = [event for event in parsed_events if event is not None]
+        return AuditLogEntries(entries=entries, unreadable=len(parsed_events) - len(entries))
 
 
 def _group(cluster_id: str) -> str:

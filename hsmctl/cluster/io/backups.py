@@ -62,10 +62,10 @@ class AwsBackups(Service):
         """The backups that other accounts share with this one."""
         return self._described(self.account.region, Shared=True)
 
-    def _described(self, region: str, **asked: object) -> tuple[Backup, ...]:
+    def _described(self, region: str, **request: object) -> tuple[Backup, ...]:
         with translated(f"cloudhsm:DescribeBackups in {region}"):
-            found = pages(self.aws.client("cloudhsmv2", region).describe_backups, **asked)
-            return tuple(answers.backup(raw) for page in found for raw in page["Backups"])
+            answer_pages = pages(self.aws.client("cloudhsmv2", region).describe_backups, **request)
+            return tuple(answers.backup(raw) for page in answer_pages for raw in page["Backups"])
 
     @cached_property
     def _changes(self) -> Any:  # noqa: ANN401 - one client for all operations

@@ -24,7 +24,10 @@ _Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
 def create_ca(common_name: str, passphrase: Secret, moment: datetime, *, rsa_key: bool) -> tuple[bytes, bytes]:
     """Create a root CA: its certificate and its encrypted key, both PEM."""
-    key: _Key = rsa.generate_private_key(65537, 3072) if rsa_key else ec.generate_private_key(ec.SECP384R1())
+    if rsa_key:
+        key: _Key = rsa.generate_private_key(65537, 3072)
+    else:
+        key = ec.generate_private_key(ec.SECP384R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
     certificate = (
         _certificate(name, key.public_key(), moment, moment + _LIFE)
@@ -33,9 +36,10 @@ def create_ca(common_name: str, passphrase: Secret, moment: datetime, *, rsa_key
         .add_extension(_SIGNS_CERTIFICATES, critical=True)
         .sign(key, hashes.SHA384())
     )
-    sealed = serialization.BestAvailableEncryption(passphrase.reveal().encode())
-    pem, pkcs8 = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
-    return certificate.public_bytes(pem), key.private_bytes(pem, pkcs8, sealed)
+    encryption = serialization.BestAvailableEncryption(passphrase.reveal().encode())
+    pem = serialization.Encoding.PEM
+    pkcs8 = serialization.PrivateFormat.PKCS8
+    return certificate.public_bytes(pem), key.private_bytes(pem, pkcs8, encryption)
 
 
 def sign_csr(csr: str, authority: bytes, key: bytes, passphrase: Secret, moment: datetime) -> str:
@@ -52,12 +56,12 @@ def sign_csr(csr: str, authority: bytes, key: bytes, passphrase: Secret, moment:
 
 def matching_key(authority: bytes, key: bytes, passphrase: Secret) -> _Key:
     """Decrypt the key of a CA's certificate; raises the errors of `sign_csr`."""
-    opened = _opened(key, passphrase)
-    if opened.public_key() != x509.load_pem_x509_certificate(authority).public_key():
+    private_key = _decrypted_key(key, passphrase)
+    if private_key.public_key() != x509.load_pem_x509_certificate(authority).public_key():
         raise Conflict(
             "the CA's files do not match", "the private key does not match the certificate", "restore both files"
         )
-    return opened
+    return private_key
 
 
 def issued(
@@ -95,18 +99,18 @@ def requested(csr: str) -> x509.CertificateSigningRequest:
     return request
 
 
-def _opened(key: bytes, passphrase: Secret) -> _Key:
+def _decrypted_key(key: bytes, passphrase: Secret) -> _Key:
     """Decrypt the CA's key."""
     try:
-        opened = serialization.load_pem_private_key(key, passphrase.reveal().encode())
+        private_key = serialization.load_pem_private_key(key, passphrase.reveal().encode())
     except ValueError as error:
         raise Denied("cannot decrypt the CA's key", "wrong passphrase", "try again") from error
     except TypeError as error:
         why = "it is not encrypted: anyone who can read the file could sign cluster certificates"
         raise Conflict("the CA's key is refused", why, "encrypt it: openssl pkcs8 -topk8") from error
-    if not isinstance(opened, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):
+    if not isinstance(private_key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):
         raise Conflict("the CA's key is refused", "CloudHSM accepts RSA and EC keys only", "use another CA")
-    return opened
+    return private_key
 
 
 def _certificate(

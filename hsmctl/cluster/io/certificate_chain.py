@@ -62,15 +62,15 @@ def issuing_root(name: str, files: Iterable[bytes], issued: NamedCertificate) ->
         UsageError: the files hold no certificate.
         Denied: the files do not hold the root that is needed.
     """
-    roots = [NamedCertificate(name, each) for data in files for each in _certificates(data)]
+    roots = [NamedCertificate(name, certificate) for data in files for certificate in _certificates(data)]
     if not roots:
         raise UsageError(f"the {name}", "the file holds no certificate", "give the root certificate as PEM or DER")
-    wanted = issued.certificate.issuer
-    named = [root for root in roots if root.certificate.subject == wanted]
-    if not named:
-        why = f"the {issued.name} is issued by {wanted.rfc4514_string()}, and that {name} was not given"
+    issuer_name = issued.certificate.issuer
+    candidates = [root for root in roots if root.certificate.subject == issuer_name]
+    if not candidates:
+        why = f"the {issued.name} is issued by {issuer_name.rfc4514_string()}, and that {name} was not given"
         raise Denied("hardware not verified", why, f"{_MISSING_ROOT}; without it, do not initialize this cluster")
-    return next((root for root in named if _is_issued(issued, root)), named[0])
+    return next((root for root in candidates if _is_issued(issued, root)), candidates[0])
 
 
 def verify_chain(chain: Sequence[NamedCertificate], moment: datetime) -> tuple[str, ...]:
@@ -82,7 +82,8 @@ def verify_chain(chain: Sequence[NamedCertificate], moment: datetime) -> tuple[s
         Denied: the last certificate is not valid at `moment`, an issuer had expired when the last certificate began,
             or a certificate was not issued by the one before it.
     """
-    root, last = chain[0], chain[-1]
+    root = chain[0]
+    last = chain[-1]
     _check_dates(last, moment)
     for named in chain[1:-1]:
         _check_end(named, min(moment, last.certificate.not_valid_before_utc))
@@ -128,7 +129,7 @@ def _certificates(data: bytes) -> list[x509.Certificate]:
 
 def _origin(root: NamedCertificate) -> str:
     """Compare a root with the fingerprint that AWS publishes, if there is one."""
-    names = [str(each.value) for each in root.certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
+    names = [str(attribute.value) for attribute in root.certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
     published = [PUBLISHED_ROOTS[name] for name in names if name in PUBLISHED_ROOTS]
     if published and root.fingerprint not in published:
         raise _unverified(f"the {root.name} is not the certificate {names[0]} that AWS publishes")
@@ -157,8 +158,8 @@ def _is_issued(issued: NamedCertificate, issuer: NamedCertificate) -> bool:
 def _check_issued(issued: NamedCertificate, issuer: NamedCertificate) -> None:
     """Refuse a certificate that names another issuer or was signed by another key."""
     if not _is_issued(issued, issuer):
-        by = "itself" if issued is issuer else f"the {issuer.name}"
-        raise _unverified(f"the {issued.name} is not issued by {by}")
+        issuer_name = "itself" if issued is issuer else f"the {issuer.name}"
+        raise _unverified(f"the {issued.name} is not issued by {issuer_name}")
 
 
 def _check_authority(issuer: NamedCertificate) -> None:

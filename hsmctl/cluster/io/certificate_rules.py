@@ -56,7 +56,7 @@ class CertificateChecker:
         """
         from cryptography.hazmat.primitives.serialization import Encoding
 
-        return sha256(_loaded(document).public_bytes(Encoding.DER)).hexdigest()
+        return sha256(_parsed(document).public_bytes(Encoding.DER)).hexdigest()
 
     def describe(self, certificate: str) -> CertificateSummary:
         """The main fields of a certificate; of a chain, those of the first and the earliest end.
@@ -66,14 +66,14 @@ class CertificateChecker:
         """
         from cryptography import x509
 
-        loaded = _loaded(certificate)
-        if not isinstance(loaded, x509.Certificate):
+        document = _parsed(certificate)
+        if not isinstance(document, x509.Certificate):
             raise _refused("it is a CSR, not a certificate")
         return CertificateSummary(
-            subject=loaded.subject.rfc4514_string(),
-            issuer=loaded.issuer.rfc4514_string(),
+            subject=document.subject.rfc4514_string(),
+            issuer=document.issuer.rfc4514_string(),
             sha256=self.fingerprint(certificate),
-            expires=min(_ends(x509.load_pem_x509_certificates(certificate.encode()))),
+            expires=min(_expiry_dates(x509.load_pem_x509_certificates(certificate.encode()))),
         )
 
     def check_anchor(self, anchor: str, moment: datetime) -> None:
@@ -90,7 +90,8 @@ class CertificateChecker:
         """
         from cryptography import x509
 
-        request, certificate = _loaded(csr), _loaded(signed)
+        request = _parsed(csr)
+        certificate = _parsed(signed)
         if not isinstance(request, x509.CertificateSigningRequest) or not isinstance(certificate, x509.Certificate):
             raise _refused("a CSR and a certificate are needed, and one of the files holds something else")
         if _key(request) != _key(certificate):
@@ -101,13 +102,15 @@ class CertificateChecker:
             _check_authority(authority)
         if len(signed) > MOST_BYTES_OF_ONE:
             raise _refused(f"the signed certificate is longer than {MOST_BYTES_OF_ONE // 1024} KB")
-        kms = f"warning: AWS KMS takes a trust anchor of at most {KMS_LIMIT} characters for a key store"
-        return (
+        expires = min(_expiry_dates((certificate, *chain)))
+        sentences = [
             f"the signed certificate has the CSR's key, SHA-256 {self.fingerprint(signed)}",
             f"it is issued by {_name(chain[0])}, SHA-256 {self.fingerprint(anchor)}",
-            f"the chain ends in a self-signed root and is valid until {min(_ends((certificate, *chain))):%Y-%m-%d}",
-            *((kms,) if len(anchor) > KMS_LIMIT else ()),
-        )
+            f"the chain ends in a self-signed root and is valid until {expires:%Y-%m-%d}",
+        ]
+        if len(anchor) > KMS_LIMIT:
+            sentences.append(f"warning: AWS KMS takes a trust anchor of at most {KMS_LIMIT} characters for a key store")
+        return tuple(sentences)
 
 
 def in_issuing_order(certificates: str) -> str:
@@ -116,20 +119,29 @@ def in_issuing_order(certificates: str) -> str:
     from cryptography.hazmat.primitives.serialization import Encoding
 
     try:
-        given = list(dict.fromkeys(x509.load_pem_x509_certificates(certificates.encode())))
+        original_order = list(dict.fromkeys(x509.load_pem_x509_certificates(certificates.encode())))
     except ValueError:
         return certificates
-    chain, left = list[x509.Certificate](), given
-    while left:
-        issuers = [each for each in left if any(other != each and _issued(other, each) for other in left)]
-        lowest = [each for each in left if each not in issuers]
+    chain = list[x509.Certificate]()
+    remaining = original_order
+    while remaining:
+        # The next in the chain is the only certificate that issued none of the others.
+        issuers = [certificate for certificate in remaining if _issued_another(certificate, remaining)]
+        lowest = [certificate for certificate in remaining if certificate not in issuers]
         if len(lowest) != 1:
             return certificates
-        chain, left = [*chain, *lowest], issuers
-    return certificates if chain == given else "".join(each.public_bytes(Encoding.PEM).decode() for each in chain)
+        chain = [*chain, *lowest]
+        remaining = issuers
+    if chain == original_order:
+        return certificates
+    return "".join(certificate.public_bytes(Encoding.PEM).decode() for certificate in chain)
 
 
-def _issued(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+def _issued_another(issuer: x509.Certificate, certificates: Sequence[x509.Certificate]) -> bool:
+    return any(other != issuer and _is_issued_by(other, issuer) for other in certificates)
+
+
+def _is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
     from cryptography.exceptions import InvalidSignature
 
     try:
@@ -152,7 +164,7 @@ def check_anchor(anchor: str, moment: datetime) -> x509.Certificate:
     return chain[0]
 
 
-def _loaded(document: str) -> x509.Certificate | x509.CertificateSigningRequest:
+def _parsed(document: str) -> x509.Certificate | x509.CertificateSigningRequest:
     from cryptography import x509
 
     try:
@@ -183,13 +195,14 @@ def _chain(anchor: str) -> list[x509.Certificate]:
 def _check_chain(chain: Sequence[x509.Certificate], moment: datetime) -> None:
     """Refuse a chain with a wrong issuer, an expired certificate or a signature that is not SHA-2."""
     for issued, issuer in (*pairwise(chain), (chain[-1], chain[-1])):
-        if not _issued(issued, issuer):
-            by = "itself" if issued is issuer else _name(issuer)
-            raise _refused(f"{_name(issued)} is not issued by {by}")
+        if not _is_issued_by(issued, issuer):
+            issuer_name = "itself" if issued is issuer else _name(issuer)
+            raise _refused(f"{_name(issued)} is not issued by {issuer_name}")
     for certificate in chain:
         if not certificate.not_valid_before_utc <= moment <= certificate.not_valid_after_utc:
             raise _refused(f"{_name(certificate)} is not valid today")
-        hash_name = certificate.signature_hash_algorithm.name if certificate.signature_hash_algorithm else "none"
+        algorithm = certificate.signature_hash_algorithm
+        hash_name = algorithm.name if algorithm else "none"
         if hash_name not in _HASHES:
             raise _refused(f"{_name(certificate)} is signed with {hash_name}, CloudHSM needs SHA-2")
 
@@ -199,10 +212,9 @@ def _check_authority(authority: x509.Certificate) -> None:
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
     key = authority.public_key()
-    takes = (isinstance(key, rsa.RSAPublicKey) and key.key_size in _BITS) or (
-        isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _CURVES
-    )
-    if not takes:
+    is_accepted_rsa = isinstance(key, rsa.RSAPublicKey) and key.key_size in _BITS
+    is_accepted_ec = isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _CURVES
+    if not is_accepted_rsa and not is_accepted_ec:
         raise _refused(f"the key of {_name(authority)} is neither RSA 2048, 3072, 4096 nor EC P-256, P-384, P-521")
     try:
         constraints = authority.extensions.get_extension_for_class(x509.BasicConstraints).value
@@ -214,7 +226,7 @@ def _check_authority(authority: x509.Certificate) -> None:
         raise _refused(f"{_name(authority)} is not a CA")
 
 
-def _ends(chain: Sequence[x509.Certificate]) -> list[datetime]:
+def _expiry_dates(chain: Sequence[x509.Certificate]) -> list[datetime]:
     return [certificate.not_valid_after_utc for certificate in chain]
 
 

@@ -26,9 +26,9 @@ class AwsClusterEdits(Service):
 
     def tag(self, resource_id: str, tags: Mapping[str, str]) -> None:
         """Set these tags."""
-        listed = [{"Key": name, "Value": value} for name, value in tags.items()]
+        tag_list = [{"Key": name, "Value": value} for name, value in tags.items()]
         with translated("cloudhsm:TagResource"):
-            self._client.tag_resource(ResourceId=resource_id, TagList=listed)
+            self._client.tag_resource(ResourceId=resource_id, TagList=tag_list)
 
     def untag(self, resource_id: str, names: Sequence[str]) -> None:
         """Remove these tags; missing ones are ignored."""

@@ -19,15 +19,15 @@ class AwsKeyStores(Service):
             Denied: IAM does not allow kms:DescribeCustomKeyStores.
             Unreachable: KMS did not answer.
         """
-        found: list[KeyStore] = []
-        asked: dict[str, Any] = {}
+        stores: list[KeyStore] = []
+        request: dict[str, Any] = {}
         with translated("kms:DescribeCustomKeyStores"):
             while True:
-                answer = self.aws.client("kms").describe_custom_key_stores(**asked)
-                found += [_store(raw) for raw in answer["CustomKeyStores"] if raw.get("CloudHsmClusterId")]
+                answer = self.aws.client("kms").describe_custom_key_stores(**request)
+                stores += [_store(raw) for raw in answer["CustomKeyStores"] if raw.get("CloudHsmClusterId")]
                 if not answer.get("Truncated"):
-                    return tuple(found)
-                asked["Marker"] = answer["NextMarker"]
+                    return tuple(stores)
+                request["Marker"] = answer["NextMarker"]
 
 
 def _store(raw: dict[str, Any]) -> KeyStore:

@@ -20,18 +20,19 @@ class AwsClusterGroups(Service):
 
     def addresses(self, region: str, source: str) -> tuple[str, ...]:
         """The private addresses of an instance or interface; empty if it is not in this region."""
-        name = "attachment.instance-id" if source.startswith("i-") else "network-interface-id"
-        chosen = [{"Name": name, "Values": [source]}]
+        filter_name = "attachment.instance-id" if source.startswith("i-") else "network-interface-id"
+        filters = [{"Name": filter_name, "Values": [source]}]
         with translated("ec2:DescribeNetworkInterfaces"):
-            found = rows(
-                self.aws.client("ec2", region).describe_network_interfaces, "NetworkInterfaces", Filters=chosen
+            interfaces = rows(
+                self.aws.client("ec2", region).describe_network_interfaces, "NetworkInterfaces", Filters=filters
             )
-        return tuple(row["PrivateIpAddress"] for row in found if "PrivateIpAddress" in row)
+        return tuple(row["PrivateIpAddress"] for row in interfaces if "PrivateIpAddress" in row)
 
     def prefixes(self, source: str, region: str) -> tuple[str, ...]:
         """The prefixes of a client's source: an instance, an interface, an address or a prefix."""
-        found = self.addresses(region, source) if source.startswith(("i-", "eni-")) else (source,)
-        return tuple(map(_peer, found))
+        if source.startswith(("i-", "eni-")):
+            return tuple(map(_peer, self.addresses(region, source)))
+        return (_peer(source),)
 
     def not_admitted(self, cluster: Cluster, peers: Sequence[str]) -> tuple[str, ...]:
         """Those of the peers for which the cluster's group has no rule yet.
@@ -40,32 +41,40 @@ class AwsClusterGroups(Service):
             UsageError: one is no peer, or is the whole internet.
         """
         wanted = dict.fromkeys(map(_peer, peers))
-        own = (each for each in self._rules(cluster) if (each.get("FromPort"), each.get("ToPort")) == _RANGE)
-        known = {each[key] for rule in own for kind, key in _KINDS for each in rule.get(kind, ())}
-        return tuple(peer for peer in wanted if peer not in known)
+        hsm_rules = (rule for rule in self._rules(cluster) if (rule.get("FromPort"), rule.get("ToPort")) == _PORT_RANGE)
+        admitted = {entry[key] for rule in hsm_rules for kind, key in _KINDS for entry in rule.get(kind, ())}
+        return tuple(peer for peer in wanted if peer not in admitted)
 
     def sources(self, cluster: Cluster) -> tuple[str, ...]:
         """Whom the cluster's group allows on a port of its HSMs: prefixes, other groups, and its own members."""
         rules = filter(_opens_hsm, self._rules(cluster))
         kinds = (*_KINDS, ("PrefixListIds", "PrefixListId"))
-        peers = dict.fromkeys(each[key] for rule in rules for kind, key in kinds for each in rule.get(kind, ()))
-        members = self._members(cluster) if cluster.security_group in peers else ()
+        peers = dict.fromkeys(entry[key] for rule in rules for kind, key in kinds for entry in rule.get(kind, ()))
+        members: tuple[str, ...] = ()
+        if cluster.security_group in peers:
+            members = self._members(cluster)
         return (*members, *(peer for peer in peers if peer != cluster.security_group))
 
     def _rules(self, cluster: Cluster) -> list[Mapping[str, Any]]:
         if not cluster.security_group:
             return []
         with translated("ec2:DescribeSecurityGroups"):
-            found = self.aws.client("ec2", cluster.region).describe_security_groups(GroupIds=[cluster.security_group])
-        return [rule for group in found["SecurityGroups"] for rule in group.get("IpPermissions", ())]
+            answer = self.aws.client("ec2", cluster.region).describe_security_groups(GroupIds=[cluster.security_group])
+        return [rule for group in answer["SecurityGroups"] for rule in group.get("IpPermissions", ())]
 
     def _members(self, cluster: Cluster) -> tuple[str, ...]:
         """The instances, or else the interfaces, in the cluster's group; without its HSMs."""
-        ec2, chosen = self.aws.client("ec2", cluster.region), [{"Name": "group-id", "Values": [cluster.security_group]}]
+        ec2 = self.aws.client("ec2", cluster.region)
+        filters = [{"Name": "group-id", "Values": [cluster.security_group]}]
         with translated("ec2:DescribeNetworkInterfaces"):
-            found = rows(ec2.describe_network_interfaces, "NetworkInterfaces", Filters=chosen)
-        others = (row for row in found if row["NetworkInterfaceId"] not in {hsm.eni_id for hsm in cluster.hsms})
-        return tuple({row.get("Attachment", {}).get("InstanceId") or row["NetworkInterfaceId"]: 0 for row in others})
+            interfaces = rows(ec2.describe_network_interfaces, "NetworkInterfaces", Filters=filters)
+        hsm_interfaces = {hsm.eni_id for hsm in cluster.hsms}
+        members = (
+            interface.get("Attachment", {}).get("InstanceId") or interface["NetworkInterfaceId"]
+            for interface in interfaces
+            if interface["NetworkInterfaceId"] not in hsm_interfaces
+        )
+        return tuple(dict.fromkeys(members))
 
     def admit(self, cluster: Cluster, peers: Sequence[str]) -> None:
         """Allow peers to reach the cluster's HSMs. It can be repeated."""
@@ -78,9 +87,12 @@ class AwsClusterGroups(Service):
                     raise
 
 
-_KINDS = (("UserIdGroupPairs", "GroupId"), ("IpRanges", "CidrIp"), ("Ipv6Ranges", "CidrIpv6"))
-"""How a rule lists security groups, IPv4 prefixes and IPv6 prefixes."""
-_RANGE = min(PORTS), max(PORTS)
+_GROUPS = ("UserIdGroupPairs", "GroupId")
+_IPV4_PREFIXES = ("IpRanges", "CidrIp")
+_IPV6_PREFIXES = ("Ipv6Ranges", "CidrIpv6")
+_KINDS = (_GROUPS, _IPV4_PREFIXES, _IPV6_PREFIXES)
+"""For each kind of peer, the name of its list in a rule and the key of an entry."""
+_PORT_RANGE = min(PORTS), max(PORTS)
 
 
 def _opens_hsm(rule: Mapping[str, Any]) -> bool:
@@ -101,7 +113,17 @@ def _peer(text: str) -> str:
     return str(network)
 
 
+def _peer_kind(peer: str) -> tuple[str, str]:
+    if ":" in peer:
+        return _IPV6_PREFIXES
+    if "/" in peer:
+        return _IPV4_PREFIXES
+    return _GROUPS
+
+
 def _rule(peers: Sequence[str]) -> dict[str, object]:
-    kinds = {peer: _KINDS[("/" in peer) + (":" in peer)] for peer in peers}
-    listed = {kind: [{key: peer} for peer in peers if kinds[peer] == (kind, key)] for kind, key in kinds.values()}
-    return {"IpProtocol": "tcp", "FromPort": min(PORTS), "ToPort": max(PORTS), **listed}
+    entries_by_kind: dict[str, list[dict[str, str]]] = {}
+    for peer in peers:
+        kind, key = _peer_kind(peer)
+        entries_by_kind.setdefault(kind, []).append({key: peer})
+    return {"IpProtocol": "tcp", "FromPort": min(PORTS), "ToPort": max(PORTS), **entries_by_kind}

@@ -11,7 +11,8 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS, DOCUMENTED_HSMS, ClusterSubnet, Quota
 from hsmctl.connection import Service
 
-_CLUSTERS, _HSMS = "L-4B16B391", "L-95BA35D1"
+_CLUSTERS = "L-4B16B391"
+_HSMS = "L-95BA35D1"
 """Service Quotas' codes for clusters and HSMs per region and account."""
 
 
@@ -26,10 +27,10 @@ class AwsClusterPlacement(Service):
             Unreachable: EC2 did not answer.
         """
         # A filter leaves out unknown ids; with SubnetIds the whole request would fail.
-        chosen = [{"Name": "subnet-id", "Values": list(ids)}]
+        filters = [{"Name": "subnet-id", "Values": list(ids)}]
         with translated("ec2:DescribeSubnets"):
-            found = rows(self.aws.client("ec2").describe_subnets, "Subnets", Filters=chosen)
-        return tuple(_subnet(raw) for raw in found)
+            subnets = rows(self.aws.client("ec2").describe_subnets, "Subnets", Filters=filters)
+        return tuple(_subnet(subnet) for subnet in subnets)
 
     def quota(self, region: str | None = None) -> Quota:
         """The account's quota of clusters in this region; the documented default if Service Quotas gives none."""
@@ -47,12 +48,13 @@ class AwsClusterPlacement(Service):
         try:
             with translated("servicequotas:ListServiceQuotas"):
                 client = self.aws.client("service-quotas", region)
-                found = rows(client.list_service_quotas, "Quotas", ServiceCode="cloudhsm")
+                quotas = rows(client.list_service_quotas, "Quotas", ServiceCode="cloudhsm")
         except HsmctlError:
             return Quota(default, documented=True)
-        for raw in found:
-            if "Value" in raw and (raw.get("QuotaCode") == code or raw.get("QuotaName", "").lower() == name):
-                return Quota(int(raw["Value"]), documented=False)
+        for quota in quotas:
+            is_wanted = quota.get("QuotaCode") == code or quota.get("QuotaName", "").lower() == name
+            if is_wanted and "Value" in quota:
+                return Quota(int(quota["Value"]), documented=False)
         return Quota(default, documented=True)
 
 

@@ -116,27 +116,30 @@ def entry(text: str) -> AuditEntry:
     Raises:
         ValueError: the text is not an audit log entry.
     """
-    said = {name.strip(): value.strip() for name, _, value in (line.partition(":") for line in text.splitlines())}
-    usecs = _USECS.search(said.get("Time", ""))
-    if usecs is None or "Sequence No" not in said or "Opcode" not in said:
+    fields = {name.strip(): value.strip() for name, _, value in (line.partition(":") for line in text.splitlines())}
+    usecs = _USECS.search(fields.get("Time", ""))
+    if usecs is None or "Sequence No" not in fields or "Opcode" not in fields:
         raise ValueError("no audit log entry")
-    code, _, response = said.get("Response", "").partition(":")
-    handles = (said.get(f"{half} Key Handle", "0") for half in ("Priv/Secret", "Public"))
+    code, _, response = fields.get("Response", "").partition(":")
+    return_code = -1
+    if code.isdecimal():
+        return_code = int(code)
+    handles = (fields.get(f"{half} Key Handle", "0") for half in ("Priv/Secret", "Public"))
     return AuditEntry(
         at=datetime.fromtimestamp(int(usecs[1]) / 1_000_000, UTC),
-        sequence=int(said["Sequence No"], 16),
-        opcode=said["Opcode"].partition(" ")[0],
-        code=int(code) if code.isdecimal() else -1,
+        sequence=int(fields["Sequence No"], 16),
+        opcode=fields["Opcode"].partition(" ")[0],
+        code=return_code,
         response=response.removeprefix("HSM Error:").removeprefix("HSM Return:").strip(),
-        user=said.get("User Name", ""),
-        user_type=said.get("User Type", "").partition(" ")[0],
-        handles=tuple(int(each) for each in handles if each.isdecimal() and int(each)),
+        user=fields.get("User Name", ""),
+        user_type=fields.get("User Type", "").partition(" ")[0],
+        handles=tuple(int(handle) for handle in handles if handle.isdecimal() and int(handle)),
     )
 
 
 def gaps(entries: Sequence[AuditEntry]) -> Iterator[MissingEntries]:
     """The numbers missing between the entries of one HSM; numbers before the first entry do not count."""
-    ordered = sorted(entries, key=lambda each: each.sequence)
+    ordered = sorted(entries, key=lambda entry: entry.sequence)
     for earlier, later in pairwise(ordered):
         if later.sequence > earlier.sequence + 1:
             yield MissingEntries(earlier.sequence + 1, later.sequence - 1, earlier.at, later.at)
@@ -166,23 +169,28 @@ class MissedChange:
 
 def missed(logs: Mapping[str, Sequence[AuditEntry]]) -> tuple[MissedChange, ...]:
     """The changes that each HSM missed, oldest first. `logs` holds the entries of all HSMs for the same time."""
-    whole = {hsm_id: entries for hsm_id, entries in logs.items() if entries and not any(gaps(entries))}
-    return tuple(sorted(_missed(whole), key=lambda each: (each.at, each.hsm_id)))
+    complete_logs = {hsm_id: entries for hsm_id, entries in logs.items() if entries and not any(gaps(entries))}
+    return tuple(sorted(_missed(complete_logs), key=lambda change: (change.at, change.hsm_id)))
 
 
 def _missed(logs: Mapping[str, Sequence[AuditEntry]]) -> Iterator[MissedChange]:
-    begun = {hsm_id: min(each.at for each in entries) for hsm_id, entries in logs.items()}
-    times = {hsm_id: _times_of_writes(entries) for hsm_id, entries in logs.items()}
-    told: set[tuple[str, str, str]] = set()
+    first_entry_times = {hsm_id: min(entry.at for entry in entries) for hsm_id, entries in logs.items()}
+    write_times = {hsm_id: _times_of_writes(entries) for hsm_id, entries in logs.items()}
+    reported: set[tuple[str, str, str]] = set()
     for hsm_id, entries in logs.items():
         for entry in filter(_is_write, entries):
-            have = {other for other, theirs in times.items() if _near(entry.at, theirs[entry.opcode, entry.user])}
-            for other in logs.keys() - have:
+            logged_by = {
+                other for other, times in write_times.items() if _near(entry.at, times[entry.opcode, entry.user])
+            }
+            if hsm_id != min(logged_by):
+                continue  # each change is taken from one HSM's log only
+            for other in logs.keys() - logged_by:
                 # An HSM without an earlier entry may be newer than the change: it started with a copy of the users.
-                if begun[other] < entry.at and (other, entry.opcode, entry.user) not in told and hsm_id == min(have):
-                    told.add((other, entry.opcode, entry.user))
+                existed = first_entry_times[other] < entry.at
+                if existed and (other, entry.opcode, entry.user) not in reported:
+                    reported.add((other, entry.opcode, entry.user))
                     yield MissedChange(
-                        hsm_id=other, at=entry.at, what=OPCODES[entry.opcode], user=entry.user, others=len(have)
+                        hsm_id=other, at=entry.at, what=OPCODES[entry.opcode], user=entry.user, others=len(logged_by)
                     )
 
 
@@ -193,7 +201,7 @@ def _is_write(entry: AuditEntry) -> bool:
 def _times_of_writes(entries: Sequence[AuditEntry]) -> Mapping[tuple[str, str], list[datetime]]:
     """The sorted times of the changes, by opcode and user."""
     times = defaultdict(list)
-    for entry in sorted(filter(_is_write, entries), key=lambda each: each.at):
+    for entry in sorted(filter(_is_write, entries), key=lambda write: write.at):
         times[entry.opcode, entry.user].append(entry.at)
     return times
 

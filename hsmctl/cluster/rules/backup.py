@@ -69,59 +69,69 @@ def can_be_deleted(
     backup: Backup, backups: Sequence[Backup], cluster: Cluster | None, drills: Sequence[PastDrill] = ()
 ) -> Precondition:
     """The backup can be deleted: it is not the newest READY one, and the cluster's keys are also in HSMs."""
-    against = ""
-    newest = newest_ready(backups, backup.cluster_id) if backup.cluster_id else None
+    objection = ""
+    newest = None
+    if backup.cluster_id:
+        newest = newest_ready(backups, backup.cluster_id)
     if backup.cluster_id and (cluster is None or cluster.state is ClusterState.DELETED):
-        against = f"{backup.cluster_id} is deleted: its keys exist only in backups"
+        objection = f"{backup.cluster_id} is deleted: its keys exist only in backups"
     elif cluster is not None and not existing_hsms(cluster):
-        against = f"{cluster.cluster_id} has no HSMs: its keys exist only in backups"
+        objection = f"{cluster.cluster_id} has no HSMs: its keys exist only in backups"
     elif newest is not None and newest.backup_id == backup.backup_id:
-        against = f"it is the newest READY backup of {backup.cluster_id}"
+        objection = f"it is the newest READY backup of {backup.cluster_id}"
     elif backup.cluster_id and newest_ready(without_failed(backups, drills), backup.cluster_id) == backup:
-        against = f"every newer backup of {backup.cluster_id} failed a restore drill"
+        objection = f"every newer backup of {backup.cluster_id} failed a restore drill"
     return Precondition(
         key=CAN_BE_DELETED,
         what=f"{backup.backup_id} can be deleted",
         problem=f"{backup.backup_id} cannot be deleted",
-        holds=not against,
+        holds=not objection,
         inputs=BackupInputs(backup=backup.backup_id).stored(),
-        why=against or "a newer backup is READY",
+        why=objection or "a newer backup is READY",
         fix="delete an older backup instead: hsmctl backup list",
     )
 
 
-def checked(cluster: Cluster, backups: Sequence[Backup], now: datetime, most: timedelta) -> BackupAge:
-    """Compare the age of a cluster's newest READY backup with the maximum `most`."""
+def checked(cluster: Cluster, backups: Sequence[Backup], now: datetime, max_age: timedelta) -> BackupAge:
+    """Compare the age of a cluster's newest READY backup with `max_age`."""
     newest = newest_ready(backups, cluster.cluster_id)
-    age = now - newest.created if newest and newest.created else None
+    age = None
+    if newest and newest.created:
+        age = now - newest.created
     if not existing_hsms(cluster) or cluster.state in (ClusterState.UNINITIALIZED, ClusterState.INITIALIZED):
         freshness = Freshness.NOT_APPLICABLE
     elif age is None:
         freshness = Freshness.NONE
+    elif age <= max_age:
+        freshness = Freshness.FRESH
     else:
-        freshness = Freshness.FRESH if age <= most else Freshness.OLD
+        freshness = Freshness.OLD
     return BackupAge(cluster_id=cluster.cluster_id, freshness=freshness, newest=newest, age=age)
 
 
-def with_drills(found: BackupAge, drills: Sequence[PastDrill]) -> BackupAge:
+def with_drills(backup_age: BackupAge, drills: Sequence[PastDrill]) -> BackupAge:
     """A recent backup is not enough while a drill of the cluster has failed."""
-    failed = unresolved_failure(found.cluster_id, drills)
-    hides = failed and found.freshness in (Freshness.FRESH, Freshness.NOT_APPLICABLE)
-    return replace(found, failed_drill=failed, freshness=Freshness.DRILL_FAILED if hides else found.freshness)
+    failed_drill = unresolved_failure(backup_age.cluster_id, drills)
+    freshness = backup_age.freshness
+    if failed_drill and freshness in (Freshness.FRESH, Freshness.NOT_APPLICABLE):
+        freshness = Freshness.DRILL_FAILED
+    return replace(backup_age, failed_drill=failed_drill, freshness=freshness)
 
 
 def is_ready(backup: Backup) -> Precondition:
     """The backup is READY, which copying and sharing need."""
+    why = f"it is {backup.state.upper()}"
+    if backup.state is BackupState.READY:
+        why = f"a backup of {backup.cluster_id}"
+    fix = "hsmctl backup list"
+    if backup.state is BackupState.PENDING_DELETION:
+        fix = f"hsmctl backup restore {backup.backup_id}"
     return Precondition(
         what=f"{backup.backup_id} is READY",
         problem=f"{backup.backup_id} is not READY",
         holds=backup.state is BackupState.READY,
-        why=f"a backup of {backup.cluster_id}"
-        if backup.state is BackupState.READY
-        else f"it is {backup.state.upper()}",
-        fix=f"hsmctl backup restore {backup.backup_id}"
-        if backup.state is BackupState.PENDING_DELETION
-        else "hsmctl backup list",
+        why=why,
+        fix=fix,
     )
 
 
@@ -157,11 +167,23 @@ def shared_with(policy: str | None) -> tuple[str, ...]:
     except ValueError:
         return ("a policy that is not JSON",)
     statements = document.get("Statement", [])
-    found: set[str] = set()
-    for statement in statements if isinstance(statements, list) else [statements]:
-        principal = statement.get("Principal", {})
-        named = principal.get("AWS", []) if isinstance(principal, dict) else principal
-        for each in [named] if isinstance(named, str) else named:
-            match = re.fullmatch(r"arn:[^:]+:iam::(\d{12}):root", each)
-            found.add(match[1] if match else each)
-    return tuple(sorted(found))
+    if not isinstance(statements, list):
+        statements = [statements]
+    accounts = {_account_of(principal) for statement in statements for principal in _principals(statement)}
+    return tuple(sorted(accounts))
+
+
+def _principals(statement: Mapping[str, Any]) -> list[str]:
+    """IAM writes a principal as `*`, as one name under `AWS`, or as a list of names under `AWS`."""
+    principals = statement.get("Principal", {})
+    if isinstance(principals, dict):
+        principals = principals.get("AWS", [])
+    if isinstance(principals, str):
+        return [principals]
+    return list(principals)
+
+
+def _account_of(principal: str) -> str:
+    if match := re.fullmatch(r"arn:[^:]+:iam::(\d{12}):root", principal):
+        return match[1]
+    return principal

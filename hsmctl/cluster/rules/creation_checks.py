@@ -14,7 +14,8 @@ MODES = ("FIPS", "NON_FIPS")
 NETWORK_TYPES = ("IPV4", "DUALSTACK")
 RETENTION_DAYS = range(7, 380)
 MOST_SUBNETS = 10
-DOCUMENTED_CLUSTERS, DOCUMENTED_HSMS = 4, 6
+DOCUMENTED_CLUSTERS = 4
+DOCUMENTED_HSMS = 6
 """Default quotas of clusters and HSMs per account and region; they can be raised (user guide, limits)."""
 
 
@@ -60,53 +61,62 @@ def subnet_checks(
     wanted: Sequence[str], subnets: Sequence[ClusterSubnet], network_type: str
 ) -> tuple[Precondition, ...]:
     """Check the subnets: they exist, are in one VPC and different zones, and have free addresses and IPv6 if needed."""
-    known = {subnet.subnet_id for subnet in subnets}
-    zones = Counter(subnet.zone for subnet in subnets)
+    existing_ids = {subnet.subnet_id for subnet in subnets}
+    subnets_per_zone = Counter(subnet.zone for subnet in subnets)
     vpcs = sorted({subnet.vpc_id for subnet in subnets})
+    different_vpcs = []
+    if len(vpcs) > 1:
+        different_vpcs = vpcs
     checks = [
-        (
-            "the subnets exist",
-            "unknown subnets",
-            [name for name in wanted if name not in known],
-            "aws ec2 describe-subnets",
+        _holds_without(
+            [subnet_id for subnet_id in wanted if subnet_id not in existing_ids],
+            what="the subnets exist",
+            problem="unknown subnets",
+            fix="aws ec2 describe-subnets",
         ),
-        (
-            "the subnets are in one VPC",
-            "the subnets are in different VPCs",
-            vpcs if len(vpcs) > 1 else [],
-            "use subnets of one VPC",
+        _holds_without(
+            different_vpcs,
+            what="the subnets are in one VPC",
+            problem="the subnets are in different VPCs",
+            fix="use subnets of one VPC",
         ),
-        (
-            "each subnet is in a different AZ",
-            "several subnets are in the same AZ",
-            [zone for zone, count in zones.items() if count > 1],
-            "use one subnet per AZ",
+        _holds_without(
+            [zone for zone, count in subnets_per_zone.items() if count > 1],
+            what="each subnet is in a different AZ",
+            problem="several subnets are in the same AZ",
+            fix="use one subnet per AZ",
         ),
-        (
-            "each subnet has a free address",
-            "a subnet has no free address",
+        _holds_without(
             [subnet.subnet_id for subnet in subnets if subnet.free == 0],
-            "free some addresses, or use another subnet",
+            what="each subnet has a free address",
+            problem="a subnet has no free address",
+            fix="free some addresses, or use another subnet",
         ),
     ]
     if network_type == "DUALSTACK":
-        without = [subnet.subnet_id for subnet in subnets if not subnet.ipv6]
-        fix = "--network-type IPV4, or add an IPv6 prefix to the subnet"
-        checks.append(("each subnet has an IPv6 prefix", "a subnet has no IPv6 prefix", without, fix))
-    return tuple(
-        Precondition(what=what, problem=problem, holds=not against, why=", ".join(against), fix=fix)
-        for what, problem, against, fix in checks
-    )
+        ipv6_check = _holds_without(
+            [subnet.subnet_id for subnet in subnets if not subnet.ipv6],
+            what="each subnet has an IPv6 prefix",
+            problem="a subnet has no IPv6 prefix",
+            fix="--network-type IPV4, or add an IPv6 prefix to the subnet",
+        )
+        checks.append(ipv6_check)
+    return tuple(checks)
 
 
-def quota_check(clusters: int, quota: Quota) -> Precondition:
+def _holds_without(offenders: Sequence[str], *, what: str, problem: str, fix: str) -> Precondition:
+    """A precondition that holds if there are no offenders, and otherwise names them."""
+    return Precondition(what=what, problem=problem, holds=not offenders, why=", ".join(offenders), fix=fix)
+
+
+def quota_check(cluster_count: int, quota: Quota) -> Precondition:
     """The quota allows one more cluster; the documented default never refuses: the account can have a higher one."""
-    whose = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
+    origin = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
     return Precondition(
         what="the account's quota allows one more cluster",
         problem="the account's cluster quota is reached",
-        holds=quota.documented or clusters < quota.value,
-        why=f"{clusters} of {quota.value} clusters ({whose})",
+        holds=quota.documented or cluster_count < quota.value,
+        why=f"{cluster_count} of {quota.value} clusters ({origin})",
         fix="request a higher quota: AWS console, Service Quotas, AWS CloudHSM",
     )
 

@@ -45,33 +45,47 @@ class ManagingTool:
 def tool_in(text: str) -> str:
     """The tool that a tag or a user agent names; empty if none."""
     words = set(re.findall(r"[a-z]+", text.lower()))
-    found = (tool for word, tool in _TOOLS.items() if word in words or (len(word) > 5 and word in text.lower()))
-    return next(found, "")
+    for word, tool in _TOOLS.items():
+        # A short word, such as cdk, can be part of another by chance.
+        is_inside_another = len(word) > 5 and word in text.lower()
+        if word in words or is_inside_another:
+            return tool
+    return ""
 
 
 def tagged_tool(tags: Mapping[str, str]) -> ManagingTool | None:
     """The tool that tags name, such as ManagedBy=terraform or aws:cloudformation:stack-name."""
-    found = []
+    tools = []
     for key, value in sorted(tags.items()):
         if value.lower() == HSMCTL and "manage" in key.lower():
             return ManagingTool(HSMCTL, f"tag {key}={value}")
-        by_key = "" if value.lower() in ("false", "no", "0") else tool_in(key)
-        if name := by_key or (tool_in(value) if _NAMES_A_TOOL.search(key.lower()) else ""):
-            found.append(ManagingTool(name, f"tag {key}={value}"))
-    return next(iter(found), None)
+        if name := _tool_in_tag(key, value):
+            tools.append(ManagingTool(name, f"tag {key}={value}"))
+    return next(iter(tools), None)
+
+
+def _tool_in_tag(key: str, value: str) -> str:
+    """The tool of a tag such as Terraform=true or ManagedBy=terraform; empty if none."""
+    is_switched_off = value.lower() in ("false", "no", "0")
+    tool_in_key = tool_in(key)
+    if tool_in_key and not is_switched_off:
+        return tool_in_key
+    if _NAMES_A_TOOL.search(key.lower()):
+        return tool_in(value)
+    return ""
 
 
 def changes_cluster(plan: Plan) -> bool:
     """Whether a plan changes what such a tool keeps of a cluster; users, keys, backups and initialization are not."""
-    return plan.cluster_id is not None and any(map(_drifts, plan.steps))
+    return plan.cluster_id is not None and any(map(_causes_drift, plan.steps))
 
 
 def cluster_drift(plan: Plan, tool: ManagingTool) -> Iterator[str]:
     """What the tool will do about the plan's changes of a cluster, and how to reconcile them."""
-    actions = {step.action for step in plan.steps if _drifts(step)}
+    actions = {step.action for step in plan.steps if _causes_drift(step)}
     yield managed_warning(plan.target, tool)
     if program := _PROGRAMS.get(tool.name):
-        yield from _of_terraform(plan, actions, program)
+        yield from _terraform_advice(plan, actions, program)
     elif tool.name in _STACKS and actions & {ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM}:
         yield (
             "drift detection does not see HSMs; if a custom resource of the stack creates them, set its number of "
@@ -95,14 +109,14 @@ def reconciliation(tool: ManagingTool) -> str:
     return f"{tool.name} can undo it; make the same change there"
 
 
-def _drifts(step: Step) -> bool:
+def _causes_drift(step: Step) -> bool:
     if step.action in (ClusterAction.TAG, ClusterAction.UNTAG):
         return "resource" not in step.inputs
-    hsms = (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM)
-    return step.action in (*hsms, ClusterAction.MODIFY_CLUSTER, ClusterAction.DELETE_CLUSTER)
+    hsm_actions = (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM)
+    return step.action in (*hsm_actions, ClusterAction.MODIFY_CLUSTER, ClusterAction.DELETE_CLUSTER)
 
 
-def _of_terraform(plan: Plan, actions: set[str], program: str) -> Iterator[str]:
+def _terraform_advice(plan: Plan, actions: set[str], program: str) -> Iterator[str]:
     if ClusterAction.DELETE_HSM in actions:
         yield (
             f"if its state has a deleted HSM, the next apply creates one more; afterwards run {program} state rm "

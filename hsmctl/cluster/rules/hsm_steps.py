@@ -79,10 +79,12 @@ def create_step(
     cluster: Cluster, zone: str, wanted: int, name: str, preconditions: tuple[Precondition, ...] = (), address: str = ""
 ) -> Step:
     """CreateHsm in a zone that has `wanted` HSMs afterwards; the result `name` holds the new id."""
-    at = f" at {address}" if address else ""
+    says = f"create an HSM in {zone}"
+    if address:
+        says += f" at {address}"
     return Step(
         action=ClusterAction.CREATE_HSM,
-        says=f"create an HSM in {zone}{at}",
+        says=says,
         inputs=HsmCreation(zone=zone, wanted=wanted, name=name, address=address or None).stored(),
         states=frozenset({cluster.state}),
         permissions=_CREATES,
@@ -102,19 +104,21 @@ def wait_step(zone: str, wanted: int, name: str) -> Step:
     )
 
 
-def asking_for(steps: Sequence[Step], old: Mapping[str, Sequence[str]]) -> tuple[Step, ...]:
+def asking_for(steps: Sequence[Step], old_addresses: Mapping[str, Sequence[str]]) -> tuple[Step, ...]:
     """The steps, with each CreateHsm asking for one of the old addresses of its zone while there are any."""
-    left = {zone: list(addresses) for zone, addresses in old.items()}
+    unused_addresses = {zone: list(addresses) for zone, addresses in old_addresses.items()}
 
-    def asking(step: Step) -> Step:
-        creation = HsmCreation.of(step.inputs)
-        if not left.get(creation.zone):
+    def with_old_address(step: Step) -> Step:
+        if step.action != ClusterAction.CREATE_HSM:
             return step
-        address = left[creation.zone].pop(0)
+        creation = HsmCreation.of(step.inputs)
+        if not unused_addresses.get(creation.zone):
+            return step
+        address = unused_addresses[creation.zone].pop(0)
         says = f"{step.says}, at its old address {address} if that is free"
         return replace(step, says=says, inputs=replace(creation, old_address=address).stored())
 
-    return tuple(asking(step) if step.action == ClusterAction.CREATE_HSM else step for step in steps)
+    return tuple(map(with_old_address, steps))
 
 
 def check_clients_step() -> Step:
@@ -149,12 +153,14 @@ def remove_steps(
     """
     counts = Counter(hsm.zone for hsm in existing_hsms(cluster))
     counts.update(joining)
-    known = tuple(sorted(hsm.hsm_id for hsm in existing_hsms(cluster)))
+    known_ids = tuple(sorted(hsm.hsm_id for hsm in existing_hsms(cluster)))
     steps: list[Step] = []
     for hsm in hsms:
         counts[hsm.zone] -= 1
-        deletion = HsmDeletion(hsm=hsm.hsm_id, zone=hsm.zone, keep=counts[hsm.zone], known=known)
-        last = "yes" if to_nothing and hsm is hsms[-1] else None
+        deletion = HsmDeletion(hsm=hsm.hsm_id, zone=hsm.zone, keep=counts[hsm.zone], known=known_ids)
+        last = None
+        if to_nothing and hsm is hsms[-1]:
+            last = "yes"
         steps.append(_delete_step(replace(deletion, last=last, address=hsm.address or ""), preconditions))
         steps.append(_wait_gone_step(deletion))
     return tuple(steps)
@@ -194,14 +200,20 @@ def check_created(cluster: Cluster, awaited: Collection[str] = ()) -> None:
         OperationFailed: the creation failed; the error gives AWS's message and the commands to try another zone.
     """
     for hsm in cluster.hsms:
-        if hsm.state is HsmState.DEGRADED if hsm.hsm_id in awaited else hsm.creation_failed and not awaited:
-            others = [zone for zone in sorted(cluster.subnets) if zone != hsm.zone]
-            again = f"hsmctl hsm add {cluster.cluster_id} --zone {others[0] if others else hsm.zone}"
+        if _has_failed(hsm, awaited):
+            other_zone = next((zone for zone in sorted(cluster.subnets) if zone != hsm.zone), hsm.zone)
+            add_command = f"hsmctl hsm add {cluster.cluster_id} --zone {other_zone}"
             raise OperationFailed(
                 f"{hsm.hsm_id} in {hsm.zone} is {hsm.state}",
                 hsm.message or "AWS gave no reason",
-                f"hsmctl hsm remove {hsm.hsm_id} --cluster {cluster.cluster_id}, then {again}",
+                f"hsmctl hsm remove {hsm.hsm_id} --cluster {cluster.cluster_id}, then {add_command}",
             )
+
+
+def _has_failed(hsm: Hsm, awaited: Collection[str]) -> bool:
+    if awaited:
+        return hsm.hsm_id in awaited and hsm.state is HsmState.DEGRADED
+    return hsm.creation_failed
 
 
 def find_hsm(cluster: Cluster, name: str) -> Hsm:
@@ -213,8 +225,8 @@ def find_hsm(cluster: Cluster, name: str) -> Hsm:
     for hsm in existing_hsms(cluster):
         if name in (hsm.hsm_id, hsm.address, hsm.eni_id):
             return hsm
-    known = ", ".join(hsm.hsm_id for hsm in existing_hsms(cluster)) or "none"
-    raise Conflict(f"{cluster.cluster_id} has no HSM {name}", f"its HSMs: {known}", "hsmctl hsm list")
+    hsm_ids = ", ".join(hsm.hsm_id for hsm in existing_hsms(cluster)) or "none"
+    raise Conflict(f"{cluster.cluster_id} has no HSM {name}", f"its HSMs: {hsm_ids}", "hsmctl hsm list")
 
 
 def _delete_step(deletion: HsmDeletion, preconditions: tuple[Precondition, ...]) -> Step:

@@ -12,7 +12,6 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from hsmctl.base.state_url import StateUrl
-from hsmctl.cluster.rules import iam_policy as kms_actions
 
 DRILL_TAG = "hsmctl:drill"
 """The tag of the temporary cluster of `backup drill`."""
@@ -61,9 +60,11 @@ class PolicyScope:
     tag: str = ""
     """Tag key that a backup or a new cluster must have; by default none."""
 
-    def tagged(self, what: str) -> Mapping[str, Mapping[str, str]]:
-        """The condition that the request or the resource has the tag."""
-        return {"StringLike": {f"aws:{what}Tag/{self.tag}": "*"}} if self.tag else {}
+    def tagged(self, owner: str) -> Mapping[str, Mapping[str, str]]:
+        """The condition that the `Request` or the `Resource` has the tag."""
+        if self.tag:
+            return {"StringLike": {f"aws:{owner}Tag/{self.tag}": "*"}}
+        return {}
 
     def arn(self, kind: str, name: str) -> str:
         """The ARN of a CloudHSM resource."""
@@ -134,7 +135,7 @@ def _viewer(scope: PolicyScope) -> tuple[Statement, ...]:
             sid="CloudHsmSharing", actions=("cloudhsm:GetResourcePolicy",), resources=(scope.arn("backup", "*"),)
         ),
         Statement(sid="NetworkRead", actions=_NETWORK),
-        Statement(sid="KmsRead", actions=kms_actions.READ),
+        Statement(sid="KmsRead", actions=READ),
         Statement(sid="HealthRead", actions=("cloudwatch:GetMetricData",)),
         Statement(
             sid="AuditLogRead",
@@ -231,12 +232,12 @@ def _kms(scope: PolicyScope) -> tuple[Statement, ...]:
     aliases = f"arn:{scope.partition}:kms:{scope.region}:{scope.account}:alias/*"
     return (
         *_viewer(scope),
-        Statement(sid="KeyStores", actions=kms_actions.STORES),
-        *_on_kms_keys("KmsKeys", kms_actions.KEYS),
+        Statement(sid="KeyStores", actions=STORES),
+        *_on_kms_keys("KmsKeys", KEYS),
         Statement(
             sid="KmsTagNewKeys",
             actions=("kms:TagResource",),
-            conditions={"ForAllValues:StringEquals": {"aws:TagKeys": kms_actions.REQUEST_TAG}},
+            conditions={"ForAllValues:StringEquals": {"aws:TagKeys": REQUEST_TAG}},
         ),
         Statement(sid="KmsAliases", actions=("kms:CreateAlias",), resources=(aliases,)),
         Statement(sid="KmsServiceRole", actions=("iam:CreateServiceLinkedRole",), conditions=service),
@@ -253,16 +254,19 @@ def _on_kms_keys(sid: str, actions: tuple[str, ...]) -> tuple[Statement, ...]:
 
 def _drill(scope: PolicyScope) -> tuple[Statement, ...]:
     """CreateCluster with a tag needs TagResource, and no condition key tells that from tagging an existing cluster."""
-    own, clusters = replace(scope, tag=DRILL_TAG), (scope.arn("cluster", "*"),)
-    creates, changes = (
-        ("cloudhsm:CreateCluster", "cloudhsm:TagResource"),
-        ("cloudhsm:CreateHsm", "cloudhsm:DeleteCluster"),
-    )
+    drill_scope = replace(scope, tag=DRILL_TAG)
+    clusters = (scope.arn("cluster", "*"),)
+    creates = ("cloudhsm:CreateCluster", "cloudhsm:TagResource")
+    changes = ("cloudhsm:CreateHsm", "cloudhsm:DeleteCluster")
     return (
         *_viewer(scope),
-        *(each for each in _provisioner(scope) if each.sid in ("HsmDelete", "HsmNetwork", "ServiceRole")),
-        Statement(sid="DrillCreate", actions=creates, conditions=own.tagged("Request")),
-        Statement(sid="DrillChange", actions=changes, resources=clusters, conditions=own.tagged("Resource")),
+        *(
+            statement
+            for statement in _provisioner(scope)
+            if statement.sid in ("HsmDelete", "HsmNetwork", "ServiceRole")
+        ),
+        Statement(sid="DrillCreate", actions=creates, conditions=drill_scope.tagged("Request")),
+        Statement(sid="DrillChange", actions=changes, resources=clusters, conditions=drill_scope.tagged("Resource")),
         Statement(sid="DrillRemove", actions=("cloudhsm:DeleteBackup", "cloudhsm:ListTags", "ec2:DeleteSecurityGroup")),
     )
 
@@ -304,11 +308,11 @@ def network_statements(granted: Sequence[Statement], networks: Sequence[str]) ->
 
     What CloudHSM does in EC2 for the caller comes from AWS's own addresses (IAM user guide, aws:ViaAWSService).
     """
-    actions = tuple(action for action in _DANGEROUS if any(action in each.actions for each in granted))
+    actions = tuple(action for action in _DANGEROUS if any(action in statement.actions for statement in granted))
     conditions: dict[str, Mapping[str, str | tuple[str, ...]]] = {"Bool": {"aws:ViaAWSService": "false"}}
-    if ranges := tuple(each for each in networks if not each.startswith("vpc-")):
+    if ranges := tuple(network for network in networks if not network.startswith("vpc-")):
         conditions["NotIpAddress"] = {"aws:SourceIp": ranges}
-    if vpcs := tuple(each for each in networks if each.startswith("vpc-")):
+    if vpcs := tuple(network for network in networks if network.startswith("vpc-")):
         conditions["StringNotEquals"] = {"aws:SourceVpc": vpcs}
     if actions and networks:
         yield Statement(sid="OwnNetworkOnly", effect="Deny", actions=actions, conditions=conditions)
@@ -322,7 +326,8 @@ _READERS = (PolicyRole.VIEWER, PolicyRole.AUDITOR)
 def state_statements(role: PolicyRole, scope: PolicyScope, url: StateUrl, kms_key: str) -> Iterator[Statement]:
     """What a role needs in the bucket; roles that change nothing add only their sync checks."""
     bucket = f"arn:{scope.partition}:s3:::{url.bucket}"
-    folder, put = f"{bucket}/{url.prefix}", ("s3:PutObject",)
+    folder = f"{bucket}/{url.prefix}"
+    put = ("s3:PutObject",)
     yield Statement(sid="StateBucket", actions=_BUCKET, resources=(bucket,))
     yield Statement(sid="StateRead", actions=("s3:GetObject",), resources=(f"{folder}*",))
     yield Statement(sid="StateChecks", actions=put, resources=(f"{folder}checks/*",))

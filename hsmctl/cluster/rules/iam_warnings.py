@@ -11,9 +11,10 @@ def policy_warnings(role: PolicyRole, scope: PolicyScope) -> Iterator[str]:
     """Sentences for whoever grants the role."""
     one_cluster = scope.cluster != "*"
     limited = one_cluster or scope.region != "*"
-    if role is PolicyRole.BACKUP:
-        which, hint = (f" with the tag {scope.tag}", "") if scope.tag else ("", "; --tag KEY limits it")
-        yield f"this role may delete any backup{which}, and share it with any account{hint}"
+    if role is PolicyRole.BACKUP and scope.tag:
+        yield f"this role may delete any backup with the tag {scope.tag}, and share it with any account"
+    elif role is PolicyRole.BACKUP:
+        yield "this role may delete any backup, and share it with any account; --tag KEY limits it"
     if role is PolicyRole.DRILL:
         yield (
             f"this role may give any cluster the tag {DRILL_TAG} and then delete it; "

@@ -25,7 +25,7 @@ from hsmctl.state.rules.initialization import Initialization
 SHORT_ANCHOR = timedelta(days=5 * 365)
 """A trust anchor that ends earlier gets a warning; AWS's guide makes one for 3652 days (initialize-cluster)."""
 
-_CLAIMED = (ClusterState.INITIALIZE_IN_PROGRESS, ClusterState.INITIALIZED)
+_SUBMITTED_STATES = (ClusterState.INITIALIZE_IN_PROGRESS, ClusterState.INITIALIZED)
 
 
 class InitializationStep(StrEnum):
@@ -72,9 +72,9 @@ def initialization_status(cluster: Cluster, initialization: Initialization, csr_
         return InitializationStatus(InitializationStep.OTHER, f"hsmctl cluster show {name}")
     if not cluster.hsms:
         return InitializationStatus(InitializationStep.NO_HSM, f"hsmctl hsm add {name}")
-    if failed := [hsm.hsm_id for hsm in cluster.hsms if hsm.creation_failed]:
-        next_one = f"hsmctl hsm remove {failed[0]} --cluster {name}, then hsmctl hsm add {name}"
-        return InitializationStatus(InitializationStep.NO_CSR, next_one)
+    if failed_ids := [hsm.hsm_id for hsm in cluster.hsms if hsm.creation_failed]:
+        commands = f"hsmctl hsm remove {failed_ids[0]} --cluster {name}, then hsmctl hsm add {name}"
+        return InitializationStatus(InitializationStep.NO_CSR, commands)
     if not csr_sha256:
         return InitializationStatus(InitializationStep.NO_CSR, f"hsmctl hsm wait {name}")
     return _with_csr(name, initialization, csr_sha256)
@@ -99,18 +99,19 @@ def _with_csr(name: str, initialization: Initialization, csr_sha256: str) -> Ini
     return InitializationStatus(InitializationStep.CSR, f"hsmctl cluster init verify {name}")
 
 
-def check_unchanged(cluster_id: str, remembered: str, now: str, what: str) -> None:
+def check_unchanged(cluster_id: str, stored_sha256: str, current_sha256: str, event: str) -> None:
     """Refuse a CSR that differs from the stored one.
 
     Raises:
         Conflict: the CSR has changed, or there is none yet.
     """
-    if not now:
+    if not current_sha256:
         raise Conflict(f"{cluster_id} has no CSR", "its first HSM is not ACTIVE", f"hsmctl hsm wait {cluster_id}")
-    if remembered and remembered != now:
+    if stored_sha256 and stored_sha256 != current_sha256:
         raise Conflict(
-            f"the CSR of {cluster_id} has changed since it was {what}",
-            f"it was {remembered[:16]}… and is {now[:16]}…: the first HSM was replaced, or the CSR was tampered with",
+            f"the CSR of {cluster_id} has changed since it was {event}",
+            f"it was {stored_sha256[:16]}… and is {current_sha256[:16]}…: "
+            "the first HSM was replaced, or the CSR was tampered with",
             f"find out which (CloudTrail), then hsmctl cluster init csr {cluster_id} --restart",
         )
 
@@ -122,7 +123,7 @@ def check_may_submit(cluster: Cluster, initialization: Initialization, csr_sha25
         Conflict: a step is missing or the CSR has changed; nothing was sent.
     """
     name = cluster.cluster_id
-    if cluster.state in _CLAIMED or cluster.state is ClusterState.ACTIVE:
+    if cluster.state in _SUBMITTED_STATES or cluster.state is ClusterState.ACTIVE:
         raise Conflict(f"{name} is {cluster.state}", "it is already initialized", f"hsmctl cluster init status {name}")
     if not initialization.signed_sha256:
         raise Conflict(f"{name} has no signed certificate", "its CSR is not signed", f"hsmctl cluster init sign {name}")
@@ -138,10 +139,8 @@ def check_same_ca(initialization: Initialization, planned_sha256: str | None) ->
         OperationFailed: another CA has signed the CSR since.
     """
     if planned_sha256 not in (None, initialization.anchor_sha256):
-        name, why = (
-            initialization.cluster_id,
-            f"since this operation was planned, {initialization.signed_by} has signed its CSR",
-        )
+        name = initialization.cluster_id
+        why = f"since this operation was planned, {initialization.signed_by} has signed its CSR"
         raise OperationFailed(
             f"{name} would be initialized with a different CA", why, f"to accept it: hsmctl cluster init submit {name}"
         )
@@ -167,7 +166,9 @@ def fetch_step() -> Step:
 
 def verify_step(identity: Mapping[str, str]) -> Step:
     """Check the hardware, unless `identity` says to skip that."""
-    says = "skip the hardware check (UNVERIFIED)" if "skip" in identity else "verify both hardware certificate chains"
+    says = "verify both hardware certificate chains"
+    if "skip" in identity:
+        says = "skip the hardware check (UNVERIFIED)"
     return Step(action=ClusterAction.VERIFY_IDENTITY, says=says, effect=Effect.WAIT, inputs=identity)
 
 
@@ -175,22 +176,31 @@ def verify_uses(step: Step) -> Uses:
     """The root certificates of a hardware check."""
     if "skip" in step.inputs:
         return Uses()
-    return Uses(files=tuple(step.inputs.values())) if step.inputs else Uses(settings=("hardware_roots",))
+    if step.inputs:
+        return Uses(files=tuple(step.inputs.values()))
+    return Uses(settings=("hardware_roots",))
 
 
-def sign_step(named: Mapping[str, str], words: str) -> Step:
-    """Sign with the CA that `named` selects and `words` describe."""
-    return Step(action=ClusterAction.SIGN_CSR, says=f"sign the HSM's CSR: {words}", effect=Effect.WAIT, inputs=named)
+def sign_step(authority: Mapping[str, str], description: str) -> Step:
+    """Sign with the chosen CA."""
+    return Step(
+        action=ClusterAction.SIGN_CSR, says=f"sign the HSM's CSR: {description}", effect=Effect.WAIT, inputs=authority
+    )
 
 
 def sign_uses(step: Step) -> Uses:
     """The files or the token of the CA that signs."""
-    named = step.inputs
-    key = () if "token" in named else ("key",)
+    authority = step.inputs
+    file_inputs = ["certificate", "passphrase_file", "signed", "anchor"]
+    if "token" not in authority:  # on a token, the key is a name
+        file_inputs.insert(0, "key")
+    settings: tuple[str, ...] = ()
+    if authority.get("ca") == "context":
+        settings = ("customer_ca",)
     return Uses(
-        files=tuple(named.get(name, "") for name in (*key, "certificate", "passphrase_file", "signed", "anchor")),
-        tokens=(named.get("token", ""),),
-        settings=("customer_ca",) if named.get("ca") == "context" else (),
+        files=tuple(authority.get(name, "") for name in file_inputs),
+        tokens=(authority.get("token", ""),),
+        settings=settings,
     )
 
 

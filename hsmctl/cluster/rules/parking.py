@@ -21,14 +21,20 @@ def parking_backup(cluster: Cluster, operations: Sequence[Operation], backups: S
 
     A later backup means that the cluster has had HSMs again, and that something else removed them.
     """
-    parking, later = _last_parking(cluster, operations)
-    if parking is None or cluster.state is not ClusterState.ACTIVE or existing_hsms(cluster) or _creations(later):
+    parking, later_operations = _last_parking(cluster, operations)
+    if (
+        parking is None
+        or cluster.state is not ClusterState.ACTIVE
+        or existing_hsms(cluster)
+        or _creations(later_operations)
+    ):
         return None
-    backup = next((each for each in backups if each.backup_id == parking.found.get("backup_id")), None)
+    backup = next((candidate for candidate in backups if candidate.backup_id == parking.found.get("backup_id")), None)
     if backup is None or backup.state is not BackupState.READY:
         return None
     known_until = max(filter(None, (backup.created, parking.updated_at)), default=None)
-    return None if any(known_until and each.created and each.created > known_until for each in backups) else backup
+    has_later_backup = any(known_until and other.created and other.created > known_until for other in backups)
+    return None if has_later_backup else backup
 
 
 def old_addresses(cluster: Cluster, operations: Sequence[Operation]) -> Mapping[str, Sequence[str]]:
@@ -36,43 +42,55 @@ def old_addresses(cluster: Cluster, operations: Sequence[Operation]) -> Mapping[
 
     Each is asked for once, so that an address that AWS cannot give does not stop every attempt.
     """
-    parking, later = _last_parking(cluster, operations)
-    used = {hsm.address for hsm in cluster.hsms} | {creation.old_address for creation in _creations(later)}
-    found: dict[str, list[str]] = {}
-    for deletion in _deletions(parking) if parking else ():
-        if deletion.address and deletion.address not in used:
-            found.setdefault(deletion.zone, []).append(deletion.address)
-    return found
+    parking, later_operations = _last_parking(cluster, operations)
+    if parking is None:
+        return {}
+    used_addresses = {hsm.address for hsm in cluster.hsms} | {
+        creation.old_address for creation in _creations(later_operations)
+    }
+    addresses_by_zone: dict[str, list[str]] = {}
+    for deletion in _deletions(parking):
+        if deletion.address and deletion.address not in used_addresses:
+            addresses_by_zone.setdefault(deletion.zone, []).append(deletion.address)
+    return addresses_by_zone
 
 
 def address_advice(cluster: Cluster, client: ClientState) -> str:
     """Whether a client host needs new addresses; empty if it is no client of this cluster."""
-    present = {address for hsm in cluster.active_hsms for address in (hsm.address, hsm.address6) if address}
+    hsm_addresses = {address for hsm in cluster.active_hsms for address in (hsm.address, hsm.address6) if address}
     host = shell_word(client.host)
-    configurations = [each.configuration for each in client.components]
-    named = [set(entry.addresses) for each in configurations if each and (entry := each.of(cluster.cluster_id))]
+    configurations = [component.configuration for component in client.components]
+    entries = [configuration.of(cluster.cluster_id) for configuration in configurations if configuration]
+    address_sets = [set(entry.addresses) for entry in entries if entry]
     configure = f"hsmctl client configure {host} --cluster {cluster.cluster_id}"
-    if any(addresses.isdisjoint(present) for addresses in named):
+    if any(addresses.isdisjoint(hsm_addresses) for addresses in address_sets):
         return f"needs new addresses: {configure}"
     if None in configurations:
         return f"not checked, a configuration cannot be read: hsmctl client check {host}"
-    if any(addresses - present for addresses in named):
+    if any(addresses - hsm_addresses for addresses in address_sets):
         return f"has one valid address, but also stale ones: {configure}"
-    return "its addresses are valid" if named else ""
+    return "its addresses are valid" if address_sets else ""
 
 
 def _last_parking(cluster: Cluster, operations: Sequence[Operation]) -> tuple[Operation | None, Sequence[Operation]]:
     """The last operation that deleted the cluster's last HSM, and the operations on the cluster after it."""
-    own = [each for each in operations if each.plan.cluster_id == cluster.cluster_id]
-    places = [place for place, each in enumerate(own) if any(deletion.last for deletion in _deletions(each))]
-    return (own[places[-1]], own[places[-1] + 1 :]) if places else (None, ())
+    on_cluster = [operation for operation in operations if operation.plan.cluster_id == cluster.cluster_id]
+    indexes = [index for index, operation in enumerate(on_cluster) if _is_parking(operation)]
+    if not indexes:
+        return None, ()
+    last = indexes[-1]
+    return on_cluster[last], on_cluster[last + 1 :]
+
+
+def _is_parking(operation: Operation) -> bool:
+    return any(deletion.last for deletion in _deletions(operation))
 
 
 def _deletions(operation: Operation) -> list[HsmDeletion]:
-    steps = (each.step for each in operation.steps if each.changed)
+    steps = (record.step for record in operation.steps if record.changed)
     return [HsmDeletion.of(step.inputs) for step in steps if step.action == ClusterAction.DELETE_HSM]
 
 
 def _creations(operations: Sequence[Operation]) -> list[HsmCreation]:
-    steps = (each.step for operation in operations for each in operation.steps if each.changed)
+    steps = (record.step for operation in operations for record in operation.steps if record.changed)
     return [HsmCreation.of(step.inputs) for step in steps if step.action == ClusterAction.CREATE_HSM]

@@ -32,8 +32,10 @@ class PastDrill:
 
 def past_drills(records: Iterable[Mapping[str, Any]]) -> tuple[PastDrill, ...]:
     """The drills with a verdict, newest first; garbled records are left out."""
-    found = []
-    for record in (each for each in records if each.get("kind") == RECORD):
+    drills = []
+    for record in records:
+        if record.get("kind") != RECORD:
+            continue
         with suppress(KeyError, TypeError, ValueError):
             result = record["result"]
             drill = PastDrill(
@@ -44,34 +46,41 @@ def past_drills(records: Iterable[Mapping[str, Any]]) -> tuple[PastDrill, ...]:
                 passed={"passed": True, "failed": False}[result["verdict"]],
                 says=str(result["says"]),
             )
-            found.append(drill)
-    return tuple(sorted(found, key=lambda each: each.at)[::-1])
+            drills.append(drill)
+    drills.sort(key=lambda drill: drill.at)
+    return tuple(reversed(drills))  # of two at the same time, the later record is first
 
 
 def failure_of(backup: Backup, drills: Sequence[PastDrill]) -> PastDrill | None:
     """The last drill of a backup, or of the one that it is a copy of, if that drill failed."""
-    last = next((each for each in drills if each.backup_id in (backup.backup_id, backup.source_backup)), None)
-    return None if last is None or last.passed else last
+    last = next((drill for drill in drills if drill.backup_id in (backup.backup_id, backup.source_backup)), None)
+    if last is None or last.passed:
+        return None
+    return last
 
 
 def without_failed(backups: Iterable[Backup], drills: Sequence[PastDrill]) -> tuple[Backup, ...]:
     """The backups that can be recommended."""
-    return tuple(each for each in backups if failure_of(each, drills) is None)
+    return tuple(backup for backup in backups if failure_of(backup, drills) is None)
 
 
 def unresolved_failure(cluster_id: str, drills: Sequence[PastDrill]) -> PastDrill | None:
     """A failed drill counts until the same backup or a newer one passes."""
-    passed: list[datetime] = []
-    for each in (each for each in drills if each.cluster_id == cluster_id):
-        if each.passed:
-            passed.append(each.backup_at)
-        elif all(at < each.backup_at for at in passed):
-            return each
+    passed_backup_times: list[datetime] = []
+    for drill in drills:
+        if drill.cluster_id != cluster_id:
+            continue
+        if drill.passed:
+            passed_backup_times.append(drill.backup_at)
+        elif all(backup_at < drill.backup_at for backup_at in passed_backup_times):
+            return drill
     return None
 
 
 def next_drill(failed: PastDrill, newest: Backup | None) -> str:
     """The command that resolves a failure; `newest` is the cluster's newest READY backup."""
     command = f"hsmctl backup drill {failed.cluster_id}"
-    newer = newest and newest.created and newest.created > failed.backup_at
-    return command if newer else f"after the next backup: {command}"
+    is_newer = newest and newest.created and newest.created > failed.backup_at
+    if is_newer:
+        return command
+    return f"after the next backup: {command}"

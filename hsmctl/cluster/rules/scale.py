@@ -26,13 +26,15 @@ class ScaleChange:
 
 def emptiest_zones(cluster: Cluster, count: int, preferred: Collection[str] = ()) -> tuple[str, ...]:
     """The zones for `count` more HSMs that keep the zones balanced, the emptiest first, then the `preferred`."""
-    filled = hsm_counts(cluster)
-    chosen = []
-    for _ in range(count if filled else 0):
-        zone = min(filled, key=lambda name: (filled[name], name not in preferred, name))
-        filled[zone] += 1
-        chosen.append(zone)
-    return tuple(chosen)
+    counts = hsm_counts(cluster)
+    zones = []
+    if not counts:
+        return ()
+    for _ in range(count):
+        zone = min(counts, key=lambda name: (counts[name], name not in preferred, name))
+        counts[zone] += 1
+        zones.append(zone)
+    return tuple(zones)
 
 
 def hsm_counts(cluster: Cluster) -> dict[str, int]:
@@ -48,17 +50,21 @@ def balanced_counts(cluster: Cluster, total: int, preferred: Collection[str] = (
     Raises:
         Conflict: the cluster has no subnets.
     """
-    filled = hsm_counts(cluster)
-    if not filled:
+    counts = hsm_counts(cluster)
+    if not counts:
         raise Conflict(f"{cluster.cluster_id} has no subnets", "an HSM needs a subnet", "hsmctl cluster show")
-    base, more = divmod(total, len(filled))
-    active = Counter(hsm.zone for hsm in cluster.active_hsms)
-    fullest = sorted(filled, key=lambda zone: (-filled[zone], -active[zone], zone not in preferred, zone))
-    return {zone: base + (zone in fullest[:more]) for zone in filled}
+    per_zone, remainder = divmod(total, len(counts))
+    active_counts = Counter(hsm.zone for hsm in cluster.active_hsms)
+    fullest = sorted(counts, key=lambda zone: (-counts[zone], -active_counts[zone], zone not in preferred, zone))
+    balanced = dict.fromkeys(counts, per_zone)
+    for zone in fullest[:remainder]:
+        balanced[zone] += 1
+    return balanced
 
 
 def scale_change(cluster: Cluster, wanted: Mapping[str, int], keys: Mapping[str, float] | None = None) -> ScaleChange:
     """The HSMs to add and remove to reach the `wanted` counts by zone; `keys` holds the token key count by HSM."""
+    key_counts = keys or {}
     usable = {
         zone: [hsm for hsm in existing_hsms(cluster, zone) if not hsm.creation_failed] for zone in cluster.subnets
     }
@@ -68,11 +74,10 @@ def scale_change(cluster: Cluster, wanted: Mapping[str, int], keys: Mapping[str,
     add = tuple(zone for turn in range(rounds) for zone in sorted(missing) if missing[zone] > turn)
     remove = [hsm for hsm in existing_hsms(cluster) if hsm.creation_failed]
     for zone in sorted(missing):
-        remove += sorted(usable[zone], key=lambda hsm: _worth(hsm, keys or {}))[: max(0, -missing[zone])]
+        surplus = max(0, -missing[zone])
+        remove += sorted(usable[zone], key=lambda hsm: _worth(hsm, key_counts))[:surplus]
     # The HSM with the most keys goes last: if none remains, the cluster is restored from that one's backup.
-    ordered = sorted(
-        _in_turn(remove), key=lambda hsm: ((keys or {}).get(hsm.hsm_id, 0.0), hsm.state is HsmState.ACTIVE)
-    )
+    ordered = sorted(_in_turn(remove), key=lambda hsm: (key_counts.get(hsm.hsm_id, 0.0), hsm.state is HsmState.ACTIVE))
     return ScaleChange(add=add, remove=tuple(ordered))
 
 
@@ -83,9 +88,9 @@ def _worth(hsm: Hsm, keys: Mapping[str, float]) -> tuple[bool, float, str]:
 
 def _in_turn(hsms: list[Hsm]) -> list[Hsm]:
     """The HSMs ordered so that the zones take turns: no zone is emptied while another still has many."""
-    places: Counter[str] = Counter()
+    turns: Counter[str] = Counter()
     ordered = []
     for hsm in hsms:
-        ordered.append((places[hsm.zone], hsm.zone, hsm))
-        places[hsm.zone] += 1
-    return [hsm for _, _, hsm in sorted(ordered, key=lambda item: item[:2])]
+        ordered.append((turns[hsm.zone], hsm.zone, hsm))
+        turns[hsm.zone] += 1
+    return [hsm for _, _, hsm in sorted(ordered, key=lambda turn_zone_hsm: turn_zone_hsm[:2])]
