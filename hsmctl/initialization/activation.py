@@ -38,7 +38,7 @@ from hsmctl.initialization.rules.activation_steps import (
 from hsmctl.initialization.rules.up_steps import has_addresses
 
 _DIGEST_KEY = b"hsmctl activation"
-_SAID_PATH = re.compile(r" password in(?:to)? file (/.*)", re.DOTALL)
+_PATH_IN_TEXT = re.compile(r" password in(?:to)? file (/.*)", re.DOTALL)
 _SINKS = ("sink", "admin_sink")
 
 
@@ -50,28 +50,28 @@ class Activations(Service):
         self._unsaved: dict[str, Secret] = {}
         """New passwords by destination, between the start of their step and their saving."""
 
-    def plan(self, cluster: Cluster, first: str, second: str, name: str) -> Plan:
-        """Activate a cluster; save the first admin's password in `first`, and that of a second, `name`, in `second`.
+    def plan(self, cluster: Cluster, first_sink: str, second_sink: str, second_admin: str) -> Plan:
+        """Activate a cluster and create a second admin; each admin's password is saved in its own sink.
 
         Raises:
             Conflict: the cluster is not INITIALIZED, or a storage place is not empty.
             UsageError: a storage place is missing, both are the same, or the second admin's name is invalid.
         """
-        name = check_name(name)
-        first = self.use(Passwords).place(FIRST_ADMIN, first, cluster)
-        second = self.use(Passwords).place(name, second, cluster)
-        self._check(cluster, first, second, name)
+        second_admin = check_name(second_admin)
+        first_sink = self.use(Passwords).place(FIRST_ADMIN, first_sink, cluster)
+        second_sink = self.use(Passwords).place(second_admin, second_sink, cluster)
+        self._check(cluster, first_sink, second_sink, second_admin)
         steps = (
-            self._writing("first", FIRST_ADMIN, first),
-            *activation_steps(first),
-            self._writing("second", name, second),
-            second_admin_step(name, first, second),
-            proving_step(name, second),
+            self._saving_step("first", FIRST_ADMIN, first_sink),
+            *activation_steps(first_sink),
+            self._saving_step("second", second_admin, second_sink),
+            second_admin_step(second_admin, first_sink, second_sink),
+            proving_step(second_admin, second_sink),
         )
         warnings = ("AWS cannot recover a lost admin password: keep the two passwords in different places",)
-        seen = (self._answering(cluster),)
+        preconditions = (self._reaches_hsm(cluster),)
         return self.connection.plan(
-            "cluster", f"activate {cluster.cluster_id}", cluster, steps, seen, warnings=warnings
+            "cluster", f"activate {cluster.cluster_id}", cluster, steps, preconditions, warnings=warnings
         )
 
     def runners(self) -> Mapping[str, Runner]:
@@ -84,22 +84,24 @@ class Activations(Service):
         }
         return {action: replace(runner, uses=_uses, upgrade=_upgraded) for action, runner in runners.items()}
 
-    def _check(self, cluster: Cluster, first: str, second: str, name: str) -> None:
+    def _check(self, cluster: Cluster, first_sink: str, second_sink: str, second_admin: str) -> None:
         if cluster.state is not ClusterState.INITIALIZED:
             fix = f"hsmctl cluster init status {cluster.cluster_id}"
             raise Conflict(
                 f"{cluster.cluster_id} is {cluster.state}", "only INITIALIZED clusters can be activated", fix
             )
-        if not first or not second or first == second:
-            why = "the two admin passwords must be saved in different places" if first else "--sink is missing"
+        if not first_sink or not second_sink or first_sink == second_sink:
+            why = "--sink is missing"
+            if first_sink:
+                why = "the two admin passwords must be saved in different places"
             hint = "--sink file:/media/a/admin --second-sink file:/media/b/admin2"
             raise UsageError("where to save the passwords", why, hint)
-        if name == FIRST_ADMIN:
-            raise UsageError(f"second admin {name}", "the name must differ from admin", "--second-admin anna")
-        for word, user in ((first, FIRST_ADMIN), (second, name)):
-            self.use(Passwords).storage(word, user).check_free()
+        if second_admin == FIRST_ADMIN:
+            raise UsageError(f"second admin {second_admin}", "the name must differ from admin", "--second-admin anna")
+        for sink, user in ((first_sink, FIRST_ADMIN), (second_sink, second_admin)):
+            self.use(Passwords).storage(sink, user).check_free()
 
-    def _answering(self, cluster: Cluster) -> Precondition:
+    def _reaches_hsm(self, cluster: Cluster) -> Precondition:
         """Check that cloudhsm-cli reaches the HSM before any password is saved."""
         what = "cloudhsm-cli on the client host reaches the HSM"
         try:
@@ -113,67 +115,77 @@ class Activations(Service):
         with suppress(HsmctlError):
             state = self.connection.clients.look(self.use(CliActivation).host(cluster))
             if not has_addresses(state, cluster) or not all(state.ca_files.values()):
-                ca = "" if self.connection.context_of(cluster).customer_ca else " --ca FILE"
-                return f"hsmctl client fix {shell_word(state.host)} --cluster {cluster.cluster_id}{ca}"
+                command = f"hsmctl client fix {shell_word(state.host)} --cluster {cluster.cluster_id}"
+                if not self.connection.context_of(cluster).customer_ca:
+                    command += " --ca FILE"
+                return command
         return error.hint
 
-    def _writing(self, which: str, user: str, word: str) -> Step:
+    def _saving_step(self, ordinal: str, user: str, sink: str) -> Step:
         return Step(
             action=ClusterAction.WRITE_SECRET,
-            says=f"save the {which} admin's new password in {self.use(Passwords).says(word, user)}",
-            inputs=SavedPassword(sink=word, user=user).stored(),
+            says=f"save the {ordinal} admin's new password in {self.use(Passwords).says(sink, user)}",
+            inputs=SavedPassword(sink=sink, user=user).stored(),
         )
 
     def _choose(self, step: Step, _: StepResults) -> StepResults:
         """Make the password. Its digest tells it from a file of somebody else; 142 random bits cannot be guessed."""
-        password = self._unsaved[SavedPassword.of(step.inputs).sink] = new_password()
+        password = new_password()
+        self._unsaved[SavedPassword.of(step.inputs).sink] = password
         return {"digest": password.fingerprint(_DIGEST_KEY)}
 
     def _write(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield from self.use(Passwords).save(self._storage(step), self._unsaved.pop(SavedPassword.of(step.inputs).sink))
         return {}
 
-    def _written(self, step: Step, found: StepResults) -> StepResults | None:
+    def _written(self, step: Step, results: StepResults) -> StepResults | None:
         """Done if the place holds this step's password; earlier versions stored no digest of it."""
-        if (password := self._storage(step).read()) is None:
+        password = self._storage(step).read()
+        if password is None:
             return None
-        return {} if found.get("digest") in (None, password.fingerprint(_DIGEST_KEY)) else None
+        is_ours = results.get("digest") in (None, password.fingerprint(_DIGEST_KEY))
+        return {} if is_ours else None
 
-    def _activate(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        password = self._read(SavedPassword.of(step.inputs).sink, FIRST_ADMIN, found)
+    def _activate(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        password = self._read(SavedPassword.of(step.inputs).sink, FIRST_ADMIN, results)
         yield "cluster activate"
-        self.use(CliActivation).activate(self.account.cluster(found["cluster_id"]), password)
+        self.use(CliActivation).activate(self.account.cluster(results["cluster_id"]), password)
         return {}
 
-    def _activated(self, _: Step, found: StepResults) -> StepResults | None:
-        return {} if self.use(CliActivation).activated(self.account.cluster(found["cluster_id"])) else None
+    def _activated(self, _: Step, results: StepResults) -> StepResults | None:
+        cluster = self.account.cluster(results["cluster_id"])
+        if self.use(CliActivation).activated(cluster):
+            return {}
+        return None
 
-    def _prove(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _prove(self, step: Step, results: StepResults) -> Wait[StepResults]:
         admin = AdminLogin.of(step.inputs)
         yield f"testing the login of {admin.name}"
-        password = self._read(admin.sink, admin.name, found)
-        self.use(CliActivation).login(self.account.cluster(found["cluster_id"]), admin.name, password)
+        password = self._read(admin.sink, admin.name, results)
+        self.use(CliActivation).login(self.account.cluster(results["cluster_id"]), admin.name, password)
         return {}
 
-    def _create(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        new = NewAdmin.of(step.inputs)
-        first_password = self._read(new.admin_sink, FIRST_ADMIN, found)
-        password = self._read(new.sink, new.name, found)
-        yield f"creating {new.name}"
-        cluster = self.account.cluster(found["cluster_id"])
-        self.use(CliActivation).create_admin(cluster, FIRST_ADMIN, first_password, new.name, password)
+    def _create(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        new_admin = NewAdmin.of(step.inputs)
+        first_password = self._read(new_admin.admin_sink, FIRST_ADMIN, results)
+        password = self._read(new_admin.sink, new_admin.name, results)
+        yield f"creating {new_admin.name}"
+        cluster = self.account.cluster(results["cluster_id"])
+        self.use(CliActivation).create_admin(cluster, FIRST_ADMIN, first_password, new_admin.name, password)
         return {}
 
-    def _created(self, step: Step, found: StepResults) -> StepResults | None:
-        admins = self.use(CliActivation).admins(self.account.cluster(found["cluster_id"]))
-        return {} if AdminLogin.of(step.inputs).name in admins else None
+    def _created(self, step: Step, results: StepResults) -> StepResults | None:
+        admins = self.use(CliActivation).admins(self.account.cluster(results["cluster_id"]))
+        if AdminLogin.of(step.inputs).name in admins:
+            return {}
+        return None
 
     def _read(self, sink: str, user: str, results: StepResults) -> Secret:
         return self.use(Passwords).saved(sink, user, results["cluster_id"])
 
     def _storage(self, step: Step) -> PasswordStorage:
-        saved = SavedPassword.of(step.inputs)
-        return self.use(Passwords).storage(saved.sink, saved.user)
+        inputs = SavedPassword.of(step.inputs)
+        return self.use(Passwords).storage(inputs.sink, inputs.user)
 
 
 def _uses(step: Step, _: StepResults) -> Uses:
@@ -182,10 +194,13 @@ def _uses(step: Step, _: StepResults) -> Uses:
 
 def _upgraded(step: Step, plan: Plan) -> Step:
     """The step with absolute paths. Earlier versions stored them as typed, and in full in the texts of the plan."""
-    said = {
-        SavedPassword.of(each.inputs).sink: f"file:{path[1]}"
-        for each in plan.steps
-        if each.action == ClusterAction.WRITE_SECRET and (path := _SAID_PATH.search(each.says))
-    }
-    known = {name: said[word] for name, word in step.inputs.items() if name in _SINKS and word in said}
-    return replace(step, inputs={**step.inputs, **known})
+    absolute_sinks = {}
+    for planned_step in plan.steps:
+        path = _PATH_IN_TEXT.search(planned_step.says)
+        if path and planned_step.action == ClusterAction.WRITE_SECRET:
+            absolute_sinks[SavedPassword.of(planned_step.inputs).sink] = f"file:{path[1]}"
+    inputs = dict(step.inputs)
+    for name in _SINKS:
+        if name in inputs and inputs[name] in absolute_sinks:
+            inputs[name] = absolute_sinks[inputs[name]]
+    return replace(step, inputs=inputs)

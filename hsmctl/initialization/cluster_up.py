@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
@@ -109,18 +110,18 @@ class ClusterUp(Service):
         Raises:
             Conflict: several clusters have the name, or none has the id.
         """
-        clusters = [each for each in self.account.described() if each.state is not ClusterState.DELETED]
-        return called(name, clusters) if is_id(name) or any(each.name == name for each in clusters) else None
+        clusters = [cluster for cluster in self.account.described() if cluster.state is not ClusterState.DELETED]
+        if is_id(name) or any(cluster.name == name for cluster in clusters):
+            return called(name, clusters)
+        return None
 
     def interrupted(self, name: str) -> Operation | None:
         """The open operation of an earlier `cluster up` with this name."""
-        where = NOUN, name, self.account.region, self.account.caller().account
+        wanted = (NOUN, name, self.account.region, self.account.caller().account)
         for operation in self.connection.operations.all():
             plan = operation.plan
-            if (
-                operation.state is OperationState.OPEN
-                and (plan.noun, plan.confirmed_by, plan.region, plan.account) == where
-            ):
+            is_same_cluster = (plan.noun, plan.confirmed_by, plan.region, plan.account) == wanted
+            if is_same_cluster and operation.state is OperationState.OPEN:
                 return operation
         return None
 
@@ -131,22 +132,22 @@ class ClusterUp(Service):
             UsageError: the options or the context lack a CA, a crypto user or a place for a password.
             Conflict: the cluster cannot be completed, or the context has no client host.
         """
-        found = self.find(request.name)
-        host = self.use(CliActivation).host(found or request.name)
+        existing = self.find(request.name)
+        host = self.use(CliActivation).host(existing or request.name)
         new = replace(request.new, mode=request.new.mode or "FIPS", tags={**request.new.tags, "Name": request.name})
-        creation = () if found else self.use(Clusters).plan_create(new, request.waivers).preconditions
-        subnets = () if found else self.use(AwsClusterPlacement).subnets(new.subnets)
-        cluster = found or planned_cluster(self.account.region, {each.zone: each.subnet_id for each in subnets})
-        if not found:
-            cluster = replace(cluster, tags=new.tags)
+        if existing:
+            creation_checks: tuple[Precondition, ...] = ()
+            cluster = existing
+        else:
+            creation_checks = self.use(Clusters).plan_create(new, request.waivers).preconditions
+            cluster = self._planned_cluster(new)
         state = self.connection.clients.look(host)
         anchor = self._anchor(cluster, request, state)
-        ready = has_addresses(state, cluster) and all(self._issued(pem, cluster) for pem in state.ca_files.values())
-        ready = ready and not needs_signature(cluster)
+        is_configured = self._is_configured(state, cluster)
         ca_file = self.connection.context_of(cluster).customer_ca
-        lacks_ca = ca_file is not None and not ca_file.exists()
-        admin, users = self._users(cluster, request, host, ready=ready)
-        fingerprint = self.use(CertificateChecker).fingerprint(anchor) if anchor else None
+        lacks_ca_file = ca_file is not None and not ca_file.exists()
+        admin, users = self._users(cluster, request, host, host_is_configured=is_configured)
+        client = self._client_inputs(cluster, host, anchor)
         target = UpTarget(
             hsms=request.hsms,
             new=new,
@@ -155,49 +156,86 @@ class ClusterUp(Service):
             identity=request.identity,
             admin=admin,
             users=users,
-            client=ClientInputs(host=host, pem=None if needs_signature(cluster) else anchor, anchor_sha256=fingerprint),
-            client_is_ready=ready and not lacks_ca,
+            client=client,
+            client_is_ready=is_configured and not lacks_ca_file,
             peers=self._peers(cluster, request, host),
             ending=Ending(request=request.digest, host=host, csr_out=request.csr_out),
         )
         steps = up_steps(cluster, target)
         if steps[-1].action == UpAction.EXPORT_CSR:
             check_outputs((Path(request.csr_out), CSR_FILE))
-        changes_client = any(step.action == UpAction.SET_UP_CLIENT for step in steps) or needs_signature(cluster)
-        preconditions = (
+        preconditions = [
             *self._ca_checks(cluster, request, anchor),
-            *creation,
+            *creation_checks,
             *self._context_checks(cluster),
             *_cluster_checks(cluster, request.new.mode),
-            *(_client_checks(state, cluster) if changes_client else ()),
-        )
+        ]
+        # A plan that pauses for an offline CA sets the client up only when it is continued.
+        if needs_signature(cluster) or any(step.action == UpAction.SET_UP_CLIENT for step in steps):
+            preconditions += _client_checks(state, cluster)
+        if len(steps) == 1:  # only the sync check, so the cluster is complete
+            steps = ()
         plan = self.connection.plan(
             NOUN,
             f"bring up {request.name} with {counted(request.hsms, 'HSM')} in {self.account.region}",
-            found,
-            steps if len(steps) > 1 else (),
-            preconditions,
+            existing,
+            steps,
+            tuple(preconditions),
             subject=request.name,
             warnings=tuple(self._warnings(cluster, request, target, anchor)),
             cost=self._cost(request.hsms - len(existing_hsms(cluster))),
         )
-        return replace(plan, confirmed_by=request.name if plan.steps else "").waiving(
-            {SWITCH_CLIENT: request.switch_client}
-        )
+        confirmed_by = request.name if plan.steps else ""
+        return replace(plan, confirmed_by=confirmed_by).waiving({SWITCH_CLIENT: request.switch_client})
+
+    def _planned_cluster(self, new: NewCluster) -> Cluster:
+        subnets = self.use(AwsClusterPlacement).subnets(new.subnets)
+        cluster = planned_cluster(self.account.region, {subnet.zone: subnet.subnet_id for subnet in subnets})
+        return replace(cluster, tags=new.tags)
+
+    def _is_configured(self, state: ClientState, cluster: Cluster) -> bool:
+        """Whether the client host has the addresses and the CA of an initialized cluster."""
+        if not has_addresses(state, cluster):
+            return False
+        trusts_cluster = all(self._issued(pem, cluster) for pem in state.ca_files.values())
+        return trusts_cluster and not needs_signature(cluster)
+
+    def _client_inputs(self, cluster: Cluster, host: str, anchor: str | None) -> ClientInputs:
+        fingerprint = None
+        if anchor:
+            fingerprint = self.use(CertificateChecker).fingerprint(anchor)
+        if needs_signature(cluster):  # the step takes the CA that the signature stores
+            return ClientInputs(host=host, anchor_sha256=fingerprint)
+        return ClientInputs(host=host, pem=anchor, anchor_sha256=fingerprint)
 
     def _signer(self, cluster: Cluster) -> str:
         """The CA that has signed the cluster's CSR already, if any."""
-        return self.connection.initializations.load(cluster.cluster_id).signed_by if cluster.cluster_id else ""
+        if cluster.cluster_id:
+            return self.connection.initializations.load(cluster.cluster_id).signed_by
+        return ""
 
     def _anchor(self, cluster: Cluster, request: UpRequest, state: ClientState) -> str | None:
         """The certificate of the cluster's CA, PEM; None for a CA that the plan creates."""
-        named, authorities = request.authority, self.use(NamedAuthorities)
-        stored = self.connection.initializations.document(cluster.cluster_id, ANCHOR) if self._signer(cluster) else None
+        choice = request.authority
+        authorities = self.use(NamedAuthorities)
+        stored_anchor = None
+        if self._signer(cluster):
+            stored_anchor = self.connection.initializations.document(cluster.cluster_id, ANCHOR)
         if needs_signature(cluster):
-            if not named:
+            if not choice:
                 raise UsageError("no CA given", "a CA is needed to sign the CSR", _CA_HINT)
-            return stored or (None if named["ca"] == "new" else authorities.open(named).certificate())
-        for pem in (stored, authorities.known_certificate(named), self._context_ca(cluster), *state.ca_files.values()):
+            if stored_anchor:
+                return stored_anchor
+            if choice["ca"] == "new":
+                return None
+            return authorities.open(choice).certificate()
+        candidates = (
+            stored_anchor,
+            authorities.known_certificate(choice),
+            self._context_ca(cluster),
+            *state.ca_files.values(),
+        )
+        for pem in candidates:
             if pem and self._issued(pem, cluster):
                 return pem
         why = "neither the context nor the client host has the certificate of the CA that signed it"
@@ -205,7 +243,9 @@ class ClusterUp(Service):
 
     def _context_ca(self, cluster: Cluster) -> str | None:
         path = self.connection.context_of(cluster).customer_ca
-        return CustomerCas(path).own() if path and path.exists() else None
+        if path and path.exists():
+            return CustomerCas(path).own()
+        return None
 
     def _issued(self, pem: str, cluster: Cluster) -> bool:
         with suppress(Conflict):
@@ -213,56 +253,57 @@ class ClusterUp(Service):
         return False
 
     def _users(
-        self, cluster: Cluster, request: UpRequest, host: str, *, ready: bool
+        self, cluster: Cluster, request: UpRequest, host: str, *, host_is_configured: bool
     ) -> tuple[PlannedUser, tuple[PlannedUser, ...]]:
         """The first admin, and the other users that the cluster may lack."""
+        users = self._wanted_users(cluster, request, host)
+        _check_distinct(users)
+        existing_names = set()
+        if needs_activation(cluster):
+            users = [replace(user, kept=self._password_text(user.name, user.sink, cluster)) for user in users]
+        elif host_is_configured and cluster.active_hsms:
+            existing_names = {user.name for user in self.use(UserAccounts).list(cluster, host).users}
+        admin, *others = users
+        return admin, tuple(user for user in others if user.name not in existing_names)
+
+    def _wanted_users(self, cluster: Cluster, request: UpRequest, host: str) -> list[PlannedUser]:
+        """The first admin, a second one if its password has a place, and the context's crypto user."""
         passwords = self.use(Passwords)
         context = self.connection.context_of(cluster)
-        fresh = needs_activation(cluster)
         if not context.user or context.password is None:
-            fix = ADD_CRYPTO_USER
-            raise UsageError("no crypto user", f"context {context.name} has no crypto user with a password", fix)
-        name, second = check_name(context.user), check_name(request.second_admin)
-        first = passwords.place(FIRST_ADMIN, request.sink, cluster)
-        if not first and self.connection.in_lab:
-            beside = Source(SourceKind.FILE, (str(self.connection.settings.lab_home / "secrets" / FIRST_ADMIN),))
-            first = passwords.place_of(beside, FIRST_ADMIN)
-        if fresh and not first:
+            why = f"context {context.name} has no crypto user with a password"
+            raise UsageError("no crypto user", why, ADD_CRYPTO_USER)
+        crypto_user = check_name(context.user)
+        second_admin = check_name(request.second_admin)
+        planned_user = partial(PlannedUser, host=host, cluster=cluster.cluster_id or request.name)
+        users = [planned_user(name=FIRST_ADMIN, role=Role.ADMIN, sink=self._admin_sink(cluster, request))]
+        if second_sink := passwords.place(second_admin, request.second_sink, cluster):
+            users.append(planned_user(name=second_admin, role=Role.ADMIN, sink=second_sink))
+        user_sink = passwords.place_of(context.password, crypto_user)
+        users.append(planned_user(name=crypto_user, role=Role.CRYPTO_USER, sink=user_sink))
+        return users
+
+    def _admin_sink(self, cluster: Cluster, request: UpRequest) -> str:
+        """The place of the first admin's password; it can be empty only for a cluster that is activated."""
+        passwords = self.use(Passwords)
+        sink = passwords.place(FIRST_ADMIN, request.sink, cluster)
+        if not sink and self.connection.in_lab:
+            lab_file = Source(SourceKind.FILE, (str(self.connection.settings.lab_home / "secrets" / FIRST_ADMIN),))
+            sink = passwords.place_of(lab_file, FIRST_ADMIN)
+        if not sink and needs_activation(cluster):
             fix = (
                 '--sink secretsmanager:hsm/admin, or passwords.admin = { secretsmanager = "hsm/admin" } in the context'
             )
             raise UsageError("nowhere to save the admin's password", "hsmctl saves the password before it sets it", fix)
-        wanted = [(FIRST_ADMIN, Role.ADMIN, first)]
-        if place := passwords.place(second, request.second_sink, cluster):
-            wanted.append((second, Role.ADMIN, place))
-        wanted.append((name, Role.CRYPTO_USER, passwords.place_of(context.password, name)))
-        places = [place for _, _, place in wanted if ":" in place]
-        if len({name for name, _, _ in wanted}) < len(wanted) or len(set(places)) < len(places):
-            why = ", ".join(f"{name}: {place or 'typed'}" for name, _, place in wanted)
-            raise UsageError(
-                "each user needs its own name and its own place for the password", why, "hsmctl config show"
-            )
-        known = self.use(UserAccounts).list(cluster, host).users if ready and cluster.active_hsms and not fresh else ()
-        admin, *others = (
-            PlannedUser(
-                name=name,
-                role=role,
-                sink=place,
-                host=host,
-                cluster=cluster.cluster_id or request.name,
-                kept=self._kept(name, place, cluster) if fresh else "",
-            )
-            for name, role, place in wanted
-        )
-        return admin, tuple(user for user in others if user.name not in {each.name for each in known})
+        return sink
 
-    def _kept(self, user: str, place: str, cluster: Cluster) -> str:
-        if not place:
+    def _password_text(self, user: str, sink: str, cluster: Cluster) -> str:
+        if not sink:
             return f"ask for the new password of {user}"
         passwords = self.use(Passwords)
-        if passwords.has(place, user, cluster):
-            return f"use the password of {user} that is in {passwords.says(place, user)}"
-        return f"save a new password of {user} in {passwords.says(place, user)}"
+        if passwords.has(sink, user, cluster):
+            return f"use the password of {user} that is in {passwords.says(sink, user)}"
+        return f"save a new password of {user} in {passwords.says(sink, user)}"
 
     def _peers(self, cluster: Cluster, request: UpRequest, host: str) -> tuple[str, ...]:
         """Whom the security group is to allow: those named, else the client host if the plan creates the cluster.
@@ -271,19 +312,20 @@ class ClusterUp(Service):
         """
         if request.peers:
             return self.use(AwsClusterGroups).not_admitted(cluster, request.peers)
-        source = (
-            next(entry.source for entry in self.context.clients if entry.name == host) if self.context.clients else ""
-        )
+        source = ""
+        if self.context.clients:
+            source = next(entry.source for entry in self.context.clients if entry.name == host)
         if cluster.cluster_id or self.connection.in_lab or not source:
             return ()
         return self.use(AwsClusterGroups).prefixes(source, self.account.region)
 
     def _ca_checks(self, cluster: Cluster, request: UpRequest, anchor: str | None) -> Iterator[Precondition]:
-        checker, own = self.use(CertificateChecker), self._context_ca(cluster)
+        checker = self.use(CertificateChecker)
+        context_ca = self._context_ca(cluster)
         if anchor:
             ca = checker.describe(anchor)
             yield Precondition(what=f"the CA is {ca.subject}", holds=True, why=f"SHA-256 {ca.sha256}")
-        if own and not (anchor and checker.fingerprint(own) == checker.fingerprint(anchor)):
+        if context_ca and not (anchor and checker.fingerprint(context_ca) == checker.fingerprint(anchor)):
             yield Precondition(
                 what="the context's customer_ca is this CA",
                 problem="the context's customer_ca is a different CA",
@@ -331,22 +373,26 @@ class ClusterUp(Service):
                 yield f"the cluster's security group must allow {target.client.host}; --admit adds a rule"
             if all(user.role is not Role.ADMIN for user in target.users):
                 yield "AWS cannot recover a lost admin password; --second-sink WHERE adds a second admin"
-        for user in (target.admin, *target.users) if needs_activation(cluster) else target.users:
+        users = target.users
+        if needs_activation(cluster):
+            users = (target.admin, *users)
+        for user in users:
             yield from self.use(PasswordSharing).reuse_warnings(cluster, user.name, user.sink)
-        if request.hsms < (had := len(existing_hsms(cluster))):
-            yield (
-                f"its {had} HSMs are all kept; to remove some: hsmctl cluster scale {cluster.cluster_id} --to "
-                f"{request.hsms}"
-            )
+        hsm_count = len(existing_hsms(cluster))
+        if request.hsms < hsm_count:
+            command = f"hsmctl cluster scale {cluster.cluster_id} --to {request.hsms}"
+            yield f"its {hsm_count} HSMs are all kept; to remove some: {command}"
         elif request.hsms == 1:
             yield "with one HSM, clients cannot create or use keys unless the key availability check is disabled"
 
-    def _cost(self, more: int) -> str:
-        if more <= 0:
+    def _cost(self, added_hsms: int) -> str:
+        if added_hsms <= 0:
             return ""
         if (price := self.context.price_per_hour) is None:
-            return f"{counted(more, 'HSM')}, billed by the hour; set price_per_hour in the context to see the amount"
-        return f"{more * price:+.2f} USD per hour"
+            return (
+                f"{counted(added_hsms, 'HSM')}, billed by the hour; set price_per_hour in the context to see the amount"
+            )
+        return f"{added_hsms * price:+.2f} USD per hour"
 
 
 def asks_the_same(operation: Operation, request: UpRequest) -> bool:
@@ -356,7 +402,19 @@ def asks_the_same(operation: Operation, request: UpRequest) -> bool:
 
 def may_be_replaced(operation: Operation) -> bool:
     """Whether a new plan can take over: not while AWS may have begun a cluster or an HSM that it does not list yet."""
-    return all(each.step.action not in _BUYING or each.state is StepState.FAILED for each in operation.left[:1])
+    if not operation.left:
+        return True
+    next_record = operation.left[0]
+    return next_record.step.action not in _BUYING or next_record.state is StepState.FAILED
+
+
+def _check_distinct(users: Sequence[PlannedUser]) -> None:
+    """Refuse two users with one name, or with one place for their passwords."""
+    names = [user.name for user in users]
+    sinks = [user.sink for user in users if ":" in user.sink]
+    if len(set(names)) < len(names) or len(set(sinks)) < len(sinks):
+        why = ", ".join(f"{user.name}: {user.sink or 'typed'}" for user in users)
+        raise UsageError("each user needs its own name and its own place for the password", why, "hsmctl config show")
 
 
 def _cluster_checks(cluster: Cluster, mode: str) -> Iterator[Precondition]:
@@ -373,13 +431,15 @@ def _cluster_checks(cluster: Cluster, mode: str) -> Iterator[Precondition]:
         )
     for hsm in cluster.hsms:
         if hsm.state is HsmState.DEGRADED:
-            what, problem = f"{hsm.hsm_id} is healthy", f"{hsm.hsm_id} is DEGRADED"
+            what = f"{hsm.hsm_id} is healthy"
+            problem = f"{hsm.hsm_id} is DEGRADED"
             yield Precondition(what=what, problem=problem, holds=False, why=hsm.message, fix=f"hsmctl status {name}")
 
 
 def _client_checks(state: ClientState, cluster: Cluster) -> Iterator[Precondition]:
     """The client host can be changed, and doing so takes no other cluster away from its applications."""
-    host, (ids, addresses) = state.host, other_use(state, cluster)
+    host = state.host
+    other_ids, other_addresses = other_use(state, cluster)
     yield Precondition(
         what=f"the CloudHSM client of {host} can be changed",
         problem=f"the CloudHSM client of {host} cannot be changed",
@@ -387,12 +447,16 @@ def _client_checks(state: ClientState, cluster: Cluster) -> Iterator[Preconditio
         why=state.locked,
         fix=ALLOW_SUDO,
     )
-    other = "list another client host first in the context, or under clients in the cluster's table"
+    fix = "list another client host first in the context, or under clients in the cluster's table"
+    waiver = ""
+    if not other_ids:
+        fix += f"; if {shell_word(host)} no longer needs these HSMs: {SWITCH_CLIENT} REASON"
+        waiver = SWITCH_CLIENT
     yield Precondition(
         what=f"{host} is not configured for another cluster",
         problem=f"{host} is configured for another cluster",
-        holds=not ids and not addresses,
-        why=", ".join(ids or addresses),
-        fix=other if ids else f"{other}; if {shell_word(host)} no longer needs these HSMs: {SWITCH_CLIENT} REASON",
-        waiver="" if ids else SWITCH_CLIENT,
+        holds=not other_ids and not other_addresses,
+        why=", ".join(other_ids or other_addresses),
+        fix=fix,
+        waiver=waiver,
     )

@@ -39,13 +39,19 @@ from hsmctl.initialization.io.hardware_identity import HardwareRoots
 from hsmctl.state.io.initialization_files import InitializationStore
 from hsmctl.state.rules.initialization import Initialization
 
-CSR, SIGNED, ANCHOR = "csr.pem", "signed.pem", "anchor.pem"
+CSR = "csr.pem"
+SIGNED = "signed.pem"
+ANCHOR = "anchor.pem"
 _NEW_CA = "new-ca.pem"
 """The certificate of a CA that was made for the cluster; it tells that CA's files from others of the same name."""
-_SHOWN = {"hsm": "hsm.pem", "aws_hardware": "aws-hardware.pem", "manufacturer_hardware": "manufacturer-hardware.pem"}
+_HARDWARE_FILES = {
+    "hsm": "hsm.pem",
+    "aws_hardware": "aws-hardware.pem",
+    "manufacturer_hardware": "manufacturer-hardware.pem",
+}
 """Files for the certificates that AWS shows only until the cluster is initialized."""
 
-_LIMIT = timedelta(hours=1)
+_CSR_TIME_LIMIT = timedelta(hours=1)
 
 
 class Initializations(Service):
@@ -61,20 +67,23 @@ class Initializations(Service):
         Raises:
             Conflict: there is no CSR yet, or it has changed since it was fetched.
         """
-        name, now = cluster.cluster_id, self._csr_sha256(cluster)
+        name = cluster.cluster_id
+        csr_sha256 = self._csr_sha256(cluster)
         initialization = self._store.load(name)
         if not restart:
-            check_unchanged(name, initialization.signed_csr_sha256, now, "signed")
-            check_unchanged(name, initialization.csr_sha256, now, "fetched")
-        if not now:
+            check_unchanged(name, initialization.signed_csr_sha256, csr_sha256, "signed")
+            check_unchanged(name, initialization.csr_sha256, csr_sha256, "fetched")
+        if not csr_sha256:
             check_created(cluster)
-            check_unchanged(name, "", now, "fetched")
-        if initialization.csr_sha256 == now:
+            check_unchanged(name, "", csr_sha256, "fetched")  # raises that there is no CSR
+        if initialization.csr_sha256 == csr_sha256:
             return initialization
-        shown = {file: getattr(cluster.certificates, field) for field, file in _SHOWN.items()}
+        certificates_by_file = {file: getattr(cluster.certificates, field) for field, file in _HARDWARE_FILES.items()}
         csr = cluster.certificates.csr or ""
-        self._store.keep(name, {CSR: csr, **{file: text for file, text in shown.items() if text}})
-        return self._remember(Initialization(cluster_id=name, csr_sha256=now), "csr fetched", csr_sha256=now)
+        self._store.keep(name, {CSR: csr, **{file: text for file, text in certificates_by_file.items() if text}})
+        return self._remember(
+            Initialization(cluster_id=name, csr_sha256=csr_sha256), "csr fetched", csr_sha256=csr_sha256
+        )
 
     def verify(self, cluster: Cluster, roots: Mapping[str, str], skip: str = "") -> Initialization:
         """Verify the hardware against both root certificates; `skip` is a reason to accept it without verification.
@@ -92,12 +101,14 @@ class Initializations(Service):
         if hardware is None:
             hint = SET_HARDWARE_ROOTS
             raise UsageError("hardware not verified", "no root certificates", hint)
-        said = hardware.verify(cluster.certificates)
+        statements = hardware.verify(cluster.certificates)
         # This verifies the hardware of the current CSR, so an earlier UNVERIFIED mark is removed.
-        updated = replace(initialization, verified_sha256=initialization.csr_sha256, statements=said, unverified="")
-        return self._remember(updated, "identity verified", statements=said)
+        updated = replace(
+            initialization, verified_sha256=initialization.csr_sha256, statements=statements, unverified=""
+        )
+        return self._remember(updated, "identity verified", statements=statements)
 
-    def sign(self, cluster: Cluster, named: Mapping[str, str]) -> Initialization:
+    def sign(self, cluster: Cluster, choice: Mapping[str, str]) -> Initialization:
         """Sign the CSR with the chosen CA, or take the certificate that an offline CA signed.
 
         Raises:
@@ -106,26 +117,29 @@ class Initializations(Service):
         """
         name = cluster.cluster_id
         initialization = self._store.load(name)
-        now = self._csr_sha256(cluster)
-        check_unchanged(name, initialization.signed_csr_sha256 or initialization.csr_sha256, now, "fetched")
-        if initialization.verified_sha256 != now:
+        csr_sha256 = self._csr_sha256(cluster)
+        check_unchanged(name, initialization.signed_csr_sha256 or initialization.csr_sha256, csr_sha256, "fetched")
+        if initialization.verified_sha256 != csr_sha256:
             raise Conflict(f"the hardware of {name} is not verified", "", f"hsmctl cluster init verify {name}")
         csr = cluster.certificates.csr or ""
-        if named.get("ca") == "new":
-            begun = self._store.document(name, _NEW_CA)
-            self.use(NamedAuthorities).create(named, begun, lambda made: self._store.keep(name, {_NEW_CA: made}))
-        authority = self.use(NamedAuthorities).open(named)
-        signed, anchor = authority.sign(csr), authority.certificate()
-        said = self._certificates.check_signed(csr, signed, anchor, self.clock.now())
+        if choice.get("ca") == "new":
+            unfinished_ca = self._store.document(name, _NEW_CA)
+            self.use(NamedAuthorities).create(choice, unfinished_ca, lambda pem: self._store.keep(name, {_NEW_CA: pem}))
+        authority = self.use(NamedAuthorities).open(choice)
+        signed = authority.sign(csr)
+        anchor = authority.certificate()
+        statements = self._certificates.check_signed(csr, signed, anchor, self.clock.now())
         self._store.keep(name, {SIGNED: signed, ANCHOR: anchor})
         updated = replace(
             initialization,
-            signed_csr_sha256=now,
+            signed_csr_sha256=csr_sha256,
             signed_sha256=self._certificates.fingerprint(signed),
             anchor_sha256=self._certificates.fingerprint(anchor),
-            signed_by=self.use(NamedAuthorities).words(named),
+            signed_by=self.use(NamedAuthorities).words(choice),
         )
-        return self._remember(updated, f"CSR signed by {updated.signed_by}", statements=said, csr_sha256=now)
+        return self._remember(
+            updated, f"CSR signed by {updated.signed_by}", statements=statements, csr_sha256=csr_sha256
+        )
 
     def plan_submit(self, cluster: Cluster) -> Plan:
         """Submit the signed certificate and the trust anchor.
@@ -134,38 +148,52 @@ class Initializations(Service):
             Conflict: a step is missing, or the CSR has changed.
         """
         self._check_may_submit(cluster)
-        anchor = {"anchor_sha256": self._store.load(cluster.cluster_id).anchor_sha256}
-        steps = replace(submit_step(), inputs=anchor), wait_cluster_step("initialized")
-        certificate, title = self._document(cluster.cluster_id, ANCHOR), f"initialize {cluster.cluster_id}"
+        inputs = {"anchor_sha256": self._store.load(cluster.cluster_id).anchor_sha256}
+        steps = replace(submit_step(), inputs=inputs), wait_cluster_step("initialized")
+        certificate = self._document(cluster.cluster_id, ANCHOR)
+        title = f"initialize {cluster.cluster_id}"
         warnings = self._expiry_warnings(certificate)
-        return self.connection.plan("cluster", title, cluster, steps, self._to_compare(certificate), warnings=warnings)
+        return self.connection.plan(
+            "cluster", title, cluster, steps, self._ca_to_confirm(certificate), warnings=warnings
+        )
 
-    def plan(self, cluster: Cluster, named: Mapping[str, str], identity: Mapping[str, str]) -> Plan:
+    def plan(self, cluster: Cluster, choice: Mapping[str, str], identity: Mapping[str, str]) -> Plan:
         """All remaining steps of the initialization: HSM, CSR, verification, signature, submission.
 
-        `named` is the chosen CA; `identity` names the root certificates, or as `skip` the reason to skip verification.
+        `choice` is the CA; `identity` names the root certificates, or as `skip` the reason to skip verification.
 
         Raises:
             Conflict: the cluster is not UNINITIALIZED.
         """
         if cluster.state is not ClusterState.UNINITIALIZED:
-            where = self.standing(cluster)
-            raise Conflict(
-                f"{cluster.cluster_id} is {cluster.state}",
-                "only an UNINITIALIZED cluster can be initialized",
-                f"hsmctl status {cluster.cluster_id}" if cluster.state is ClusterState.ACTIVE else where.next,
-            )
-        first = () if cluster.hsms else add_steps(cluster, emptiest_zones(cluster, 1))
-        steps = (*first, fetch_step(), verify_step(identity), sign_step(named, self.use(NamedAuthorities).words(named)))
-        warnings = ("the hardware is not verified: the cluster stays marked UNVERIFIED",) if "skip" in identity else ()
-        anchor = self.use(NamedAuthorities).known_certificate(named)
-        warnings = (*warnings, *self._expiry_warnings(anchor))
+            fix = self.standing(cluster).next
+            if cluster.state is ClusterState.ACTIVE:
+                fix = f"hsmctl status {cluster.cluster_id}"
+            why = "only an UNINITIALIZED cluster can be initialized"
+            raise Conflict(f"{cluster.cluster_id} is {cluster.state}", why, fix)
+        first_hsm_steps: tuple[Step, ...] = ()
+        if not cluster.hsms:
+            first_hsm_steps = add_steps(cluster, emptiest_zones(cluster, 1))
+        steps = (
+            *first_hsm_steps,
+            fetch_step(),
+            verify_step(identity),
+            sign_step(choice, self.use(NamedAuthorities).words(choice)),
+            submit_step(),
+            wait_cluster_step("initialized"),
+        )
+        warnings = []
+        if "skip" in identity:
+            warnings.append("the hardware is not verified: the cluster stays marked UNVERIFIED")
+        anchor = self.use(NamedAuthorities).known_certificate(choice)
+        warnings += self._expiry_warnings(anchor)
         if signer := self._store.load(cluster.cluster_id).signed_by:
-            warnings = (*warnings, f"the CSR is not signed again: the certificate from {signer} is submitted")
+            warnings.append(f"the CSR is not signed again: the certificate from {signer} is submitted")
             anchor = self._store.document(cluster.cluster_id, ANCHOR)
-        steps = (*steps, submit_step(), wait_cluster_step("initialized"))
         title = f"initialize {cluster.cluster_id}"
-        return self.connection.plan("cluster", title, cluster, steps, self._to_compare(anchor), warnings=warnings)
+        return self.connection.plan(
+            "cluster", title, cluster, steps, self._ca_to_confirm(anchor), warnings=tuple(warnings)
+        )
 
     def runners(self) -> Mapping[str, Runner]:
         """The runner of each step of an initialization."""
@@ -184,9 +212,9 @@ class Initializations(Service):
     def _certificates(self) -> CertificateChecker:
         return self.use(CertificateChecker)
 
-    def _run_fetch(self, _: Step, found: StepResults) -> Wait[StepResults]:
+    def _run_fetch(self, _: Step, results: StepResults) -> Wait[StepResults]:
         def look() -> Cluster:
-            cluster = self.account.cluster(found["cluster_id"])
+            cluster = self.account.cluster(results["cluster_id"])
             check_created(cluster)
             return cluster
 
@@ -196,22 +224,25 @@ class Initializations(Service):
             lambda cluster: f"{cluster.cluster_id} has no CSR yet",
             clock=self.clock,
             every=self.connection.poll_interval,
-            limit=_LIMIT,
+            limit=_CSR_TIME_LIMIT,
         )
         return {"csr_sha256": self.fetch(cluster).csr_sha256}
 
-    def _run_verify(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        cluster = self.account.cluster(found["cluster_id"])
+    def _run_verify(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        cluster = self.account.cluster(results["cluster_id"])
         initialization = self.verify(cluster, step.inputs, step.inputs.get("skip", ""))
         yield from initialization.statements
-        return {"identity": "UNVERIFIED" if initialization.unverified else "verified"}
+        identity = "UNVERIFIED" if initialization.unverified else "verified"
+        return {"identity": identity}
 
-    def _sign_uses(self, step: Step, found: StepResults) -> Uses:
-        signed = "cluster_id" in found and self._store.load(found["cluster_id"]).signed_csr_sha256
-        return Uses() if signed else sign_uses(step)
+    def _sign_uses(self, step: Step, results: StepResults) -> Uses:
+        is_signed = "cluster_id" in results and self._store.load(results["cluster_id"]).signed_csr_sha256
+        if is_signed:
+            return Uses()
+        return sign_uses(step)
 
-    def _run_sign(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        cluster = self.account.cluster(found["cluster_id"])
+    def _run_sign(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        cluster = self.account.cluster(results["cluster_id"])
         initialization = self._store.load(cluster.cluster_id)
         if initialization.signed_csr_sha256 == self._csr_sha256(cluster):
             # Use the stored signature: signing again would make another certificate for the same key.
@@ -221,12 +252,13 @@ class Initializations(Service):
             initialization = self.sign(cluster, step.inputs)
         return {"signed_sha256": initialization.signed_sha256, "anchor_sha256": initialization.anchor_sha256}
 
-    def _run_submit(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        cluster = self.account.cluster(found["cluster_id"])
+    def _run_submit(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        cluster = self.account.cluster(results["cluster_id"])
         self._check_may_submit(cluster)
         name = cluster.cluster_id
-        check_same_ca(self._store.load(name), {**step.inputs, **found}.get("anchor_sha256"))
-        signed, anchor = (self._document(name, file) for file in (SIGNED, ANCHOR))
+        check_same_ca(self._store.load(name), {**step.inputs, **results}.get("anchor_sha256"))
+        signed = self._document(name, SIGNED)
+        anchor = self._document(name, ANCHOR)
         yield "calling InitializeCluster"
         self._note(name, "InitializeCluster called", {})
         self.plane.initialize(name, signed, anchor)
@@ -236,18 +268,19 @@ class Initializations(Service):
         )
         return {}
 
-    def _submitted(self, _: Step, found: StepResults) -> StepResults | None:
+    def _submitted(self, _: Step, results: StepResults) -> StepResults | None:
         """Done if the cluster was initialized with our certificate.
 
         Raises:
             Conflict: it was initialized with another certificate.
         """
-        cluster = self.account.cluster(found["cluster_id"])
+        cluster = self.account.cluster(results["cluster_id"])
         if cluster.state is ClusterState.UNINITIALIZED:
             return None
-        shown, ours = cluster.certificates.cluster, self._store.load(cluster.cluster_id).signed_sha256
+        certificate = cluster.certificates.cluster
+        signed_sha256 = self._store.load(cluster.cluster_id).signed_sha256
         # AWS may not show the certificate yet while the initialization is in progress.
-        if shown and self._certificates.fingerprint(shown) != ours:
+        if certificate and self._certificates.fingerprint(certificate) != signed_sha256:
             raise Conflict(
                 f"{cluster.cluster_id} is {cluster.state}",
                 "it was initialized with a different certificate from the one signed here",
@@ -261,13 +294,17 @@ class Initializations(Service):
         documents = (self._document(name, SIGNED), self._document(name, ANCHOR))
         self._certificates.check_signed(cluster.certificates.csr or "", *documents, self.clock.now())
 
-    def _to_compare(self, anchor: str | None) -> tuple[Precondition, ...]:
+    def _ca_to_confirm(self, anchor: str | None) -> tuple[Precondition, ...]:
         """The CA that the cluster will trust forever, if it is known."""
-        ca = self._certificates.describe(anchor) if anchor else None
-        return (Precondition(what=f"the CA is {ca.subject}", holds=True, why=f"SHA-256 {ca.sha256}"),) if ca else ()
+        if not anchor:
+            return ()
+        ca = self._certificates.describe(anchor)
+        return (Precondition(what=f"the CA is {ca.subject}", holds=True, why=f"SHA-256 {ca.sha256}"),)
 
     def _expiry_warnings(self, anchor: str | None) -> tuple[str, ...]:
-        return () if anchor is None else expiry_warnings(self._certificates.describe(anchor).expires, self.clock.now())
+        if anchor is None:
+            return ()
+        return expiry_warnings(self._certificates.describe(anchor).expires, self.clock.now())
 
     def _document(self, cluster_id: str, name: str) -> str:
         text = self._store.document(cluster_id, name)
@@ -281,20 +318,25 @@ class Initializations(Service):
 
     def _csr_sha256(self, cluster: Cluster) -> str:
         csr = cluster.certificates.csr
-        return self._certificates.fingerprint(csr) if csr else ""
+        if csr:
+            return self._certificates.fingerprint(csr)
+        return ""
 
-    def _remember(self, initialization: Initialization, what: str, **about: str | tuple[str, ...]) -> Initialization:
+    def _remember(self, initialization: Initialization, what: str, **details: str | tuple[str, ...]) -> Initialization:
         """Write the journal and the transcript, then store the progress."""
-        self._note(initialization.cluster_id, what, about)
+        self._note(initialization.cluster_id, what, details)
         self._store.save(initialization)
         return initialization
 
-    def _note(self, cluster_id: str, what: str, about: Mapping[str, str | tuple[str, ...]]) -> None:
+    def _note(self, cluster_id: str, what: str, details: Mapping[str, str | tuple[str, ...]]) -> None:
         """Write an event into the journal and, one line for each detail, into the transcript."""
-        kept = {"cluster": cluster_id, "what": what, "break_glass": self.connection.check_may_write(), **about}
-        self.journal.append("ceremony", kept)
+        record = {"cluster": cluster_id, "what": what, "break_glass": self.connection.check_may_write(), **details}
+        self.journal.append("ceremony", record)
         lines = [what]
-        for name, value in about.items():
-            lines += [f"  {name}: {value}"] if isinstance(value, str) else [f"  {each}" for each in value]
+        for name, detail in details.items():
+            if isinstance(detail, str):
+                lines.append(f"  {name}: {detail}")
+            else:
+                lines += [f"  {sentence}" for sentence in detail]
         for line in lines:
             self._store.note(cluster_id, line)

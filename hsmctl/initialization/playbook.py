@@ -17,6 +17,6 @@ class AllClusterSteps(Service):
 
     def playbook(self) -> Playbook:
         """How to run them."""
-        usual = self.use(RemovalCheck).added_to(self.use(ClusterSteps).playbook())
-        own = {**self.use(Initializations).runners(), **self.use(Activations).runners()}
-        return replace(usual, runners={**usual.runners, **own})
+        cluster_playbook = self.use(RemovalCheck).added_to(self.use(ClusterSteps).playbook())
+        own_runners = {**self.use(Initializations).runners(), **self.use(Activations).runners()}
+        return replace(cluster_playbook, runners={**cluster_playbook.runners, **own_runners})

@@ -47,30 +47,30 @@ class UpSteps(Service):
 
     def playbook(self) -> Playbook:
         """How to run them. Each of its own steps does only what is missing, so it can be repeated."""
-        usual = self.use(AllClusterSteps).playbook()
-        create = usual.runners[ClusterAction.CREATE_HSM]
-        again = partial(Runner, look=lambda _, __: None)
-        own: dict[str, Runner] = {
+        cluster_playbook = self.use(AllClusterSteps).playbook()
+        create = cluster_playbook.runners[ClusterAction.CREATE_HSM]
+        repeatable = partial(Runner, look=lambda _, __: None)
+        own_runners: dict[str, Runner] = {
             ClusterAction.CREATE_HSM: replace(create, run=partial(self._create_hsm, create.run)),
             UpAction.CHECK_CA: Runner(self._check_ca, uses=lambda step, _: sign_uses(step)),
-            UpAction.PROVIDE_PASSWORD: again(self._provide, uses=_uses),
-            UpAction.ADMIT_CLIENT: again(self._admit),
-            UpAction.EXPORT_CSR: again(self._export, uses=_uses),
-            UpAction.SET_UP_CLIENT: again(self._set_up_client, uses=_uses),
-            UpAction.ADD_USER: again(self._add_user, uses=_uses),
+            UpAction.PROVIDE_PASSWORD: repeatable(self._provide, uses=_uses),
+            UpAction.ADMIT_CLIENT: repeatable(self._admit),
+            UpAction.EXPORT_CSR: repeatable(self._export, uses=_uses),
+            UpAction.SET_UP_CLIENT: repeatable(self._set_up_client, uses=_uses),
+            UpAction.ADD_USER: repeatable(self._add_user, uses=_uses),
             UpAction.CHECK_SYNC: Runner(self._check_sync, uses=_uses),
         }
-        return replace(usual, runners={**usual.runners, **own})
+        return replace(cluster_playbook, runners={**cluster_playbook.runners, **own_runners})
 
-    def _create_hsm(self, create: Run, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _create_hsm(self, create: Run, step: Step, results: StepResults) -> Wait[StepResults]:
         """It is UNCONFIRMED whether AWS creates several HSMs at once; if it refuses, wait for the others first."""
         try:
-            return (yield from create(step, found))
+            return (yield from create(step, results))
         except CloudHsmRefusal:
-            if _is_settled(self._cluster(found)):
+            if _is_settled(self._cluster(results)):
                 raise
-        yield from self.use(Clusters).wait(found["cluster_id"], _is_settled, _HSM_SECONDS)
-        return (yield from create(step, found))
+        yield from self.use(Clusters).wait(results["cluster_id"], _is_settled, _HSM_SECONDS)
+        return (yield from create(step, results))
 
     def _check_ca(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "reading the passphrase"
@@ -82,68 +82,86 @@ class UpSteps(Service):
         yield from self.use(Passwords).provided(user.sink, user.name, user.cluster)
         return {}
 
-    def _admit(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _admit(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling AuthorizeSecurityGroupIngress"
-        self.use(AwsClusterGroups).admit(self._cluster(found), Admission.of(step.inputs).peers)
+        self.use(AwsClusterGroups).admit(self._cluster(results), Admission.of(step.inputs).peers)
         return {}
 
-    def _export(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _export(self, step: Step, results: StepResults) -> Wait[StepResults]:
         path = Ending.of(step.inputs).csr_out
-        yield f"SHA-256 of the CSR: {found['csr_sha256']}"
-        write_output(Path(path), CSR_FILE, (self._cluster(found).certificates.csr or "").encode())
+        yield f"SHA-256 of the CSR: {results['csr_sha256']}"
+        write_output(Path(path), CSR_FILE, (self._cluster(results).certificates.csr or "").encode())
         return {"csr_file": path}
 
-    def _set_up_client(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        wanted, cluster, store = ClientInputs.of(step.inputs), self._cluster(found), self.connection.initializations
+    def _set_up_client(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        inputs = ClientInputs.of(step.inputs)
+        cluster = self._cluster(results)
+        store = self.connection.initializations
         if cluster.state is ClusterState.UNINITIALIZED:
-            check_same_ca(store.load(cluster.cluster_id), wanted.anchor_sha256)
-        pem = wanted.pem or store.document(cluster.cluster_id, ANCHOR)
+            check_same_ca(store.load(cluster.cluster_id), inputs.anchor_sha256)
+        pem = inputs.pem or store.document(cluster.cluster_id, ANCHOR)
         if pem is None:
             why = "its certificate was deleted from the state folder"
             raise Conflict(f"the CA of {cluster.cluster_id} is unknown", why, "run it again with --trust-anchor FILE")
-        if (own := self.connection.context_of(cluster).customer_ca) and not own.exists():
-            yield f"writing {own}"
-            write_output(own, _CA_FILE, pem.encode())
-        setups, state = self.use(ClientSetups), self.connection.clients.look(wanted.host)
+        ca_file = self.connection.context_of(cluster).customer_ca
+        if ca_file and not ca_file.exists():
+            yield f"writing {ca_file}"
+            write_output(ca_file, _CA_FILE, pem.encode())
+        setups = self.use(ClientSetups)
+        state = self.connection.clients.look(inputs.host)
         if not has_addresses(state, cluster):
-            yield from _run(setups.plan_configure(cluster, wanted.host).steps, setups.playbook(), found)
-            state = state if state.ca_files else self.connection.clients.look(wanted.host)
-        yield from _run(_ca_steps(state, pem), setups.playbook(), found)
-        return {"client": wanted.host}
+            yield from _run(setups.plan_configure(cluster, inputs.host).steps, setups.playbook(), results)
+            if not state.ca_files:  # the new configuration says where the CA's certificate belongs
+                state = self.connection.clients.look(inputs.host)
+        yield from _run(_ca_steps(state, pem), setups.playbook(), results)
+        return {"client": inputs.host}
 
-    def _add_user(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        user, cluster, accounts = PlannedUser.of(step.inputs), self._cluster(found), self.use(UserAccounts)
-        known = next((each for each in accounts.list(cluster, user.host).users if each.name == user.name), None)
-        if known and (known.coverage, known.role) != (FULL, user.role):
-            why = f"its role is {known.role} and its coverage {known.coverage}"
+    def _add_user(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        user = PlannedUser.of(step.inputs)
+        cluster = self._cluster(results)
+        accounts = self.use(UserAccounts)
+        existing = next(
+            (listed_user for listed_user in accounts.list(cluster, user.host).users if listed_user.name == user.name),
+            None,
+        )
+        if existing and (existing.coverage, existing.role) != (FULL, user.role):
+            why = f"its role is {existing.role} and its coverage {existing.coverage}"
             raise Conflict(
                 f"user {user.name} exists", why, f"hsmctl user repair {shell_word(user.name)} --role {user.role}"
             )
-        if known is None:
+        if existing is None:
             self.connection.carry_answers(user.cluster, cluster.cluster_id)
             access = AdminAccess(
                 cluster_id=cluster.cluster_id, host=user.host, admin_sink=NewAdmin.of(step.inputs).admin_sink or None
             )
             plan = accounts.plan_create(cluster, access, user.name, user.role)
             check_preconditions(plan)
-            steps = [replace(each, inputs={**each.inputs, "sink": user.sink}) for each in plan.steps]
-            yield from _run(steps, accounts.playbook(), found)
+            steps = [
+                replace(planned_step, inputs={**planned_step.inputs, "sink": user.sink}) for planned_step in plan.steps
+            ]
+            yield from _run(steps, accounts.playbook(), results)
             self._forget_refusals(cluster, user.name)
         return {}
 
     def _forget_refusals(self, cluster: Cluster, user: str) -> None:
         """A check that ran before the user existed was refused; that must not block the password that was just set."""
-        breaker, whose = self.connection.breaker, (cluster.cluster_id, user)
-        if earlier := [each for each in breaker.refused() if (each.cluster_or_token, each.user) == whose]:
-            breaker.reset(earlier)
+        breaker = self.connection.breaker
+        refusals = [
+            refusal
+            for refusal in breaker.refused()
+            if refusal.cluster_or_token == cluster.cluster_id and refusal.user == user
+        ]
+        if refusals:
+            breaker.reset(refusals)
 
-    def _check_sync(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _check_sync(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """CloudWatch has no counts of new HSMs yet, so only the client host is asked.
 
         Raises:
             Partial: the HSMs differ, or not all of them were read.
         """
-        cluster, host = self._cluster(found), Ending.of(step.inputs).host
+        cluster = self._cluster(results)
+        host = Ending.of(step.inputs).host
         yield f"reading users and keys on {host}"
         levels = frozenset({EvidenceLevel.HOST, EvidenceLevel.LOGIN})
         report = self.use(ClusterChecks).check_and_record(cluster, levels, host)
@@ -153,17 +171,21 @@ class UpSteps(Service):
             raise Partial(what, why, f"hsmctl sync check {cluster.cluster_id}")
         return {"sync_check": report.verdict}
 
-    def _cluster(self, found: StepResults) -> Cluster:
-        return self.account.cluster(found["cluster_id"])
+    def _cluster(self, results: StepResults) -> Cluster:
+        return self.account.cluster(results["cluster_id"])
 
 
-def _run(steps: Sequence[Step], playbook: Playbook, found: StepResults) -> Wait[None]:
+def _run(steps: Sequence[Step], playbook: Playbook, results: StepResults) -> Wait[None]:
     for step in steps:
-        yield from playbook.runners[step.action].run(step, found)
+        yield from playbook.runners[step.action].run(step, results)
 
 
 def _ca_steps(state: ClientState, pem: str) -> list[Step]:
-    return [install_ca_step(state, path, pem) for path, has in state.ca_files.items() if has.split() != pem.split()]
+    return [
+        install_ca_step(state, path, pem)
+        for path, installed_pem in state.ca_files.items()
+        if installed_pem.split() != pem.split()
+    ]
 
 
 def _is_settled(cluster: Cluster) -> bool:
@@ -172,6 +194,8 @@ def _is_settled(cluster: Cluster) -> bool:
 
 
 def _uses(step: Step, _: StepResults) -> Uses:
-    host, csr_out, *sinks = (step.inputs.get(name, "") for name in ("host", "csr_out", "sink", "admin_sink"))
-    places = place_uses(*sinks)
-    return replace(places, files=(*places.files, csr_out), clients=(host,))
+    host = step.inputs.get("host", "")
+    csr_out = step.inputs.get("csr_out", "")
+    sinks = (step.inputs.get("sink", ""), step.inputs.get("admin_sink", ""))
+    sink_uses = place_uses(*sinks)
+    return replace(sink_uses, files=(*sink_uses.files, csr_out), clients=(host,))

@@ -43,8 +43,8 @@ def activate(session: Session, cluster: str | None, first: str, second: str, nam
     """Activate an initialized cluster. Saves new passwords for two admins, sets them and tests both logins."""
 
     def plan() -> Plan:
-        found = session.connection.account.only(cluster)
-        return session.connection.use(Activations).plan(found, first, second, name)
+        selected = session.connection.account.only(cluster)
+        return session.connection.use(Activations).plan(selected, first, second, name)
 
     return run_change(session, options, plan)
 

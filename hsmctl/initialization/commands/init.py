@@ -40,15 +40,15 @@ def authority_options(function: Callable[..., int], *, partly: bool = False) -> 
 
     @functools.wraps(function)
     def call(session: Session, *values: object, **others: object) -> int:
-        typed = {name: others.pop(name) for name in _CA_OPTIONS}
-        return function(session, *values, authority=_named_authority(session, typed, partly=partly), **others)
+        option_values = {name: others.pop(name) for name in _CA_OPTION_NAMES}
+        return function(session, *values, authority=_named_authority(session, option_values, partly=partly), **others)
 
-    for option in reversed(_CA_DECLARED):
+    for option in reversed(_CA_OPTIONS):
         option(call)
     return call
 
 
-_CA_DECLARED = (
+_CA_OPTIONS = (
     click.option(
         "--ca-key",
         metavar="KEY",
@@ -85,7 +85,7 @@ _CA_DECLARED = (
     click.option("--signed-cert", type=FILE, help="Certificate signed by your offline CA (PEM)."),
     click.option("--trust-anchor", type=FILE, help="Certificate of the offline CA, or its chain up to the root (PEM)."),
 )
-_CA_OPTIONS = (
+_CA_OPTION_NAMES = (
     "ca_key",
     "ca_cert",
     "ca_token",
@@ -98,59 +98,69 @@ _CA_OPTIONS = (
 )
 
 
-def _named_authority(session: Session, typed: Mapping[str, object], *, partly: bool) -> dict[str, str]:
+def _named_authority(session: Session, option_values: Mapping[str, object], *, partly: bool) -> dict[str, str]:
     """The chosen CA in the form that plans store; the default in the lab is the lab's own CA.
 
     Raises:
         UsageError: the options do not fit together.
     """
-    told = {name: absolute(value) if isinstance(value, Path) else str(value) for name, value in typed.items() if value}
-    extra = {"accepted": told["accept_software_ca"]} if "accept_software_ca" in told else {}
-    if "ca_passphrase_file" in told:
-        extra["passphrase_file"] = told["ca_passphrase_file"]
-    chosen = [name for name in ("ca_key", "ca_key_out", "signed_cert") if name in told]
-    if len(chosen) > 1:
-        options = " and ".join(f"--{name.replace('_', '-')}" for name in chosen)
-        raise UsageError("cannot choose a CA", f"{options} are mutually exclusive", "use one of them")
-    if "ca_token" in told:
-        return _on_token(session, told)
-    if "ca_key" in told and "ca_cert" in told:
-        return {"ca": "file", "key": absolute(told["ca_key"]), "certificate": told["ca_cert"], **extra}
-    if "ca_key_out" in told:
-        key = told["ca_key_out"]
-        return {"ca": "new", "key": key, "certificate": f"{key}.crt", "name": told["ca_name"], **extra}
-    if "signed_cert" in told and "trust_anchor" in told:
-        return {"ca": "offline", "signed": told["signed_cert"], "anchor": told["trust_anchor"]}
-    if partly and not chosen and "trust_anchor" in told:
-        return {"ca": "offline", "anchor": told["trust_anchor"]}
-    if not chosen and session.connection.context.kind is ContextKind.LAB:
+    options = {name: _stored_text(value) for name, value in option_values.items() if value}
+    key_file_inputs = {}
+    if "accept_software_ca" in options:
+        key_file_inputs["accepted"] = options["accept_software_ca"]
+    if "ca_passphrase_file" in options:
+        key_file_inputs["passphrase_file"] = options["ca_passphrase_file"]
+    ca_sources = [name for name in ("ca_key", "ca_key_out", "signed_cert") if name in options]
+    if len(ca_sources) > 1:
+        flags = " and ".join(f"--{name.replace('_', '-')}" for name in ca_sources)
+        raise UsageError("cannot choose a CA", f"{flags} are mutually exclusive", "use one of them")
+    if "ca_token" in options:
+        return _on_token(session, options)
+    if "ca_key" in options and "ca_cert" in options:
+        return {"ca": "file", "key": absolute(options["ca_key"]), "certificate": options["ca_cert"], **key_file_inputs}
+    if "ca_key_out" in options:
+        key = options["ca_key_out"]
+        return {"ca": "new", "key": key, "certificate": f"{key}.crt", "name": options["ca_name"], **key_file_inputs}
+    if "signed_cert" in options and "trust_anchor" in options:
+        return {"ca": "offline", "signed": options["signed_cert"], "anchor": options["trust_anchor"]}
+    if partly and not ca_sources and "trust_anchor" in options:
+        return {"ca": "offline", "anchor": options["trust_anchor"]}
+    if not ca_sources and session.connection.context.kind is ContextKind.LAB:
         return {"ca": "context"}
-    if partly and not chosen:
+    if partly and not ca_sources:
         return {}
     raise UsageError(
         "no CA given", "a CA is needed to sign the CSR", "--ca-key FILE --ca-cert FILE, or --ca-token NAME"
     )
 
 
-def _on_token(session: Session, told: Mapping[str, str]) -> dict[str, str]:
+def _stored_text(option_value: object) -> str:
+    if isinstance(option_value, Path):
+        return absolute(option_value)
+    return str(option_value)
+
+
+def _on_token(session: Session, options: Mapping[str, str]) -> dict[str, str]:
     """A CA whose key is on a token of the context.
 
     Raises:
         UsageError: the options do not fit together, or the key's name cannot be read.
         Conflict: the context has no such token.
     """
-    if "ca_key" not in told or "ca_key_out" in told or "signed_cert" in told:
-        raise UsageError("no CA key given", f"--ca-token {told['ca_token']} needs --ca-key", "hsmctl key list")
-    if "ca_passphrase_file" in told:
+    if "ca_key" not in options or "ca_key_out" in options or "signed_cert" in options:
+        raise UsageError("no CA key given", f"--ca-token {options['ca_token']} needs --ca-key", "hsmctl key list")
+    if "ca_passphrase_file" in options:
         why = "the PIN comes from the token's entry in the context"
         raise UsageError("--ca-passphrase-file", why, "hsmctl config show")
-    KeyName.parse(told["ca_key"])
-    known = [entry.name for entry in session.connection.context.tokens]
-    if told["ca_token"] not in known:
-        why = f"tokens of the context: {', '.join(known) or 'none'}"
-        raise Conflict(f"no token {told['ca_token']}", why, "hsmctl config show")
-    certificate = {"certificate": told["ca_cert"]} if "ca_cert" in told else {}
-    return {"ca": "token", "token": told["ca_token"], "key": told["ca_key"], **certificate}
+    KeyName.parse(options["ca_key"])
+    token_names = [entry.name for entry in session.connection.context.tokens]
+    if options["ca_token"] not in token_names:
+        why = f"tokens of the context: {', '.join(token_names) or 'none'}"
+        raise Conflict(f"no token {options['ca_token']}", why, "hsmctl config show")
+    choice = {"ca": "token", "token": options["ca_token"], "key": options["ca_key"]}
+    if "ca_cert" in options:
+        choice["certificate"] = options["ca_cert"]
+    return choice
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -192,14 +202,15 @@ def identity_options(function: Callable[..., int]) -> Callable[..., int]:
 
     @functools.wraps(function)
     def call(
-        *values: object, aws_root: Path | None, manufacturer_root: Path | None, skip_identity: str, **named: object
+        *values: object, aws_root: Path | None, manufacturer_root: Path | None, skip_identity: str, **others: object
     ) -> int:
         if (aws_root is None) != (manufacturer_root is None):
             raise UsageError("root certificates", "only one was given", "give both --aws-root and --manufacturer-root")
-        typed = {"aws_root": aws_root, "manufacturer_root": manufacturer_root}
-        roots = {name: absolute(path) for name, path in typed.items() if path}
-        identity = {"skip": skip_identity} if skip_identity else roots
-        return function(*values, identity=identity, **named)
+        root_paths = {"aws_root": aws_root, "manufacturer_root": manufacturer_root}
+        identity = {name: absolute(path) for name, path in root_paths.items() if path}
+        if skip_identity:
+            identity = {"skip": skip_identity}
+        return function(*values, identity=identity, **others)
 
     for option in (
         click.option(
@@ -252,13 +263,13 @@ def run(
 def csr(session: Session, cluster: str | None, out: Path | None, break_glass: str, *, restart: bool) -> int:
     """Save the CSR and certificates of the first HSM, and show the CSR."""
     begin(session, ChangeOptions(break_glass=break_glass))
-    found = session.connection.account.only(cluster)
-    initialization = session.connection.use(Initializations).fetch(found, restart=restart)
-    text = found.certificates.csr or ""
+    selected = session.connection.account.only(cluster)
+    initialization = session.connection.use(Initializations).fetch(selected, restart=restart)
+    text = selected.certificates.csr or ""
     if out is not None:
         write_output(out, CSR_FILE, text.encode())
-    shown = CsrRow(cluster_id=found.cluster_id, csr=text, csr_sha256=initialization.csr_sha256)
-    return session.show(CSR, shown, region=found.region)
+    row = CsrRow(cluster_id=selected.cluster_id, csr=text, csr_sha256=initialization.csr_sha256)
+    return session.show(CSR, row, region=selected.region)
 
 
 @verb(
@@ -272,9 +283,9 @@ def csr(session: Session, cluster: str | None, out: Path | None, break_glass: st
 def verify(session: Session, cluster: str | None, identity: dict[str, str], break_glass: str) -> int:
     """Verify that the first HSM is genuine hardware. Possible only before `submit`."""
     begin(session, ChangeOptions(break_glass=break_glass))
-    found = session.connection.account.only(cluster)
-    session.connection.use(Initializations).verify(found, identity, identity.get("skip", ""))
-    return _show(session, found)
+    selected = session.connection.account.only(cluster)
+    session.connection.use(Initializations).verify(selected, identity, identity.get("skip", ""))
+    return _show(session, selected)
 
 
 @verb(
@@ -289,9 +300,9 @@ def verify(session: Session, cluster: str | None, identity: dict[str, str], brea
 def sign(session: Session, cluster: str | None, authority: dict[str, str], break_glass: str) -> int:
     """Sign the CSR with your CA. An offline CA's certificate is given with --signed-cert."""
     begin(session, ChangeOptions(break_glass=break_glass))
-    found = session.connection.account.only(cluster)
-    session.connection.use(Initializations).sign(found, authority)
-    return _show(session, found)
+    selected = session.connection.account.only(cluster)
+    session.connection.use(Initializations).sign(selected, authority)
+    return _show(session, selected)
 
 
 @verb("submit", "hsmctl cluster init submit --confirm 3d4e5f", "hsmctl cluster init submit --dry-run")
@@ -332,24 +343,30 @@ verbs = (noun,)
 def _show(session: Session, cluster: Cluster) -> int:
     """Show how far the initialization is; exit 1 if the cluster is at risk."""
     service = session.connection.use(Initializations)
-    where = service.standing(cluster)
-    remembered = service.connection.initializations.load(cluster.cluster_id)
-    shown = _shown(cluster, remembered, where, service.connection.initializations.transcript(cluster.cluster_id))
-    code = ExitCode.NO if where.critical else ExitCode.OK
-    return session.show(STATUS, shown, region=cluster.region, code=code)
+    progress = service.standing(cluster)
+    initialization = service.connection.initializations.load(cluster.cluster_id)
+    row = _initialization_row(
+        cluster, initialization, progress, service.connection.initializations.transcript(cluster.cluster_id)
+    )
+    code = ExitCode.NO if progress.critical else ExitCode.OK
+    return session.show(STATUS, row, region=cluster.region, code=code)
 
 
-def _shown(
-    cluster: Cluster, initialization: Initialization, where: InitializationStatus, transcript: tuple[str, ...]
+def _initialization_row(
+    cluster: Cluster, initialization: Initialization, progress: InitializationStatus, transcript: tuple[str, ...]
 ) -> InitializationRow:
-    verified = "verified" if initialization.statements else None
+    identity = None
+    if initialization.unverified:
+        identity = "UNVERIFIED"
+    elif initialization.statements:
+        identity = "verified"
     return InitializationRow(
         cluster_id=cluster.cluster_id,
         state=cluster.state,
-        stage=where.stage,
-        next=where.next,
-        critical=where.critical or None,
-        identity="UNVERIFIED" if initialization.unverified else verified,
+        stage=progress.stage,
+        next=progress.next,
+        critical=progress.critical or None,
+        identity=identity,
         unverified_reason=initialization.unverified or None,
         statements=initialization.statements,
         csr_sha256=initialization.csr_sha256 or None,
@@ -361,38 +378,56 @@ def _shown(
     )
 
 
-def _lines(shown: InitializationRow, page: Page) -> Iterator[str]:
-    mark = Mark.BAD if shown.critical else Mark.REPORTED if shown.stage == InitializationStep.ACTIVE else Mark.ATTENTION
-    yield f"{mark.glyph} {shown.cluster_id} is {shown.state.upper()}: {shown.stage}"
-    if shown.critical:
-        yield f"  {shown.critical}"
-    yield f"  next: {shown.next}"
+def _fingerprint_text(sha256: str | None) -> str:
+    if not sha256:
+        return ""
+    return f"SHA-256 {sha256}"
+
+
+def _lines(row: InitializationRow, page: Page) -> Iterator[str]:
+    if row.critical:
+        mark = Mark.BAD
+    elif row.stage == InitializationStep.ACTIVE:
+        mark = Mark.REPORTED
+    else:
+        mark = Mark.ATTENTION
+    yield f"{mark.glyph} {row.cluster_id} is {row.state.upper()}: {row.stage}"
+    if row.critical:
+        yield f"  {row.critical}"
+    yield f"  next: {row.next}"
     yield ""
+    submitted = ""
+    if row.submitted_at:
+        submitted = instant(row.submitted_at)
     yield from details(
         [
-            ("identity", " ".join(part for part in (shown.identity, shown.unverified_reason) if part)),
-            ("csr", f"SHA-256 {shown.csr_sha256}" if shown.csr_sha256 else ""),
-            ("certificate", f"SHA-256 {shown.signed_sha256}" if shown.signed_sha256 else ""),
-            ("trust anchor", f"SHA-256 {shown.anchor_sha256}" if shown.anchor_sha256 else ""),
-            ("signed by", shown.signed_by or ""),
-            ("submitted", instant(shown.submitted_at) if shown.submitted_at else ""),
+            ("identity", " ".join(part for part in (row.identity, row.unverified_reason) if part)),
+            ("csr", _fingerprint_text(row.csr_sha256)),
+            ("certificate", _fingerprint_text(row.signed_sha256)),
+            ("trust anchor", _fingerprint_text(row.anchor_sha256)),
+            ("signed by", row.signed_by or ""),
+            ("submitted", submitted),
         ]
     )
-    for sentence in shown.statements:
+    for sentence in row.statements:
         what, _, fingerprint = sentence.partition(", SHA-256 ")
-        yield f"{(Mark.ATTENTION if what.startswith('warning') else Mark.PROVED).glyph} {what}"
-        if fingerprint:
+        mark = Mark.ATTENTION if what.startswith("warning") else Mark.PROVED
+        yield f"{mark.glyph} {what}"
+        if fingerprint:  # 16 bytes a line
             yield f"    {fingerprint[:47]}"
             yield f"    {fingerprint[48:]}"
     if page.wide:
-        yield from ("", *shown.transcript)
+        yield from ("", *row.transcript)
 
 
-def _check(shown: InitializationRow) -> Check:
-    level = (
-        Level.CRITICAL if shown.critical else Level.OK if shown.stage == InitializationStep.ACTIVE else Level.WARNING
-    )
-    return Check(level=level, says=f"{shown.cluster_id} {shown.stage}: {shown.critical or shown.next}", figures={})
+def _check(row: InitializationRow) -> Check:
+    if row.critical:
+        level = Level.CRITICAL
+    elif row.stage == InitializationStep.ACTIVE:
+        level = Level.OK
+    else:
+        level = Level.WARNING
+    return Check(level=level, says=f"{row.cluster_id} {row.stage}: {row.critical or row.next}", figures={})
 
 
 CSR: View[CsrRow] = View(
@@ -405,6 +440,6 @@ STATUS: View[InitializationRow] = View(
     schema="cluster.init.status@1",
     document=InitializationRow,
     lines=_lines,
-    names=lambda shown: [shown.stage],
+    names=lambda row: [row.stage],
     check=_check,
 )

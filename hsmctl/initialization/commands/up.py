@@ -117,14 +117,22 @@ def up(
     """
     if not name.strip() or not name.isprintable() or len(name) > 255:
         raise UsageError("the cluster's name", "it must have 1 to 255 printable characters", "hsmctl cluster up orders")
-    texts["csr_out"] = absolute(str(texts["csr_out"] or f"{name}.csr")) if authority.get("ca") == "offline" else ""
+    csr_out = ""
+    if authority.get("ca") == "offline":
+        csr_out = absolute(str(texts["csr_out"] or f"{name}.csr"))
+    texts["csr_out"] = csr_out
     request = UpRequest(
         name=name, hsms=hsms, new=new, peers=peers, identity=identity, authority=authority, waivers=waivers, **texts
     )
     begin(session, options)
-    connection, runs_here = session.connection, not options.dry_run and session.hand_over is None
-    service, operations = connection.use(ClusterUp), connection.operations
-    if runs_here and (earlier := service.interrupted(name)):
+    connection = session.connection
+    runs_here = not options.dry_run and session.hand_over is None
+    service = connection.use(ClusterUp)
+    operations = connection.operations
+    earlier = None
+    if runs_here:
+        earlier = service.interrupted(name)
+    if earlier:
         if asks_the_same(earlier, request):
             session.out.say(f"{earlier.plan.title}: {counted(len(earlier.left), 'step')} left")
             confirm(earlier.plan.title, name, options.confirm, "it changes the cluster")
@@ -143,8 +151,10 @@ verbs = (up,)
 
 
 def _finish(session: Session, plan: Plan, events: Iterator[Event]) -> int:
-    done = run_with_progress(session, events)
-    return _show(session, plan.confirmed_by, done.found["cluster_id"], done.operation_id, dict(done.found))
+    operation = run_with_progress(session, events)
+    return _show(
+        session, plan.confirmed_by, operation.found["cluster_id"], operation.operation_id, dict(operation.found)
+    )
 
 
 def _show(
@@ -152,7 +162,7 @@ def _show(
     name: str,
     cluster_id: str,
     operation_id: str | None,
-    found: dict[str, str],
+    step_results: dict[str, str],
     warnings: tuple[str, ...] = (),
 ) -> int:
     cluster = session.connection.account.cluster(cluster_id)
@@ -163,22 +173,26 @@ def _show(
         hsms=len(cluster.active_hsms),
         zones=len({hsm.zone for hsm in cluster.active_hsms}),
         operation_id=operation_id,
-        sync_check=found.get("sync_check"),
-        csr_file=found.get("csr_file"),
+        sync_check=step_results.get("sync_check"),
+        csr_file=step_results.get("csr_file"),
     )
     code = ExitCode.PARTIAL if result.csr_file else ExitCode.OK
     return session.show(UP, result, region=cluster.region, warnings=warnings, code=code)
 
 
 def _lines(result: UpResult, _: Page) -> Iterator[str]:
-    which = result.name if result.name == result.cluster_id else f"{result.name} ({result.cluster_id})"
+    cluster = result.name
+    if result.name != result.cluster_id:
+        cluster += f" ({result.cluster_id})"
     if result.csr_file:
-        yield f"{Mark.ATTENTION.glyph} {which} is waiting for your offline CA to sign {shell_word(result.csr_file)}"
+        yield f"{Mark.ATTENTION.glyph} {cluster} is waiting for your offline CA to sign {shell_word(result.csr_file)}"
         yield "  Then run the same command again with --signed-cert FILE. The first HSM is billed while you wait."
         return
     size = f"{counted(result.hsms, 'HSM')} in {counted(result.zones, 'AZ')}"
-    end = f"sync check: {result.sync_check}" if result.operation_id else "nothing to change"
-    yield f"{Mark.REPORTED.glyph} {which} is {result.state.upper()} with {size}; {end}"
+    outcome = "nothing to change"
+    if result.operation_id:
+        outcome = f"sync check: {result.sync_check}"
+    yield f"{Mark.REPORTED.glyph} {cluster} is {result.state.upper()} with {size}; {outcome}"
 
 
 UP: View[UpResult] = View(schema="cluster.up@1", document=UpResult, lines=_lines, names=lambda up: [up.cluster_id])

@@ -35,11 +35,11 @@ class CliActivation(Service):
         with self._console(cluster) as console, console.login(login, Role.ADMIN):
             return
 
-    def create_admin(self, cluster: Cluster, admin: str, password: Secret, name: str, new: Secret) -> None:
-        """Log in as `admin` and create another admin, `name`, with the password `new`."""
+    def create_admin(self, cluster: Cluster, admin: str, password: Secret, name: str, new_password: Secret) -> None:
+        """Log in as `admin` and create another admin, `name`."""
         login = Login(admin, password)
         with self._console(cluster) as console, console.login(login, Role.ADMIN) as session:
-            session.create_user(name, Role.ADMIN, new)
+            session.create_user(name, Role.ADMIN, new_password)
 
     def admins(self, cluster: Cluster) -> tuple[str, ...]:
         """The names of all admins; needs no login."""
@@ -55,11 +55,11 @@ class CliActivation(Service):
         Raises:
             Conflict: the context has no client host for it.
         """
-        found = next(iter(self.connection.host_names(cluster)), None)
-        if found is None:
+        host_name = next(iter(self.connection.host_names(cluster)), None)
+        if host_name is None:
             raise Conflict(
                 "no client host",
                 "activation needs cloudhsm-cli on a host that can connect to the HSM",
                 ADD_CLIENT,
             )
-        return found
+        return host_name

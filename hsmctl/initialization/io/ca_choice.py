@@ -23,23 +23,25 @@ from hsmctl.key.certificates import KeyCertificates
 from hsmctl.key.token_ca import TokenAuthority
 from hsmctl.token.rules.key_name import KeyName
 
-Named = Mapping[str, str]
+CaChoice = Mapping[str, str]
 
 _SOFTWARE = ("file", "new")
 _HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --signed-cert FILE"
 
 
-def passphrases(ask: Callable[[Prompt], Secret]) -> Callable[[Named], Secret]:
+def passphrases(ask: Callable[[Prompt], Secret]) -> Callable[[CaChoice], Secret]:
     """Reads the passphrase of a named CA; one for a key that is yet to be made is typed twice."""
 
-    def read(named: Named) -> Secret:
-        file, prompt = named.get("passphrase_file"), Prompt(PromptKind.PASSPHRASE, named["key"])
+    def read(choice: CaChoice) -> Secret:
+        file = choice.get("passphrase_file")
+        prompt = Prompt(PromptKind.PASSPHRASE, choice["key"])
         if file:
             return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
-        given = ask(prompt)
-        if named["ca"] == "new" and not Path(named["key"]).exists() and ask(prompt.repeated()) != given:
+        passphrase = ask(prompt)
+        is_new_key = choice["ca"] == "new" and not Path(choice["key"]).exists()
+        if is_new_key and ask(prompt.repeated()) != passphrase:
             raise UsageError(prompt, "the two entries do not match", "try again")
-        return given
+        return passphrase
 
     return read
 
@@ -47,8 +49,8 @@ def passphrases(ask: Callable[[Prompt], Secret]) -> Callable[[Named], Secret]:
 class NamedAuthorities(Service):
     """Opens the CA that a plan names. The name is stored in the journal and holds no secret."""
 
-    def create(self, named: Named, begun: str | None, remember: Callable[[str], None]) -> None:
-        """Write the files of a new CA, or complete them if they belong to the certificate `begun`.
+    def create(self, choice: CaChoice, unfinished_ca: str | None, remember: Callable[[str], None]) -> None:
+        """Write the files of a new CA, or complete them if they belong to the certificate `unfinished_ca`.
 
         Raises:
             Denied: as `open`.
@@ -56,23 +58,30 @@ class NamedAuthorities(Service):
         """
         from hsmctl.cluster.io.ca_signing import create_ca, matching_key
 
-        self._check_software(named)
-        key, certificate = Path(named["key"]), Path(named["certificate"])
+        self._check_software(choice)
+        key = Path(choice["key"])
+        certificate = Path(choice["certificate"])
         if key.resolve().is_relative_to(self.connection.settings.state_folder.resolve()):
             raise UsageError(
                 f"--ca-key-out {key}", "private keys are not kept in the state folder", "choose another folder"
             )
-        if begun and key.is_file() and not certificate.exists():
-            matching_key(begun.encode(), _read(named["key"], _all_blocks).encode(), self._passphrase(named))
-            write_output(certificate, NEW_CA_FILE, begun.encode())
-        elif not (begun and key.is_file() and _read(named["certificate"]) == begun):
-            check_outputs((key, NEW_CA_KEY))
-            made, sealed = create_ca(named["name"], self._passphrase(named), self.clock.now(), rsa_key=False)
-            remember(made.decode())
-            write_output(key, NEW_CA_KEY, sealed)
-            write_output(certificate, NEW_CA_FILE, made)
+        if unfinished_ca and key.is_file():
+            if not certificate.exists():
+                key_pem = _read(choice["key"], _all_blocks).encode()
+                matching_key(unfinished_ca.encode(), key_pem, self._passphrase(choice))
+                write_output(certificate, NEW_CA_FILE, unfinished_ca.encode())
+                return
+            if _read(choice["certificate"]) == unfinished_ca:
+                return
+        check_outputs((key, NEW_CA_KEY))
+        certificate_pem, encrypted_key = create_ca(
+            choice["name"], self._passphrase(choice), self.clock.now(), rsa_key=False
+        )
+        remember(certificate_pem.decode())
+        write_output(key, NEW_CA_KEY, encrypted_key)
+        write_output(certificate, NEW_CA_FILE, certificate_pem)
 
-    def open(self, named: Named) -> Authority:
+    def open(self, choice: CaChoice) -> Authority:
         """The CA.
 
         Raises:
@@ -80,20 +89,20 @@ class NamedAuthorities(Service):
             Denied: the context is protected and --accept-software-ca was not given.
             UsageError: no CA is named.
         """
-        if named.get("ca") in _SOFTWARE:
-            self._check_software(named)
-        match named.get("ca"):
+        if choice.get("ca") in _SOFTWARE:
+            self._check_software(choice)
+        match choice.get("ca"):
             case "context" if (authority := self.use(lab_authority)) is not None:
                 return authority
             case "file" | "new":
-                return _FileAuthority(named, self._passphrase, self.clock)
+                return _FileAuthority(choice, self._passphrase, self.clock)
             case "token":
-                return self._on_token(named)
+                return self._on_token(choice)
             case "offline":
-                return _OfflineAuthority(named)
+                return _OfflineAuthority(choice)
         raise UsageError("no CA given", "a CA is needed to sign the CSR", _HINT)
 
-    def check_usable(self, named: Named) -> None:
+    def check_usable(self, choice: CaChoice) -> None:
         """Find out, without signing, whether a CA in files can sign later.
 
         Raises:
@@ -103,47 +112,53 @@ class NamedAuthorities(Service):
         """
         from hsmctl.cluster.io.ca_signing import matching_key
 
-        if named.get("ca") not in _SOFTWARE:
+        if choice.get("ca") not in _SOFTWARE:
             return
-        self._check_software(named)
-        if named["ca"] == "new":
-            self._passphrase(named)
+        self._check_software(choice)
+        if choice["ca"] == "new":
+            self._passphrase(choice)
         else:
-            key = _read(named["key"], _all_blocks).encode()
-            matching_key(_read(named["certificate"], _chain).encode(), key, self._passphrase(named))
+            key = _read(choice["key"], _all_blocks).encode()
+            matching_key(_read(choice["certificate"], _chain).encode(), key, self._passphrase(choice))
 
-    def known_certificate(self, named: Named) -> str | None:
+    def known_certificate(self, choice: CaChoice) -> str | None:
         """The CA's certificate or chain, PEM, if it can be read without a login; else None."""
-        path = named.get("anchor") if named.get("ca") == "offline" else named.get("certificate")
-        return _read(path, _chain) if path and named.get("ca") != "new" else None
+        if choice.get("ca") == "new":
+            return None
+        input_name = "anchor" if choice.get("ca") == "offline" else "certificate"
+        if path := choice.get(input_name):
+            return _read(path, _chain)
+        return None
 
-    def words(self, named: Named) -> str:
+    def words(self, choice: CaChoice) -> str:
         """A description of the CA, such as `software CA /media/ca/ca.key`."""
-        words = {
+        descriptions = {
             "context": "the context's CA",
-            "file": f"software CA {named.get('key')}",
-            "token": f"CA key {named.get('key')} on token {named.get('token')}",
-            "new": f"new software CA {named.get('key')}",
+            "file": f"software CA {choice.get('key')}",
+            "token": f"CA key {choice.get('key')} on token {choice.get('token')}",
+            "new": f"new software CA {choice.get('key')}",
             "offline": "offline CA",
         }
-        return words.get(named.get("ca", ""), "no CA")
+        return descriptions.get(choice.get("ca", ""), "no CA")
 
-    def _on_token(self, named: Named) -> Authority:
+    def _on_token(self, choice: CaChoice) -> Authority:
         """A CA whose key is on a token; without a certificate file, the token holds the certificate too."""
-        anchor = _read(named["certificate"], _chain) if "certificate" in named else ""
+        anchor = ""
+        if "certificate" in choice:
+            anchor = _read(choice["certificate"], _chain)
         return TokenAuthority(
             certificates=self.use(KeyCertificates),
             journal=self.journal,
-            replica=self.connection.token(named["token"]),
-            key=KeyName.parse(named["key"]),
+            replica=self.connection.token(choice["token"]),
+            key=KeyName.parse(choice["key"]),
             anchor=anchor,
         )
 
-    def _passphrase(self, named: Named) -> Secret:
-        return passphrases(self.connection.asked)(named)
+    def _passphrase(self, choice: CaChoice) -> Secret:
+        return passphrases(self.connection.asked)(choice)
 
-    def _check_software(self, named: Named) -> None:
-        if self.context.protect and not named.get("accepted"):
+    def _check_software(self, choice: CaChoice) -> None:
+        if self.context.protect and not choice.get("accepted"):
             raise Denied(
                 "a software CA",
                 "the context is protected, and a key file can be copied",
@@ -154,36 +169,36 @@ class NamedAuthorities(Service):
 class _FileAuthority:
     """A CA with an encrypted key file and a certificate file."""
 
-    def __init__(self, named: Named, passphrase: Callable[[Named], Secret], clock: Clock) -> None:
-        self._named = named
+    def __init__(self, choice: CaChoice, passphrase: Callable[[CaChoice], Secret], clock: Clock) -> None:
+        self._choice = choice
         self._passphrase = passphrase
         self._clock = clock
 
     def certificate(self) -> str:
         """The CA's certificate, or its chain up to the root, PEM."""
-        return _read(self._named["certificate"], _chain)
+        return _read(self._choice["certificate"], _chain)
 
     def sign(self, csr: str) -> str:
         """The certificate for a CSR, PEM."""
         from hsmctl.cluster.io.ca_signing import sign_csr
 
-        key = _read(self._named["key"], _all_blocks).encode()
-        return sign_csr(csr, self.certificate().encode(), key, self._passphrase(self._named), self._clock.now())
+        key = _read(self._choice["key"], _all_blocks).encode()
+        return sign_csr(csr, self.certificate().encode(), key, self._passphrase(self._choice), self._clock.now())
 
 
 class _OfflineAuthority:
     """The certificate that an offline CA has already signed."""
 
-    def __init__(self, named: Named) -> None:
-        self._named = named
+    def __init__(self, choice: CaChoice) -> None:
+        self._choice = choice
 
     def certificate(self) -> str:
         """The trust anchor, PEM."""
-        return _read(self._named["anchor"], _chain)
+        return _read(self._choice["anchor"], _chain)
 
     def sign(self, csr: str) -> str:  # noqa: ARG002 - already signed; the caller compares it with the CSR
         """The signed certificate, PEM."""
-        return _read(self._named["signed"])
+        return _read(self._choice["signed"])
 
 
 def _chain(path: Path) -> str:
@@ -210,4 +225,6 @@ def _read(path: str, read: Callable[[Path], str] = read_certificates) -> str:
 def lab_authority(connection: Connection) -> Authority | None:
     """The lab's own customer CA; for an AWS cluster the operator names one when it is initialized."""
     certificate = connection.context.customer_ca
-    return SoftwareAuthority.in_lab(certificate.parent) if connection.in_lab and certificate else None
+    if connection.in_lab and certificate:
+        return SoftwareAuthority.in_lab(certificate.parent)
+    return None

@@ -1,6 +1,6 @@
 """A certificate authority (CA) in a folder: an encrypted key and a certificate.
 
-`signing`, which imports `cryptography`, is imported only when something is signed or created.
+`ca_signing`, which imports `cryptography`, is imported only when something is signed or created.
 """
 
 from __future__ import annotations
@@ -72,7 +72,8 @@ class SoftwareAuthority:
         """
         from hsmctl.cluster.io.ca_signing import sign_csr
 
-        certificate, key = self._read(CERTIFICATE), self._read(KEY)
+        certificate = self._read(CERTIFICATE)
+        key = self._read(KEY)
         return sign_csr(csr, certificate, key, self._passphrase(), self._clock.now())
 
     def _read(self, name: str) -> bytes:

@@ -57,7 +57,8 @@ class HardwareVerifier:
 def _read(path: Path) -> list[bytes]:
     """Read a file with root certificates; of a zip archive, as the manufacturer publishes it, all files."""
     try:
-        if not is_zipfile(BytesIO(data := read_bytes(path))):
+        data = read_bytes(path)
+        if not is_zipfile(BytesIO(data)):
             return [data]
         with ZipFile(BytesIO(data)) as archive:
             if sum(member.file_size for member in archive.infolist()) > LARGEST:
@@ -73,8 +74,11 @@ class HardwareRoots(Service):
 
     def verifier(self, roots: Mapping[str, str]) -> HardwareVerifier | None:
         """Verifies against the roots that are named, or against the context's; None without them."""
-        named = [Path(roots[name]) for name in ("aws_root", "manufacturer_root") if name in roots]
-        chosen = named if len(named) == 2 else self.context.hardware_roots
-        if len(chosen) != 2:
+        if "aws_root" in roots and "manufacturer_root" in roots:
+            aws_root = Path(roots["aws_root"])
+            manufacturer_root = Path(roots["manufacturer_root"])
+        elif len(self.context.hardware_roots) == 2:
+            aws_root, manufacturer_root = self.context.hardware_roots
+        else:
             return None
-        return HardwareVerifier(aws_root=chosen[0], manufacturer_root=chosen[1], clock=self.clock)
+        return HardwareVerifier(aws_root=aws_root, manufacturer_root=manufacturer_root, clock=self.clock)

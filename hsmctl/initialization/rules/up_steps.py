@@ -133,33 +133,48 @@ def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
         why = cluster.message or "it cannot be completed in this state"
         raise Conflict(f"{cluster.cluster_id} is {cluster.state}", why, f"hsmctl cluster show {cluster.cluster_id}")
     check_created(cluster)
-    had = len(existing_hsms(cluster))
+    hsm_steps = _new_hsm_steps(cluster, target.hsms)
+    if existing_hsms(cluster):
+        first_hsm = []
+        more_hsms = hsm_steps
+    else:
+        first_hsm = hsm_steps[:1]
+        more_hsms = hsm_steps[1:]
+    creation_steps = (*_cluster_steps(cluster, target), *_first_hsm_steps(cluster, first_hsm))
+    awaits_offline_ca = target.authority.get("ca") == "offline" and "signed" not in target.authority
+    if needs_signature(cluster) and awaits_offline_ca:
+        says = f"write the CSR to {target.ending.csr_out}, and stop until the offline CA has signed it"
+        export = Step(action=UpAction.EXPORT_CSR, says=says, inputs=target.ending.stored())
+        return *creation_steps, fetch_step(), verify_step(target.identity), export
+    steps: list[Step] = []
+    if needs_signature(cluster):
+        steps += _check_steps(target)
+    if needs_activation(cluster):
+        for user in (target.admin, *target.users):
+            steps.append(Step(action=UpAction.PROVIDE_PASSWORD, says=user.kept, inputs=user.stored()))
+    steps += creation_steps
+    steps += _initialization_steps(cluster, target, cluster_changes=bool(creation_steps))
+    steps += _user_steps(target)
+    if more_hsms:
+        # They are all started before the first is awaited, in whatever state the cluster then has.
+        steps += [replace(create, states=frozenset()) for create, _ in more_hsms]
+        steps += [wait for _, wait in more_hsms]
+        steps.append(_client_step(target, "add the new HSMs to the configuration of"))
+    says = f"check that the HSMs are in sync, through {target.client.host}"
+    steps.append(Step(action=UpAction.CHECK_SYNC, says=says, effect=Effect.WAIT, inputs=target.ending.stored()))
+    return tuple(steps)
+
+
+def _new_hsm_steps(cluster: Cluster, total: int) -> list[tuple[Step, Step]]:
+    """For each HSM that is missing, the step that creates it and the one that waits for it."""
+    hsm_count = len(existing_hsms(cluster))
     counts = Counter(hsm_counts(cluster))
     pairs = []
-    for number, zone in enumerate(emptiest_zones(cluster, max(0, target.hsms - had)), had):
+    for number, zone in enumerate(emptiest_zones(cluster, max(0, total - hsm_count)), hsm_count):
         counts[zone] += 1
         create = create_step(cluster, zone, counts[zone], f"hsm_{number}")
         pairs.append((create, wait_step(zone, counts[zone], f"hsm_{number}")))
-    first, more = (pairs[:1], pairs[1:]) if not had else ([], pairs)
-    start = (*_cluster_steps(cluster, target), *_first_hsm_steps(cluster, first))
-    checks = _check_steps(target) if needs_signature(cluster) else ()
-    if needs_signature(cluster) and target.authority.get("ca") == "offline" and "signed" not in target.authority:
-        says = f"write the CSR to {target.ending.csr_out}, and stop until the offline CA has signed it"
-        export = Step(action=UpAction.EXPORT_CSR, says=says, inputs=target.ending.stored())
-        return *start, fetch_step(), verify_step(target.identity), export
-    passwords = (target.admin, *target.users) if needs_activation(cluster) else ()
-    says = f"check that the HSMs are in sync, through {target.client.host}"
-    return (
-        *checks,
-        *(Step(action=UpAction.PROVIDE_PASSWORD, says=user.kept, inputs=user.stored()) for user in passwords),
-        *start,
-        *_claiming_steps(cluster, target, moved=bool(start)),
-        *_user_steps(target),
-        *(replace(create, states=frozenset()) for create, _ in more),
-        *(wait for _, wait in more),
-        *((_client_step(target, "add the new HSMs to the configuration of"),) if more else ()),
-        Step(action=UpAction.CHECK_SYNC, says=says, effect=Effect.WAIT, inputs=target.ending.stored()),
-    )
+    return pairs
 
 
 def _check_steps(target: UpTarget) -> Iterator[Step]:
@@ -182,22 +197,25 @@ def _cluster_steps(cluster: Cluster, target: UpTarget) -> Iterator[Step]:
         )
 
 
-def _first_hsm_steps(cluster: Cluster, first: list[tuple[Step, Step]]) -> Iterator[Step]:
+def _first_hsm_steps(cluster: Cluster, first_hsm: list[tuple[Step, Step]]) -> Iterator[Step]:
     """Create the first HSM if there is none, and wait for HSMs that somebody has begun."""
-    for create, wait in first:
-        states = {ClusterState.UNINITIALIZED} if needs_signature(cluster) else set()
-        yield from (replace(create, states=frozenset(states)), wait)
+    states: frozenset[ClusterState] = frozenset()
+    if needs_signature(cluster):
+        states = frozenset({ClusterState.UNINITIALIZED})
+    for create, wait in first_hsm:
+        yield replace(create, states=states)
+        yield wait
     for zone in sorted({hsm.zone for hsm in cluster.hsms if hsm.state is HsmState.CREATE_IN_PROGRESS}):
         yield wait_step(zone, len(existing_hsms(cluster, zone)), _FIRST_HSM)
     if cluster.state is not ClusterState.ACTIVE and not needs_activation(cluster):
         yield wait_cluster_step("active")
 
 
-def _claiming_steps(cluster: Cluster, target: UpTarget, *, moved: bool) -> Iterator[Step]:
+def _initialization_steps(cluster: Cluster, target: UpTarget, *, cluster_changes: bool) -> Iterator[Step]:
     """From the first HSM to an ACTIVE cluster that the client host trusts."""
     if needs_signature(cluster):
         yield from (fetch_step(), verify_step(target.identity), sign_step(target.authority, target.authority_words))
-    if moved or not target.client_is_ready:
+    if cluster_changes or not target.client_is_ready:
         yield _client_step(target, "write the HSM addresses and the CA's certificate to")
     if needs_signature(cluster):
         yield submit_step()
@@ -238,36 +256,47 @@ _STAGES: Mapping[str, str] = {
 
 def stages(steps: tuple[Step, ...]) -> dict[str, list[int]]:
     """The numbers of a plan's steps by the stage that they belong to, in order; for a display of its progress."""
-    found: dict[str, list[int]] = {}
+    numbers_by_stage: dict[str, list[int]] = {}
     stage = "Cluster"
     for number, step in enumerate(steps, 1):
         if step.action in (ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM):
             stage = "First HSM" if step.inputs["name"] == _FIRST_HSM else "More HSMs"
         elif stage != "More HSMs" or step.action == UpAction.CHECK_SYNC:
             stage = _STAGES.get(step.action, stage)
-        found.setdefault(stage, []).append(number)
-    return found
+        numbers_by_stage.setdefault(stage, []).append(number)
+    return numbers_by_stage
 
 
 def has_addresses(state: ClientState, cluster: Cluster) -> bool:
     """Whether every component on a client host names exactly the HSMs of the cluster."""
-    hsms = [{hsm.address, hsm.address6} for hsm in cluster.hsms]
-    for component in filter(lambda each: each.own_tool, state.components):
-        entry = component.configuration.of(cluster.cluster_id) if component.configuration else None
-        have = set(entry.addresses if entry else ())
-        if not hsms or not all(have & each for each in hsms) or not have <= set().union(*hsms):
+    addresses_of_hsms = [{hsm.address, hsm.address6} for hsm in cluster.hsms]
+    all_addresses = set().union(*addresses_of_hsms)
+    for component in state.components:
+        if not component.own_tool:
+            continue
+        if not cluster.hsms or not component.configuration:
+            return False
+        entry = component.configuration.of(cluster.cluster_id)
+        if not entry:
+            return False
+        configured = set(entry.addresses)
+        names_every_hsm = all(configured & addresses for addresses in addresses_of_hsms)
+        if not names_every_hsm or not configured <= all_addresses:
             return False
     return True
 
 
 def other_use(state: ClientState, cluster: Cluster) -> tuple[list[str], list[str]]:
     """What a client host is configured for, besides this cluster: the ids of clusters, and addresses without an id."""
-    own = {address for hsm in cluster.hsms for address in (hsm.address, hsm.address6)}
-    ids, addresses = set(), set()
+    own_addresses = {address for hsm in cluster.hsms for address in (hsm.address, hsm.address6)}
+    ids = set()
+    addresses = set()
     for component in state.components:
-        for entry in component.configuration.clusters if component.own_tool and component.configuration else ():
+        if not component.own_tool or not component.configuration:
+            continue
+        for entry in component.configuration.clusters:
             if entry.cluster_id and entry.cluster_id != cluster.cluster_id:
                 ids.add(entry.cluster_id)
-            elif not entry.cluster_id and own.isdisjoint(entry.addresses):
+            elif not entry.cluster_id and own_addresses.isdisjoint(entry.addresses):
                 addresses |= set(entry.addresses) - {UNCONFIGURED}
     return sorted(ids), sorted(addresses)
