@@ -166,7 +166,7 @@ class Connection:
             region=context.region,
             endpoint_url=context.endpoint_url,
             access_key_id=context.access_key_id,
-            secret_access_key=None if key is None else self.secret(key, prompt),
+            secret_access_key=None if key is None else self.secret(key, prompt, None),
             time_limit=self.time_limit,
         )
 
@@ -382,7 +382,7 @@ class Connection:
                 raise Conflict(f"{name} now refers to a different token", why, "hsmctl config show")
         raise Conflict(f"no HSM or token {name}", "it existed when the plan was made", "hsmctl key list")
 
-    def stored_login(self, cluster: Cluster | str | None = None) -> Login | None:
+    def stored_login(self, cluster: Cluster | str | None) -> Login | None:
         """The crypto user that checks keys; None if its password would have to be typed."""
         return self.checking_login(cluster) if is_stored(self._checking_entry(cluster).password) else None
 
@@ -452,7 +452,7 @@ class Connection:
         context = self.context_of(replica.cluster_id)
         return next((entry for entry in context.tokens if entry.name == replica.name), context)
 
-    def checking_login(self, cluster: Cluster | str | None = None) -> Login | None:
+    def checking_login(self, cluster: Cluster | str | None) -> Login | None:
         """The crypto user that checks keys; None where the context does not name one with its password."""
         entry = self._checking_entry(cluster)
         if not entry.user or entry.password is None:
@@ -467,7 +467,7 @@ class Connection:
         cluster_id = cluster if isinstance(cluster, str) else cluster.cluster_id
         return next((token for token in context.tokens if token.cluster == cluster_id and token.user), context)
 
-    def further_logins(self, cluster: Cluster | str | None = None) -> tuple[Login, ...]:
+    def further_logins(self, cluster: Cluster | str | None) -> tuple[Login, ...]:
         """The other crypto users whose keys a sync check lists."""
         context = self.context_of(cluster)
         users = dict.fromkeys(user.lower() for user in context.crypto_users)
@@ -478,12 +478,15 @@ class Connection:
             if user != context.user.lower()
         )
 
-    def secret(self, source: Source, prompt: Prompt, cluster: Cluster | str | None = None) -> Secret:
+    def secret(self, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
         """The secret from its source, read once in a run; a typed one is asked for once for each cluster."""
         return self._cached(self.passwords, source, prompt, cluster)
 
     def asked(self, prompt: Prompt, cluster: Cluster | str | None = None) -> Secret:
-        """A secret that is read once for each change: from where the cluster's password is kept, else typed."""
+        """A secret that is read once for each change: from where the cluster's password is kept, else typed.
+
+        The cluster is None only for a secret that belongs to none, such as the passphrase of a key file.
+        """
         known = prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD)
         source = self.context_of(cluster).password_source(prompt.owner) if known else None
         secret = self._cached(self.answers, source or Source(SourceKind.PROMPT), prompt, cluster)
@@ -500,6 +503,8 @@ class Connection:
         if is_template(source):
             why = f"its source has {PLACEHOLDER}, and it is not known which cluster is meant"
             raise UsageError(prompt, why, SET_TOKEN_CLUSTER)
+        if source.kind is SourceKind.FD:  # it can be read only once, for checks and changes alike
+            return self.passwords.of(source, prompt, self.ask)
         if source.kind is not SourceKind.PROMPT or not cluster:
             return cache.of(source, prompt, self._asker(source))
         cluster_id = cluster if isinstance(cluster, str) else cluster.cluster_id

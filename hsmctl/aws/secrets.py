@@ -11,6 +11,7 @@ from hsmctl.aws.errors import translated
 from hsmctl.aws.secret_formats import password_in, with_password
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind
+from hsmctl.base.text_format import shell_word
 
 if TYPE_CHECKING:
     from hsmctl.aws.session import Aws
@@ -25,7 +26,7 @@ _KEY = ("DecryptionFailure", "EncryptionFailure", "InvalidKeyId")
 _KEY_DENIED = re.compile(r"Access to KMS|perform: kms:|Service: (AWSKMS|Kms)")
 """A refusal by the KMS key has the same error code as one by IAM; only AWS's message tells them apart."""
 _KEY_FIX = "allow kms:Decrypt on its KMS key, and kms:GenerateDataKey and kms:Encrypt to save; check the key policy too"
-_LABELS_FIX = "a secret has at most 20 labels: remove a label replaced-TIME that is older than every backup"
+_LABELLING = ("UpdateSecretVersionStage", "PutSecretValue")
 
 
 class AwsPassword:
@@ -82,7 +83,8 @@ class AwsPassword:
         return password_in(value, self._user, self.says, self._source.json_field)
 
     def check_free(self) -> None:
-        """Refuse a place that has a value."""
+        """Refuse a place that has a value, and a parameter of another account."""
+        self._name_to_write()
         if self.read() is not None:
             raise Conflict(self.says, "it already has a value, which hsmctl will not overwrite", "choose another name")
 
@@ -136,6 +138,18 @@ class AwsPassword:
     def copy(self, suffix: str) -> AwsPassword:
         """The parameter beside this one, or a labelled version of the secret."""
         return AwsPassword(self._aws, self._source, self._user, suffix=self._suffix + suffix)
+
+    def version_suffix(self) -> str:
+        """The suffix by which the current version of a parameter can be read after it was replaced, such as `:3`.
+
+        It is empty for a secret, and for a pending parameter, whose versions are deleted with it.
+        """
+        if self._suffix or not self._is_parameter:
+            return ""
+        answer = self._call("GetParameter", Name=self._name)
+        if not answer:
+            return ""
+        return f":{answer['Parameter']['Version']}"
 
     def keep(self, suffix: str) -> None:
         """Copy the parameter, or label the version: Secrets Manager deletes versions without a label."""
@@ -222,6 +236,14 @@ class AwsPassword:
             return parts[3]
         return self._aws.plane.region
 
+    def _labels_fix(self) -> str:
+        secret = f"--region {self._region} --secret-id {shell_word(self._name)}"
+        return (
+            "a secret has at most 20 labels. Move to a new secret with user change-password --sink WHERE, or remove a "
+            f"label replaced-TIME that is older than every backup: aws secretsmanager describe-secret {secret}, then "
+            f"aws secretsmanager update-secret-version-stage {secret} --version-stage LABEL --remove-from-version-id ID"
+        )
+
     def _call(self, operation: str, **request: object) -> Any:  # noqa: ANN401 - boto3's answer
         """AWS's answer; None if what is read does not exist, or what is created does."""
         from botocore import xform_name
@@ -238,8 +260,8 @@ class AwsPassword:
                     return None
                 if code in _KEY or _KEY_DENIED.search(why):
                     raise Denied(self.says, why, _KEY_FIX) from error
-                if code == "LimitExceededException" and operation == "UpdateSecretVersionStage":
-                    raise Conflict(self.says, why, _LABELS_FIX) from error
+                if code == "LimitExceededException" and operation in _LABELLING:
+                    raise Conflict(self.says, why, self._labels_fix()) from error
                 if code in _REFUSED:
                     raise Conflict(self.says, why, "check its name, and that it is not being deleted") from error
                 raise

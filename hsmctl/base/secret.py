@@ -125,10 +125,12 @@ class SecretCache:
         Raises:
             HsmctlError: as `read_secret`.
         """
-        known = self._known.get((source, prompt))
+        # A descriptor is empty after the first read, whichever cluster or token that was for.
+        key = (source, "" if source.kind is SourceKind.FD else prompt)
+        known = self._known.get(key)
         if known is None or (known.was_refused and source.kind not in _READ_ONCE):
-            self._known[source, prompt] = read_secret(source, lambda: ask(prompt), name=str(prompt))
-        return self._known[source, prompt]
+            self._known[key] = read_secret(source, lambda: ask(prompt), name=str(prompt))
+        return self._known[key]
 
     def move(self, old: Source, new: Source) -> None:
         """Keep the secrets of one source as those of another."""

@@ -31,11 +31,21 @@ def for_cluster(context: Context, cluster_id: str, name: str) -> Context:
     own = _with_table(context, context.cluster.get(cluster_id) or context.cluster.get(name) or ClusterEntry())
     if not has_placeholder(own):
         return own
-    word = name if _PLAIN_NAME.fullmatch(name) else cluster_id
-    if not _PLAIN_NAME.fullmatch(word):
-        why = f"the context puts the name in the place of {PLACEHOLDER}"
+    return filled(own, placeholder_value(cluster_id, name))
+
+
+def placeholder_value(cluster_id: str, name: str) -> str:
+    """What `{cluster}` stands for: the cluster's name if that is a plain one, else its id.
+
+    Raises:
+        UsageError: the cluster has neither.
+    """
+    if _PLAIN_NAME.fullmatch(name) and not name.startswith(ID_PREFIX):
+        return name
+    if not _PLAIN_NAME.fullmatch(cluster_id):
+        why = f"the name is put in the place of {PLACEHOLDER}"
         raise UsageError(f"cluster name {name!r}", why, "choose a name of letters, digits, - and _")
-    return filled(own, word)
+    return cluster_id
 
 
 def depends_on_name(context: Context, cluster_id: str) -> bool:

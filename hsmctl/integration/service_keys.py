@@ -90,7 +90,10 @@ def login_of(connection: Connection, replica: Replica, user: str, password_file:
     if not own:
         raise UsageError(f"crypto user {user}", f"{replica.name} has one user, without a name", "omit the user")
     source = Source(SourceKind.FILE, (password_file,))
-    password = connection.secret(source, prompt) if password_file else connection.asked(prompt, replica.cluster_id)
+    if password_file:
+        password = connection.secret(source, prompt, replica.cluster_id)
+    else:
+        password = connection.asked(prompt, replica.cluster_id)
     if password.reveal().startswith(f"{user}:"):
         raise UsageError(prompt, f"it begins with {user}:, which hsmctl adds automatically", "write only the password")
     return Login(user, password)

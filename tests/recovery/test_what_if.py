@@ -1,5 +1,7 @@
 """What the loss of a zone means for keys, clients and key stores; what was not read is unknown."""
 
+from dataclasses import replace
+
 import pytest
 from support.command_run import hsmctl
 from support.recovery.drill_world import reported
@@ -8,6 +10,7 @@ from support.world import CLUSTER, HSMS, ZONES, World, aes, three_hsms
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.evidence import Ok
+from hsmctl.base.settings import ContextKind
 from hsmctl.recovery.rules.client_loss import ClientFacts, ClientPlace, client_after
 
 
@@ -55,6 +58,17 @@ def test_full_coverage_of_too_few_hsms_proves_nothing():
     world.consoles.cluster.connected.remove(HSMS[0])
     world.estate.keys_error = Denied("cloudwatch:GetMetricData denied")
     assert levels(world, "keys", "--via", "login") == ["unknown"] * 3
+
+
+@pytest.mark.parametrize(("words", "level"), [(("--via", "login"), "unknown"), ((), "ok")])
+def test_a_host_that_does_not_serve_the_cluster_is_named(words, level):
+    world = World()
+    world.consoles.cluster.addresses = ("127.17.1.10",)
+    context = replace(world.hsmctl().context, kind=ContextKind.AWS, endpoint_url=None)
+    ran = hsmctl(world, "cluster", "what-if", "--zone", "a", "-o", "json", *words, context=context)
+    (keys,) = (finding for finding in ran.document["data"][0]["findings"] if finding["topic"] == "keys")
+    assert keys["level"] == level
+    assert "app1 is configured for 127.17.1.10" in keys["says"]
 
 
 def test_a_client_needs_the_address_of_a_remaining_hsm():

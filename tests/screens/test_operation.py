@@ -63,7 +63,7 @@ async def test_what_was_typed_for_one_change_is_not_used_for_the_next(tmp_path: 
     async with staged(connection) as stage:
         await _armed_at_cluster(stage)
         for _ in range(2):
-            connection.asked(Prompt(PromptKind.NEW_PASSWORD, "ann"))
+            connection.asked(Prompt(PromptKind.NEW_PASSWORD, "ann"), None)
             await stage.enter("add")
             await stage.sees("Create an HSM")
             await stage.press("right", "enter")

@@ -1,10 +1,12 @@
-"""Which token gets which typed password."""
+"""Which token gets which password."""
 
 from __future__ import annotations
 
+import os
+
 from support.world import World
 
-from hsmctl.base.secret import Secret
+from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
 
@@ -20,3 +22,19 @@ def test_a_typed_password_goes_only_to_the_same_user_of_the_same_cluster() -> No
         f"password of {name}"
         for name in ("ops on a", "ops on b", "ops", "ops on cluster-2", "ops on cluster-2", "plain")
     ]
+
+
+def test_one_password_on_a_descriptor_serves_every_cluster_and_every_reader() -> None:
+    reading, writing = os.pipe()
+    os.write(writing, b"only-a-test\n")
+    os.close(writing)
+    source = Source(SourceKind.FD, (str(reading),))
+    clusters = ("cluster-1", "cluster-2")
+    tokens = [TokenEntry(name=name, module="/x.so", user="ops", password=source, cluster=name) for name in clusters]
+    connection = World().hsmctl(Context(name="t", passwords={"ops": source}, tokens=tuple(tokens)))
+
+    passwords = [connection.login(replica).password for replica in connection.token_replicas()]
+    passwords += [connection.checking_login(cluster).password for cluster in clusters]
+    passwords += [connection.asked(Prompt(PromptKind.PASSWORD, "ops"), cluster) for cluster in clusters]
+    os.close(reading)
+    assert passwords == [Secret("only-a-test")] * 6

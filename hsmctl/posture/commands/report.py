@@ -169,7 +169,7 @@ def _signed(session: Session, data: bytes, key: str) -> _Signed:
     from hsmctl.posture.io.detached_signature import key_fingerprint
 
     opened = session.connection.use(SigningKeyOpener).open(
-        key, lambda: session.connection.asked(Prompt(PromptKind.PASSPHRASE, key)), for_hsm=False
+        key, lambda: session.connection.asked(Prompt(PromptKind.PASSPHRASE, key), None), for_hsm=False
     )
     return _Signed(opened.sign(hashlib.sha256(data).digest()), opened.public_key, key_fingerprint(opened.public_key))
 

@@ -109,7 +109,8 @@ def manifest(
     session.check_account()
     connection = session.connection
     chosen = lasting_cluster(connection, cluster)
-    opened = connection.use(SigningKeyOpener).open(key, lambda: connection.asked(Prompt(PromptKind.PASSPHRASE, key)))
+    prompt = Prompt(PromptKind.PASSPHRASE, key)
+    opened = connection.use(SigningKeyOpener).open(key, lambda: connection.asked(prompt, None))
     signed = connection.use(Manifests).sign(chosen, opened, host=client, copy=copy, seconds=deadline)
     written = ManifestWritten(
         cluster_id=chosen.cluster_id,

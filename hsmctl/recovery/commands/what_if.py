@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 import click
 
@@ -88,6 +89,7 @@ def _without(
     what_ifs = session.connection.use(WhatIfs)
     login = None if via == "control" else session.connection.checking_login(cluster)
     facts = what_ifs.facts(cluster, what_ifs.key_reader(login, by_host=via == "login"), seconds)
+    facts = replace(facts, needs_key_list=via == "login")
     return tuple(after(facts, loss) for loss in lost)
 
 

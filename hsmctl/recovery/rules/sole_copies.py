@@ -11,7 +11,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import counted, some
 from hsmctl.host.rules.user import FULL
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, ClusterEvidence
+from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel
 from hsmctl.token.rules.replica import Reading
 
 TOPIC = "keys"
@@ -39,8 +39,11 @@ def by_readings(readings: Sequence[Reading], lost: set[str], left: set[str]) -> 
         yield RecoveryFinding("single copies", WARN, says, _CHECK, single)
 
 
-def by_evidence(evidence: ClusterEvidence, lost: set[str], left: set[str]) -> RecoveryFinding:
-    """What the coverage of keys and the counts of HSMs say about sole copies."""
+def by_evidence(evidence: ClusterEvidence, lost: set[str], left: set[str], *, needs_list: bool) -> RecoveryFinding:
+    """What the coverage of keys and the counts of HSMs say about sole copies.
+
+    With `needs_list`, equal counts are not enough.
+    """
     counts = {name: count for name, count in evidence.counts.get(KEY_METRIC, {}).items() if name in lost | left}
     partly = tuple(sorted({key.label for key in evidence.keys or () if key.token and key.coverage != FULL}))
     which = f"not on every HSM: {some(partly)}" if partly else ""
@@ -50,14 +53,20 @@ def by_evidence(evidence: ClusterEvidence, lost: set[str], left: set[str]) -> Re
     if partly or len(set(counts.values())) > 1:
         says = f"{which or 'the key counts differ'}; CloudHSM does not report which HSM has a key"
         return RecoveryFinding(TOPIC, UNKNOWN, says, _CHECK, partly)
-    return _no_difference(evidence, len(lost | left), len(counts))
+    return _no_difference(evidence, len(lost | left), len(counts), needs_list=needs_list)
 
 
-def _no_difference(evidence: ClusterEvidence, hsms: int, counts: int) -> RecoveryFinding:
+def _no_difference(evidence: ClusterEvidence, hsms: int, counts: int, *, needs_list: bool) -> RecoveryFinding:
     if evidence.keys is not None and (evidence.connected or 0) >= hsms:
         says = f"{counted(len(evidence.keys), 'key')} checked as user {evidence.as_user}; all are on every HSM"
         return RecoveryFinding(TOPIC, OK, says)
+    failure = evidence.failures.get(EvidenceLevel.HOST) or evidence.failures.get(EvidenceLevel.LOGIN)
+    if failure and needs_list:
+        return RecoveryFinding(TOPIC, UNKNOWN, f"not read: {failure}", _CHECK)
     if counts == hsms:
-        return RecoveryFinding(TOPIC, OK, "every HSM holds the same number of keys (only counts were compared)")
+        says = "every HSM holds the same number of keys (only counts were compared)"
+        if failure:
+            says += f"; {failure}"
+        return RecoveryFinding(TOPIC, OK, says)
     why = next(iter(evidence.failures.values()), "some HSMs have no key count")
     return RecoveryFinding(TOPIC, UNKNOWN, f"not read: {why}", _CHECK)

@@ -45,6 +45,8 @@ class LossFacts:
     backups: Outcome[tuple[Backup, ...]]
     key_stores: Outcome[tuple[KeyStore, ...]]
     clients: tuple[ClientFacts, ...]
+    needs_key_list: bool = False
+    """Whether the operator asked for a login, so that key counts alone do not pass."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -112,16 +114,17 @@ def _reduced(facts: LossFacts, loss: Loss, lost: Sequence[Hsm], left: Sequence[H
         "times as high"
     )
     yield RecoveryFinding("capacity", *((OK, says, "") if len(left) > len(lost) else (WARN, says, add)))
-    yield from _keys(facts.keys, set(_ids(lost)), set(_ids(left)))
+    yield from _keys(facts, set(_ids(lost)), set(_ids(left)))
     for client in facts.clients:
         yield from client_after(client, facts.cluster, loss.name if loss.kind == "zone" else "", left)
 
 
-def _keys(keys: Outcome[KeyFacts], lost: set[str], left: set[str]) -> Iterator[RecoveryFinding]:
+def _keys(facts: LossFacts, lost: set[str], left: set[str]) -> Iterator[RecoveryFinding]:
+    keys = facts.keys
     if isinstance(keys, Failed):
         yield unread(TOPIC, keys)
     elif isinstance(keys.value, ClusterEvidence):
-        yield by_evidence(keys.value, lost, left)
+        yield by_evidence(keys.value, lost, left, needs_list=facts.needs_key_list)
     else:
         yield from by_readings(keys.value, lost, left)
 
