@@ -46,68 +46,94 @@ class Rechecks(Service):
         if plan.noun not in _REPAIRS:
             return
         try:
-            ids = [plan.cluster_id] if plan.cluster_id else self._clusters_of(plan)
+            cluster_ids = self._clusters_of(plan)
         except HsmctlError as error:
             _logger.info("could not recheck the known problems: %s", error)
             return
-        for cluster_id in ids:
+        for cluster_id in cluster_ids:
             if plan.noun != "key" or _is_about_one_of(plan, recall(self.connection.history, cluster_id)):
                 self.check(cluster_id, _REPAIRS[plan.noun], logged_in=plan.noun == "sync")
 
     def check(self, cluster_id: str, subjects: Collection[str], *, logged_in: bool = False) -> None:
         """Check those of the subjects that have a problem; `logged_in` says that the password was typed already."""
-        known = recall(self.connection.history, cluster_id)
-        wrong = {each.subject for each in known if each.says}
-        wanted = {each.partition(" ")[0] for each in wrong}.intersection(subjects)
+        known_problems = recall(self.connection.history, cluster_id)
+        # Such as `client app1`: the first word is one of `subjects`.
+        problem_subjects = {problem.subject for problem in known_problems if problem.says}
+        to_check = {subject.partition(" ")[0] for subject in problem_subjects}.intersection(subjects)
         try:
-            context = self.connection.context_of(cluster_id)
-            others = (context.passwords.get(user.lower()) for user in context.crypto_users)
-            may_log_in = (logged_in or is_stored(context.password)) and all(map(is_stored, others))
-            again = LOGIN in subjects and may_log_in and self._last_check_was_incomplete(cluster_id, known)
-            if not wanted and not again:
+            may_log_in = self._may_log_in(cluster_id, logged_in=logged_in)
+            repeats_check = (
+                LOGIN in subjects and may_log_in and self._last_check_was_incomplete(cluster_id, known_problems)
+            )
+            if not to_check and not repeats_check:
                 return
-            cluster, checks = self.connection.account.cluster(cluster_id), self.use(ClusterChecks)
-            if wanted & {CLIENT, ADDRESSES}:
-                names = self.connection.clients.names()
-                self._clients(cluster, [name for name in names if wrong & {f"{CLIENT} {name}", addresses_of(name)}])
-            if PROBE in wanted:
-                self._probe(cluster, known)
-            levels, deadline = frozenset(EvidenceLevel), self.clock.monotonic() + _SECONDS
-            if again:
-                checks.check_and_record(cluster, levels, deadline=deadline)
-            elif wanted - {CLIENT, ADDRESSES, PROBE}:
-                levels -= set() if may_log_in and wanted & {KEYS, LOGIN} else {EvidenceLevel.LOGIN}
-                seen = seen_in(checks.check(cluster, levels, deadline=deadline, every_user=True))
-                remember(self.connection.history, cluster_id, seen, self.clock.now())
+            cluster = self.connection.account.cluster(cluster_id)
+            if to_check & {CLIENT, ADDRESSES}:
+                self._check_clients(cluster, problem_subjects)
+            if PROBE in to_check:
+                self._probe(cluster, known_problems)
+            if repeats_check:
+                deadline = self.clock.monotonic() + _SECONDS
+                self.use(ClusterChecks).check_and_record(cluster, frozenset(EvidenceLevel), deadline=deadline)
+            elif to_check - {CLIENT, ADDRESSES, PROBE}:
+                needs_login = bool(to_check & {KEYS, LOGIN})
+                self._check_cluster(cluster, with_login=may_log_in and needs_login)
         except HsmctlError as error:
             _logger.info("could not recheck the known problems of %s: %s", cluster_id, error)
 
     def _clusters_of(self, plan: Plan) -> Sequence[str]:
-        """A plan for a client host names no cluster."""
+        """The cluster of a plan. One for a client host names none, and can concern all."""
+        if plan.cluster_id:
+            return (plan.cluster_id,)
         if plan.noun != "client":
             return ()
-        return self.context.clusters or [each.cluster_id for each in self.connection.account.clusters()]
+        return self.context.clusters or [cluster.cluster_id for cluster in self.connection.account.clusters()]
 
-    def _last_check_was_incomplete(self, cluster_id: str, known: Sequence[KnownProblem]) -> bool:
+    def _may_log_in(self, cluster_id: str, *, logged_in: bool) -> bool:
+        """Whether every crypto user of a check can log in without a prompt."""
+        context = self.connection.context_of(cluster_id)
+        if not logged_in and not is_stored(context.password):
+            return False
+        return all(is_stored(context.passwords.get(user.lower())) for user in context.crypto_users)
+
+    def _check_cluster(self, cluster: Cluster, *, with_login: bool) -> None:
+        """Update the known problems, without adding a check to the history."""
+        levels = frozenset(EvidenceLevel)
+        if not with_login:
+            levels -= {EvidenceLevel.LOGIN}
+        deadline = self.clock.monotonic() + _SECONDS
+        report = self.use(ClusterChecks).check(cluster, levels, deadline=deadline, every_user=True)
+        remember(self.connection.history, cluster.cluster_id, seen_in(report), self.clock.now())
+
+    def _last_check_was_incomplete(self, cluster_id: str, known_problems: Sequence[KnownProblem]) -> bool:
         checks = self.connection.history.checks(cluster_id, self.clock.now() - RECENT)
-        return bool(checks) and not (checks[-1].replicas or checks[-1].well or is_itemized(checks[-1].at, known))
+        if not checks:
+            return False
+        last_check = checks[-1]
+        return not (last_check.replicas or last_check.well or is_itemized(last_check.at, known_problems))
 
-    def _probe(self, cluster: Cluster, known: Sequence[KnownProblem]) -> None:
+    def _probe(self, cluster: Cluster, known_problems: Sequence[KnownProblem]) -> None:
         """Test again from the clients whose last test failed; the probe stores its results."""
-        clients = sorted({probe.client for probe in past_probes(known) if probe.verdict is not NetVerdict.REACHABLE})
+        clients = sorted(
+            {probe.client for probe in past_probes(known_problems) if probe.verdict is not NetVerdict.REACHABLE}
+        )
         deadline = self.clock.monotonic() + _PROBE_SECONDS
         list(
             self.use(NetProbes).probe(clients, probe_targets(cluster), deadline=deadline, cluster_id=cluster.cluster_id)
         )
 
-    def _clients(self, cluster: Cluster, hosts: Sequence[str]) -> None:
-        for host, outcome in (
-            self.use(ClientSetups).check(cluster, hosts, seconds=_SECONDS, connect=True) if hosts else ()
-        ):
+    def _check_clients(self, cluster: Cluster, problem_subjects: set[str]) -> None:
+        """Check the client hosts that have a problem."""
+        names = self.connection.clients.names()
+        hosts = [name for name in names if problem_subjects & {f"{CLIENT} {name}", addresses_of(name)}]
+        if not hosts:  # no names would mean all hosts
+            return
+        for host, outcome in self.use(ClientSetups).check(cluster, hosts, seconds=_SECONDS, connect=True):
             if isinstance(outcome, Ok):
                 remember(self.connection.history, cluster.cluster_id, of_client(host, outcome.value), self.clock.now())
 
 
-def _is_about_one_of(plan: Plan, known: Sequence[KnownProblem]) -> bool:
+def _is_about_one_of(plan: Plan, known_problems: Sequence[KnownProblem]) -> bool:
     """Whether the plan names a key that has a problem. Listing all keys after every other change would be slow."""
-    return any(found and found.name in plan.title for found in map(stored_finding, known))
+    findings = map(stored_finding, known_problems)
+    return any(finding and finding.name in plan.title for finding in findings)
