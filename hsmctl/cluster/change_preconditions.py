@@ -107,34 +107,34 @@ class ChangePreconditions(Service):
         with self.connection.console.open(access.cluster_id, access.host) as console:
             inputs = _Checked(cluster_id=access.cluster_id, host=console.host, bundle=access.bundle, **asdict(effects))
             base = Precondition(what="", holds=False, inputs=inputs.stored())
-            return tuple(self._read(replace(base, key=key), console) for key in self._wanted(effects))
+            return tuple(self._read(replace(base, key=key), console) for key in self._needed_keys(effects))
 
     @property
     def readers(self) -> Mapping[str, Reader]:
         """The readers that check each precondition again, one at a time."""
 
-        def alone(precondition: Precondition, found: StepResults) -> Precondition:
+        def read_alone(precondition: Precondition, results: StepResults) -> Precondition:
             with self.looking() as readers:
-                return readers[precondition.key](precondition, found)
+                return readers[precondition.key](precondition, results)
 
-        return dict.fromkeys((*_READERS, CHANGEABLE), alone)
+        return dict.fromkeys((*_READERS, CHANGEABLE), read_alone)
 
     @contextmanager
     def looking(self) -> Iterator[Mapping[str, Reader]]:
         """The readers that check all preconditions again, with one cloudhsm-cli session for each client host."""
-        opened: dict[tuple[str, str], CliConsole] = {}
+        consoles: dict[tuple[str, str], CliConsole] = {}
         with ExitStack() as stack:
 
             def look(precondition: Precondition, _: StepResults) -> Precondition:
                 inputs = _Checked.of(precondition.inputs)
                 target = inputs.cluster_id, inputs.host
-                if target not in opened:
-                    opened[target] = stack.enter_context(self.connection.console.open(*target))
-                return self._read(precondition, opened[target])
+                if target not in consoles:
+                    consoles[target] = stack.enter_context(self.connection.console.open(*target))
+                return self._read(precondition, consoles[target])
 
             yield dict.fromkeys((*_READERS, CHANGEABLE), look)
 
-    def _wanted(self, effects: ChangeEffects) -> Iterator[str]:
+    def _needed_keys(self, effects: ChangeEffects) -> Iterator[str]:
         """The keys of the preconditions that a change needs."""
         yield from (CONNECTED, CONFIGURED, NONE_MOVING)
         if effects.user:
@@ -154,9 +154,8 @@ class ChangePreconditions(Service):
 
     def _keep_addresses(self, cluster: Cluster, console: CliConsole) -> None:
         """Let `status` know whether the host's configuration keeps changes from being made."""
-        entry = console.configuration().of(cluster.cluster_id)
         subject = addresses_of(console.host)
-        sentences = address_problems(console.host, cluster.hsms, entry.addresses if entry else ())
+        sentences = address_problems(console.host, cluster.hsms, _configured_addresses(cluster, console))
         problems = [KnownProblem(subject, self.clock.now(), says) for says in sentences]
         keep(self.connection.history, cluster.cluster_id, (subject,), problems)
 
@@ -164,14 +163,14 @@ class ChangePreconditions(Service):
         """Check that the user does not belong to AWS."""
         inputs = _Checked.of(precondition.inputs)
         name = inputs.user
-        found = replace(precondition, what=f"{name} can be changed", holds=True)
+        changeable = replace(precondition, what=f"{name} can be changed", holds=True)
         try:
             if name == KMS_USER:
                 self._check_key_store(inputs.cluster_id)
             check_may_touch(name, key_store=None)
         except Denied as error:
-            return replace(found, holds=False, problem=f"{name} cannot be changed", why=error.why, fix=error.hint)
-        return found
+            return replace(changeable, holds=False, problem=f"{name} cannot be changed", why=error.why, fix=error.hint)
+        return changeable
 
     def _check_key_store(self, cluster_id: str) -> None:
         """Refuse changes of KMS's user unless the cluster's key store is disconnected.
@@ -192,10 +191,13 @@ class ChangePreconditions(Service):
 
 def _approvers(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
     """Check that enough approvers remain."""
-    name, values = _Checked.of(precondition.inputs).loses, console.quorum()[0]
-    what = f"{largest(values) + 1} approvers remain without {name}" if largest(values) else "no quorum is set"
+    name = _Checked.of(precondition.inputs).loses
+    quorum_values = console.quorum()[0]
+    what = "no quorum is set"
+    if largest(quorum_values):
+        what = f"{largest(quorum_values) + 1} approvers remain without {name}"
     try:
-        check_enough_left(console.users(), values, name)
+        check_enough_left(console.users(), quorum_values, name)
     except Conflict as error:
         return replace(precondition, what=what, holds=False, problem=error.what, why=error.why, fix=error.hint)
     return replace(precondition, what=what, holds=True)
@@ -204,13 +206,18 @@ def _approvers(precondition: Precondition, _: Cluster, console: CliConsole) -> P
 def _approved(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
     """Check that a bundle file is given if approvals are needed."""
     inputs = _Checked.of(precondition.inputs)
-    needed, bundle = console.quorum()[0].get(inputs.service) or 0, inputs.bundle
+    needed = console.quorum()[0].get(inputs.service) or 0
+    what = "no approval is needed"
+    why = ""
+    if needed:
+        what = f"a bundle file for {counted(needed, 'approval')} is given"
+        why = inputs.bundle or f"{counted(needed, 'approval')} needed, no bundle file given"
     return replace(
         precondition,
-        what=f"a bundle file for {counted(needed, 'approval')} is given" if needed else "no approval is needed",
+        what=what,
         problem="the change needs quorum approval",
-        holds=not needed or bool(bundle),
-        why=(bundle or f"{counted(needed, 'approval')} needed, no bundle file given") if needed else "",
+        holds=not needed or bool(inputs.bundle),
+        why=why,
         fix="add --bundle FILE; approvers sign with: hsmctl quorum sign FILE",
     )
 
@@ -218,23 +225,24 @@ def _approved(precondition: Precondition, _: Cluster, console: CliConsole) -> Pr
 def _connected(precondition: Precondition, cluster: Cluster, console: CliConsole) -> Precondition:
     """Check that the host is connected to every ACTIVE HSM."""
     try:
-        seen, why = len(console.hsms()), ""
+        connected_count = len(console.hsms())
+        why = ""
     except HsmctlError as error:
-        seen, why = -1, str(error)
+        connected_count = -1  # fails the check also for a cluster without ACTIVE HSMs
+        why = str(error)
     return replace(
         precondition,
         what=f"{console.host} is connected to all {len(cluster.active_hsms)} ACTIVE HSMs",
         problem=f"{console.host} is not connected to all {len(cluster.active_hsms)} ACTIVE HSMs",
-        holds=seen >= len(cluster.active_hsms),
-        why=why or f"connected to {seen}",
+        holds=connected_count >= len(cluster.active_hsms),
+        why=why or f"connected to {connected_count}",
         fix=f"hsmctl net probe --client {shell_word(console.host)}; hsmctl client check {shell_word(console.host)}",
     )
 
 
 def _configured(precondition: Precondition, cluster: Cluster, console: CliConsole) -> Precondition:
     """Check that the host's configuration names exactly the HSMs of the cluster."""
-    entry = console.configuration().of(cluster.cluster_id)
-    configured = set(entry.addresses) if entry else set()
+    configured = _configured_addresses(cluster, console)
     mismatch = address_mismatch(cluster.hsms, configured)
     return replace(
         precondition,
@@ -246,15 +254,22 @@ def _configured(precondition: Precondition, cluster: Cluster, console: CliConsol
     )
 
 
+def _configured_addresses(cluster: Cluster, console: CliConsole) -> set[str]:
+    entry = console.configuration().of(cluster.cluster_id)
+    if not entry:
+        return set()
+    return set(entry.addresses)
+
+
 def _settled(precondition: Precondition, cluster: Cluster, _: CliConsole) -> Precondition:
     """Check that no HSM is being added or removed."""
-    moving = [f"{hsm.hsm_id} is {hsm.state}" for hsm in cluster.hsms if not hsm.state.settled]
+    changing_hsms = [f"{hsm.hsm_id} is {hsm.state}" for hsm in cluster.hsms if not hsm.state.settled]
     return replace(
         precondition,
         what="no HSM is being added or removed",
         problem="an HSM is being added or removed",
-        holds=not moving,
-        why=", ".join(moving) or "according to AWS",
+        holds=not changing_hsms,
+        why=", ".join(changing_hsms) or "according to AWS",
         fix=f"wait: hsmctl hsm list {cluster.cluster_id}",
     )
 

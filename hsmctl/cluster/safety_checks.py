@@ -113,7 +113,7 @@ class SafetyChecks(Service):
                 cluster, removal, _outcome(self.use(AwsKeyStores).all)
             ),
             SafetyCheck.COUNTS: lambda: safety_checks.equal_counts(active_ids, samples, self.span),
-            SafetyCheck.MOST_KEYS: lambda: safety_checks.not_richest(cluster, removal, samples),
+            SafetyCheck.MOST_KEYS: lambda: safety_checks.most_keys_remain(cluster, removal, samples),
             SafetyCheck.SIZE: lambda: safety_checks.enough_left(cluster, removal),
             SafetyCheck.ZONES: lambda: safety_checks.zones_left(cluster, removal),
             SafetyCheck.BACKUP: lambda: safety_checks.recent_backup(cluster, self._backups(cluster), self.clock.now()),

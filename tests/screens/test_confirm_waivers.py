@@ -128,7 +128,7 @@ def test_every_option_that_waives_is_the_one_that_its_interlock_names() -> None:
         safety_checks.enough_left(cluster_now, leaving),
         safety_checks.zones_left(cluster_now, leaving),
         key_count_checks.equal_counts(every, Ok({}), timedelta(minutes=15)),
-        key_count_checks.not_richest(cluster_now, leaving, Ok({})),
+        key_count_checks.most_keys_remain(cluster_now, leaving, Ok({})),
         safety_checks.healthy(cluster_now, leaving, Ok(frozenset())),
         safety_checks.recent_backup(cluster_now, Ok(()), now),
         safety_checks.restorable(cluster_now, Ok(())),
@@ -150,10 +150,10 @@ def test_every_option_that_waives_is_the_one_that_its_interlock_names() -> None:
 def test_the_last_copy_of_a_key_is_waived_only_while_nobody_could_count(tmp_path: Path) -> None:
     world, going = World(), three_hsms().hsms[0].hsm_id
     leaving = Removal(hsm_ids=frozenset({going}), keep={})
-    unseen = key_count_checks.not_richest(three_hsms(), leaving, Ok({})).waived_by("nobody counts here")
+    unseen = key_count_checks.most_keys_remain(three_hsms(), leaving, Ok({})).waived_by("nobody counts here")
     assert unseen.met
     counts = {hsm.hsm_id: [Sample(world.clock.now(), 9 if hsm.hsm_id == going else 5)] for hsm in three_hsms().hsms}
-    seen = key_count_checks.not_richest(three_hsms(), leaving, Ok(counts)).waived_by(unseen.waived)
+    seen = key_count_checks.most_keys_remain(three_hsms(), leaving, Ok(counts)).waived_by(unseen.waived)
     assert seen.key is SafetyCheck.MOST_KEYS
     assert not seen.met
 

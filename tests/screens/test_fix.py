@@ -14,7 +14,7 @@ from hsmctl.base.fix import Fix
 FORMS = {
     f"cluster activate {CLUSTER}": {"cluster": [CLUSTER]},
     f"cluster scale {CLUSTER} --to 2": {"cluster": [CLUSTER], "total": ["2"]},
-    f"cluster scale {CLUSTER} --per-az 1": {"cluster": [CLUSTER], "each": ["1"]},
+    f"cluster scale {CLUSTER} --per-az 1": {"cluster": [CLUSTER], "per_zone": ["1"]},
     f"cluster modify {CLUSTER} --type hsm2m.medium": {"cluster": [CLUSTER], "hsm_type": ["hsm2m.medium"]},
     "kms store repair cks-1": {"store": ["cks-1"]},
     f"recovery clean {CLUSTER}": {"temporary": [CLUSTER]},

@@ -204,7 +204,7 @@ def modify(
 )
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--to", "total", type=click.IntRange(0), help="Total number of HSMs, spread evenly over the zones.")
-@click.option("--per-zone", "--per-az", "each", type=click.IntRange(0), help="Number of HSMs in each zone.")
+@click.option("--per-zone", "--per-az", "per_zone", type=click.IntRange(0), help="Number of HSMs in each zone.")
 @override_options(
     "--allow-outage",
     "--allow-single-az",
@@ -218,7 +218,7 @@ def scale(
     session: Session,
     cluster: str | None,
     total: int | None,
-    each: int | None,
+    per_zone: int | None,
     waivers: Waivers,
     options: ChangeOptions,
 ) -> int:
@@ -232,7 +232,9 @@ def scale(
     def plan() -> Plan:
         selected = session.connection.account.only(cluster)
         hsms = session.connection.use(Hsms)
-        scaling = hsms.plan_scale(selected, wanted_counts(selected, total, each, hsms.old_addresses(selected)), waivers)
+        scaling = hsms.plan_scale(
+            selected, wanted_counts(selected, total, per_zone, hsms.old_addresses(selected)), waivers
+        )
         return session.with_key_check(session.connection, scaling, waivers)
 
     return run_change(session, options, plan)

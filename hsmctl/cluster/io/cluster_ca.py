@@ -48,17 +48,19 @@ class CustomerCas:
         Raises:
             Conflict: no file is given or configured, or it cannot be read.
         """
-        place = Path(path) if path else self._path
-        if place is None:
+        ca_file = self._path
+        if path:
+            ca_file = Path(path)
+        if ca_file is None:
             raise Conflict(
                 "no customer CA",
                 "customer_ca is not set in the context",
                 f"give --ca FILE, or {SET_CUSTOMER_CA}",
             )
         try:
-            return in_issuing_order(read_certificates(place))
+            return in_issuing_order(read_certificates(ca_file))
         except OSError as error:
-            raise Conflict(f"customer CA {place}", str(error), "check --ca, or customer_ca in the context") from error
+            raise Conflict(f"customer CA {ca_file}", str(error), "check --ca, or customer_ca in the context") from error
 
 
 def issuing_ca(certificate: str, cluster: Cluster, hint: str) -> x509.Certificate:
@@ -69,8 +71,8 @@ def issuing_ca(certificate: str, cluster: Cluster, hint: str) -> x509.Certificat
     """
     try:
         issuer = x509.load_pem_x509_certificates(in_issuing_order(certificate).encode())[0]
-        if issued := cluster.certificates.cluster:
-            x509.load_pem_x509_certificate(issued.encode()).verify_directly_issued_by(issuer)
+        if cluster_certificate := cluster.certificates.cluster:
+            x509.load_pem_x509_certificate(cluster_certificate.encode()).verify_directly_issued_by(issuer)
     except (ValueError, IndexError, TypeError, InvalidSignature) as error:
         raise OtherCa(
             "not the cluster's CA", f"it did not issue the certificate of {cluster.cluster_id}", hint

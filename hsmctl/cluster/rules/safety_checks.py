@@ -46,17 +46,17 @@ class Removal:
 
     def left(self, cluster: Cluster) -> Mapping[str, int]:
         """By zone, how many ACTIVE HSMs remain."""
-        left = {}
+        counts = {}
         for zone, hsms in cluster.hsms_by_zone().items():
             staying = [hsm for hsm in hsms if hsm.state is HsmState.ACTIVE and hsm.hsm_id not in self.hsm_ids]
             count = len(staying) + self.joining.get(zone, 0)
-            left[zone] = min(count, self.keep.get(zone, count))
-        return left
+            counts[zone] = min(count, self.keep.get(zone, count))
+        return counts
 
     def takes_active(self, cluster: Cluster) -> bool:
         """Whether fewer HSMs are ACTIVE afterwards; an HSM that AWS could not create can always be removed."""
-        named = any(hsm.hsm_id in self.hsm_ids for hsm in cluster.active_hsms)
-        return named or sum(self.left(cluster).values()) < len(cluster.active_hsms)
+        names_active_hsm = any(hsm.hsm_id in self.hsm_ids for hsm in cluster.active_hsms)
+        return names_active_hsm or sum(self.left(cluster).values()) < len(cluster.active_hsms)
 
 
 def removal_of(inputs: Mapping[str, str]) -> Removal:
@@ -68,13 +68,13 @@ def removal_of(inputs: Mapping[str, str]) -> Removal:
 
 def settled(cluster: Cluster) -> Precondition:
     """No HSM is being added or removed."""
-    moving = [hsm for hsm in cluster.hsms if not hsm.state.settled]
+    changing_hsms = [hsm for hsm in cluster.hsms if not hsm.state.settled]
     return Precondition(
         key=SafetyCheck.SETTLED,
         what="no HSM is being added or removed",
         problem="an HSM is being added or removed",
-        holds=not moving,
-        why=", ".join(f"{hsm.hsm_id} is {hsm.state}" for hsm in moving),
+        holds=not changing_hsms,
+        why=", ".join(f"{hsm.hsm_id} is {hsm.state}" for hsm in changing_hsms),
         fix=f"hsmctl hsm wait {cluster.cluster_id}",
     )
 
@@ -91,7 +91,8 @@ def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
     if isinstance(hold, Failed):
         offline = isinstance(hold.error, HoldsUnread) and hold.error.offline
         fix = hold.error.hint or base.fix
-        return replace(unreadable(base, hold), fix=fix, waived="team offline" if offline else "")
+        waived = "team offline" if offline else ""
+        return replace(unreadable(base, hold), fix=fix, waived=waived)
     if (held := hold.value) is None:
         return replace(base, holds=True, why="no hold is recorded")
     return replace(base, why=f"set by {held.set_by} on {held.set_at:%Y-%m-%d %H:%M} UTC ({held.reason})")
@@ -99,7 +100,7 @@ def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
 
 def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[KeyStore]]) -> Precondition:
     """No KMS key store uses the cluster, or two ACTIVE HSMs in two zones remain for it."""
-    left = {zone: count for zone, count in leaving.left(cluster).items() if count}
+    remaining = {zone: count for zone, count in leaving.left(cluster).items() if count}
     base = Precondition(
         key=SafetyCheck.KEY_STORE,
         what="no KMS key store depends on these HSMs",
@@ -111,23 +112,28 @@ def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[Ke
     if isinstance(stores, Failed):
         unread = unreadable(base, stores)
         return replace(unread, fix="allow kms:DescribeCustomKeyStores in IAM: hsmctl iam policy scaler")
-    linked = [store for store in stores.value if store.cluster_id == cluster.cluster_id]
-    named = ", ".join(f"{store.name} is linked and {store.state}" for store in linked)
-    harmless = bool(leaving.hsm_ids) and not leaving.takes_active(cluster)
-    if not linked or harmless or (sum(left.values()) >= 2 and len(left) >= 2):
-        return replace(base, holds=True, why=named or "no key store is linked")
-    return replace(base, why=f"{named}; ACTIVE HSMs left: {sum(left.values())}, AZs left: {len(left)}")
+    linked_stores = [store for store in stores.value if store.cluster_id == cluster.cluster_id]
+    stores_text = ", ".join(f"{store.name} is linked and {store.state}" for store in linked_stores)
+    removes_only_inactive = bool(leaving.hsm_ids) and not leaving.takes_active(cluster)
+    enough_remain = sum(remaining.values()) >= 2 and len(remaining) >= 2
+    if not linked_stores or removes_only_inactive or enough_remain:
+        return replace(base, holds=True, why=stores_text or "no key store is linked")
+    return replace(base, why=f"{stores_text}; ACTIVE HSMs left: {sum(remaining.values())}, AZs left: {len(remaining)}")
 
 
 def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
     """Two ACTIVE HSMs remain."""
     count = sum(leaving.left(cluster).values())
-    takes, left = leaving.takes_active(cluster), counted(count, "ACTIVE HSM")
+    takes_active = leaving.takes_active(cluster)
+    remaining = counted(count, "ACTIVE HSM")
+    what = "no ACTIVE HSM is removed"
+    if takes_active:
+        what = f"{remaining} will remain (minimum 2)"
     return Precondition(
         key=SafetyCheck.SIZE,
-        what=f"{left} will remain (minimum 2)" if takes else "no ACTIVE HSM is removed",
-        problem=f"{left} would remain (minimum 2)",
-        holds=count >= 2 or not takes,
+        what=what,
+        problem=f"{remaining} would remain (minimum 2)",
+        holds=count >= 2 or not takes_active,
         inputs=leaving.inputs,
         why=f"currently {len(cluster.active_hsms)}",
         fix="add an HSM first, or --allow-outage REASON",
@@ -137,15 +143,18 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
 
 def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
     """The remaining HSMs are in two zones, or the cluster was already in one zone only."""
-    before = len({hsm.zone for hsm in cluster.active_hsms})
-    after = sum(1 for count in leaving.left(cluster).values() if count)
+    zones_before = len({hsm.zone for hsm in cluster.active_hsms})
+    zones_after = sum(1 for count in leaving.left(cluster).values() if count)
+    what = f"the cluster will span {counted(zones_after, 'AZ')}"
+    if zones_after and zones_before > 1:
+        what += " (minimum 2)"
     return Precondition(
         key=SafetyCheck.ZONES,
-        what=f"the cluster will span {counted(after, 'AZ')}" + (" (minimum 2)" if after and before > 1 else ""),
+        what=what,
         problem="the cluster would span only 1 AZ (minimum 2)",
-        holds=after >= min(2, before) or after == 0,
+        holds=zones_after >= min(2, zones_before) or zones_after == 0,
         inputs=leaving.inputs,
-        why=f"currently {before}",
+        why=f"currently {zones_before}",
         fix="add an HSM in another AZ first, or --allow-single-az REASON",
         waiver="--allow-single-az",
     )
@@ -166,9 +175,11 @@ def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: dat
     newest = newest_ready(backups.value, cluster.cluster_id)
     if newest is None or newest.created is None:
         return replace(base, why="the cluster has no READY backup, or only ones that failed a drill")
-    fresh = now - newest.created <= MOST_FRESH
-    rest = "" if fresh else " is the newest that has not failed a drill"
-    return replace(base, holds=fresh, why=f"{newest.backup_id} from {newest.created:%Y-%m-%d %H:%M} UTC{rest}")
+    is_fresh = now - newest.created <= MOST_FRESH
+    why = f"{newest.backup_id} from {newest.created:%Y-%m-%d %H:%M} UTC"
+    if not is_fresh:
+        why += " is the newest that has not failed a drill"
+    return replace(base, holds=is_fresh, why=why)
 
 
 def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondition:
@@ -189,7 +200,7 @@ def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondi
     return replace(base, holds=True, why=f"{newest.backup_id} from {newest.created:%Y-%m-%d %H:%M} UTC")
 
 
-def ca_located(found: Outcome[str]) -> Precondition:
+def ca_located(location: Outcome[str]) -> Precondition:
     """The customer CA's certificate is where the context says: clients of a restored cluster need it."""
     base = Precondition(
         key=SafetyCheck.CUSTOMER_CA,
@@ -199,40 +210,47 @@ def ca_located(found: Outcome[str]) -> Precondition:
         grade=Grade.PROVED,
         fix=f"clients of a restored cluster need it, so {SET_CUSTOMER_CA}",
     )
-    return unreadable(base, found) if isinstance(found, Failed) else replace(base, holds=True, why=found.value)
+    if isinstance(location, Failed):
+        return unreadable(base, location)
+    return replace(base, holds=True, why=location.value)
 
 
 def healthy(cluster: Cluster, leaving: Removal, unhealthy: Outcome[frozenset[str]]) -> Precondition:
     """No remaining HSM is DEGRADED or unhealthy: CloudHSM replaces such an HSM itself, at the same time."""
-    stays = [hsm for hsm in cluster.hsms if hsm.hsm_id not in leaving.hsm_ids and not hsm.creation_failed]
-    sick = [f"{hsm.hsm_id} is degraded" for hsm in stays if hsm.state is HsmState.DEGRADED]
+    remaining = [hsm for hsm in cluster.hsms if hsm.hsm_id not in leaving.hsm_ids and not hsm.creation_failed]
+    findings = [f"{hsm.hsm_id} is degraded" for hsm in remaining if hsm.state is HsmState.DEGRADED]
+    which = "remaining HSM" if leaving.hsm_ids else "HSM"
     base = Precondition(
         key=SafetyCheck.HEALTHY,
-        what=f"no {'remaining ' if leaving.hsm_ids else ''}HSM is degraded or unhealthy",
+        what=f"no {which} is degraded or unhealthy",
         problem="an HSM is degraded or unhealthy",
-        holds=not sick,
+        holds=not findings,
         inputs=leaving.inputs,
         fix="wait until CloudHSM has replaced it, or --allow-degraded REASON",
         waiver="--allow-degraded",
     )
     if isinstance(unhealthy, Failed):
         # The HSM's state shows the problem too, so a failure to read CloudWatch is reported and does not refuse.
-        return replace(base, why="; ".join((*sick, f"CloudWatch could not be read: {unhealthy.error.why}")))
-    names = unhealthy.value & {hsm.hsm_id for hsm in stays}
-    sick += [f"CloudWatch reports {name} as unhealthy" for name in sorted(names)]
-    return replace(base, holds=not sick, why=", ".join(sick))
+        return replace(base, why="; ".join((*findings, f"CloudWatch could not be read: {unhealthy.error.why}")))
+    unhealthy_ids = unhealthy.value & {hsm.hsm_id for hsm in remaining}
+    findings += [f"CloudWatch reports {hsm_id} as unhealthy" for hsm_id in sorted(unhealthy_ids)]
+    return replace(base, holds=not findings, why=", ".join(findings))
 
 
 def newest_ready(backups: Sequence[Backup], cluster_id: str) -> Backup | None:
     """The cluster's newest READY backup."""
-    ready = [each for each in backups if each.cluster_id == cluster_id and each.state is BackupState.READY]
+    ready = [backup for backup in backups if backup.cluster_id == cluster_id and backup.state is BackupState.READY]
     return max(ready, key=lambda backup: str(backup.created), default=None)
 
 
 def has_keys(cluster: Cluster) -> bool:
     """Whether the cluster can hold keys: before activation none can be created."""
-    before = (ClusterState.CREATE_IN_PROGRESS, ClusterState.UNINITIALIZED, ClusterState.INITIALIZE_IN_PROGRESS)
-    return cluster.state not in (*before, ClusterState.INITIALIZED)
+    return cluster.state not in (
+        ClusterState.CREATE_IN_PROGRESS,
+        ClusterState.UNINITIALIZED,
+        ClusterState.INITIALIZE_IN_PROGRESS,
+        ClusterState.INITIALIZED,
+    )
 
 
 def remaining_hsms(cluster: Cluster, leaving: Collection[str]) -> tuple[str, ...]:
@@ -242,8 +260,8 @@ def remaining_hsms(cluster: Cluster, leaving: Collection[str]) -> tuple[str, ...
 
 def existing_hsms(cluster: Cluster, zone: str | None = None) -> tuple[Hsm, ...]:
     """The HSMs that exist or are being created, of one zone if it is given."""
-    leaving = (HsmState.DELETED, HsmState.DELETE_IN_PROGRESS)
-    return tuple(hsm for hsm in cluster.hsms if hsm.state not in leaving and zone in (None, hsm.zone))
+    deletion_states = (HsmState.DELETED, HsmState.DELETE_IN_PROGRESS)
+    return tuple(hsm for hsm in cluster.hsms if hsm.state not in deletion_states and zone in (None, hsm.zone))
 
 
 def unreadable(base: Precondition, failed: Failed) -> Precondition:
@@ -251,7 +269,7 @@ def unreadable(base: Precondition, failed: Failed) -> Precondition:
     return replace(base, holds=False, unknown=True, why=f"unknown: {failed.error}")
 
 
-def equal_counts(active: Collection[str], samples: Outcome[Samples], span: timedelta) -> Precondition:
+def equal_counts(active_ids: Collection[str], samples: Outcome[Samples], span: timedelta) -> Precondition:
     """All ACTIVE HSMs reported the same number of token keys during `span`."""
     base = Precondition(
         key=SafetyCheck.COUNTS,
@@ -262,14 +280,14 @@ def equal_counts(active: Collection[str], samples: Outcome[Samples], span: timed
         fix="wait until CloudHSM has copied the keys (hsmctl sync check), or --allow-unequal REASON",
         waiver="--allow-unequal",
     )
-    if len(active) < 2:
+    if len(active_ids) < 2:
         return replace(base, holds=True, why="there is only one HSM")
     if isinstance(samples, Failed):
         return unreadable(base, samples)
-    return _compared(base, active, samples.value, span)
+    return _compared(base, active_ids, samples.value, span)
 
 
-def not_richest(cluster: Cluster, leaving: Removal, samples: Outcome[Samples]) -> Precondition:
+def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Samples]) -> Precondition:
     """No removed HSM holds more token keys than the remaining ones: it would hold the last copy of some keys.
 
     This can be waived only if the keys could not be counted, never if the counts show a last copy.
@@ -283,39 +301,47 @@ def not_richest(cluster: Cluster, leaving: Removal, samples: Outcome[Samples]) -
         inputs=leaving.inputs,
         fix="remove another HSM first: hsmctl hsm list",
     )
-    with_keys = {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
+    ids_with_keys = {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
     # If only DEGRADED HSMs remain, the cluster goes on with their keys and is not restored from a backup.
-    stays = remaining_hsms(cluster, leaving.hsm_ids) or sorted(with_keys - leaving.hsm_ids)
-    if not stays:
+    remaining = remaining_hsms(cluster, leaving.hsm_ids) or sorted(ids_with_keys - leaving.hsm_ids)
+    if not remaining:
         return replace(base, holds=True, why="no HSM remains")
     uncounted = replace(base, waiver="--allow-unequal", fix="wait for the metrics, or --allow-unequal REASON")
     if isinstance(samples, Failed):
         return unreadable(uncounted, samples)
-    last = {name: values[-1].value for name, values in samples.value.items() if values}
-    goes = sorted(with_keys & leaving.hsm_ids)
-    if not goes:
+    last_counts = {hsm_id: values[-1].value for hsm_id, values in samples.value.items() if values}
+    removed = sorted(ids_with_keys & leaving.hsm_ids)
+    if not removed:
         return replace(base, holds=True, why="AWS could not create it, so it holds no keys")
-    unseen = [name for name in (*goes, *stays) if name not in last]
-    if unseen:
-        return replace(uncounted, unknown=True, why=f"unknown: CloudWatch has no key count for {', '.join(unseen)}")
-    most = max(last[name] for name in stays)
-    richer = [f"{name} holds {last[name]:.0f}" for name in goes if last[name] > most]
-    return replace(base, holds=not richer, why=f"{', '.join(richer)}, the others {most:.0f}" if richer else "")
+    uncounted_ids = [hsm_id for hsm_id in (*removed, *remaining) if hsm_id not in last_counts]
+    if uncounted_ids:
+        return replace(
+            uncounted, unknown=True, why=f"unknown: CloudWatch has no key count for {', '.join(uncounted_ids)}"
+        )
+    most_remaining = max(last_counts[hsm_id] for hsm_id in remaining)
+    fuller_hsms = [
+        f"{hsm_id} holds {last_counts[hsm_id]:.0f}" for hsm_id in removed if last_counts[hsm_id] > most_remaining
+    ]
+    if fuller_hsms:
+        return replace(base, why=f"{', '.join(fuller_hsms)}, the others {most_remaining:.0f}")
+    return replace(base, holds=True)
 
 
-def _compared(base: Precondition, active: Collection[str], samples: Samples, span: timedelta) -> Precondition:
-    unseen = sorted(name for name in active if not samples.get(name))
-    if unseen:
-        return replace(base, unknown=True, why=f"unknown: CloudWatch has no key count for {', '.join(unseen)}")
-    moments: dict[datetime, set[float]] = {}
-    for name in active:
-        for sample in samples[name]:
-            moments.setdefault(sample.at, set()).add(sample.value)
-    apart = max((at for at, values in moments.items() if len(values) > 1), default=None)
-    last = {name: samples[name][-1].value for name in sorted(active)}
-    if apart is None and len(set(last.values())) == 1:
-        return replace(base, holds=True, why=f"{next(iter(last.values())):.0f} each over the last {_minutes(span)}")
-    counts = ", ".join(f"{name} {count:.0f}" for name, count in last.items())
+def _compared(base: Precondition, active_ids: Collection[str], samples: Samples, span: timedelta) -> Precondition:
+    uncounted_ids = sorted(hsm_id for hsm_id in active_ids if not samples.get(hsm_id))
+    if uncounted_ids:
+        return replace(base, unknown=True, why=f"unknown: CloudWatch has no key count for {', '.join(uncounted_ids)}")
+    counts_by_time: dict[datetime, set[float]] = {}
+    for hsm_id in active_ids:
+        for sample in samples[hsm_id]:
+            counts_by_time.setdefault(sample.at, set()).add(sample.value)
+    ever_differed = any(len(counts_at_once) > 1 for counts_at_once in counts_by_time.values())
+    last_counts = {hsm_id: samples[hsm_id][-1].value for hsm_id in sorted(active_ids)}
+    if not ever_differed and len(set(last_counts.values())) == 1:
+        return replace(
+            base, holds=True, why=f"{next(iter(last_counts.values())):.0f} each over the last {_minutes(span)}"
+        )
+    counts = ", ".join(f"{hsm_id} {count:.0f}" for hsm_id, count in last_counts.items())
     return replace(base, why=f"the counts differed within the last {_minutes(span)}: {counts}")
 
 
