@@ -188,4 +188,8 @@ def password_asker(app: HsmctlApp) -> Callable[[Prompt], Secret]:
 
 def _exit_code(code: int) -> int:
     """Turn the app's return value into an exit code: success, a bug, or 128 plus the signal that ended it."""
-    return code if code > 128 else ExitCode.BUG if code else ExitCode.OK
+    if code > 128:
+        return code
+    if code:
+        return ExitCode.BUG
+    return ExitCode.OK

@@ -119,7 +119,9 @@ class HsmctlApp(BaseApp[None]):
     @property
     def session(self) -> ContextSession:
         """The context and region of the current screen; on the fleet screen, those of the selected cluster."""
-        return self.current_screen.session if self.is_running and self.screen_stack else self.sessions.members[0]
+        if self.is_running and self.screen_stack:
+            return self.current_screen.session
+        return self.sessions.members[0]
 
     @property
     def usual_interval(self) -> float:
@@ -134,7 +136,9 @@ class HsmctlApp(BaseApp[None]):
     @property
     def last_cluster(self) -> Cluster | None:
         """The cluster whose screens were shown last, unless all clusters were shown since."""
-        return self.sessions.fleet.cluster(self._cluster_id) if self._cluster_id else None
+        if self._cluster_id:
+            return self.sessions.fleet.cluster(self._cluster_id)
+        return None
 
     def go(self, noun: str, cluster: Cluster | None, item: str = "") -> None:
         """Show a screen, with the row or HSM `item`."""
@@ -348,7 +352,8 @@ class HsmctlApp(BaseApp[None]):
             screen = self._kept.popitem()[1]
             self.uninstall_screen(screen)
             await screen.remove()
-        self._cluster_id, self._start_on = "", OVERVIEW.name
+        self._cluster_id = ""
+        self._start_on = OVERVIEW.name
         self.sessions = open_sessions(found, self.changed.publish)
         self.show_fleet()
         self.refresh_every(self.usual_interval)
@@ -369,7 +374,8 @@ class HsmctlApp(BaseApp[None]):
 
     def _visit(self, where: Location) -> None:
         self._start_on = ""
-        here, wanted = self.current_screen, self._screen_at(where)
+        here = self.current_screen
+        wanted = self._screen_at(where)
         if wanted is None:
             return
         self._cluster_id = "" if wanted is self.screen_stack[0] else where.cluster.cluster_id if where.cluster else ""
@@ -405,9 +411,11 @@ class HsmctlApp(BaseApp[None]):
             if cluster is None:
                 self.notify(f"Select a cluster first, or type :{noun} NAME", severity="warning", markup=False)
                 return None
-            about, name = (session, cluster), f"{name} {cluster.cluster_id}"
+            about = (session, cluster)
+            name = f"{name} {cluster.cluster_id}"
         elif noun == CEREMONY.name:  # without a cluster it creates one
-            about, name = (session, cluster), f"{name} {cluster.cluster_id if cluster else ''}"
+            about = (session, cluster)
+            name = f"{name} {cluster.cluster_id if cluster else ''}"
         if name in self._kept:
             return self._kept[name]
         screen: BaseScreen = kind(*about, item or "") if noun == HSM.name else kind(*about)
@@ -421,7 +429,8 @@ class HsmctlApp(BaseApp[None]):
         """Open the only cluster as soon as it is known, unless the user is going elsewhere."""
         clusters = self.sessions.fleet.clusters
         if self._start_on and clusters is not None:
-            noun, self._start_on = self._start_on, ""
+            noun = self._start_on
+            self._start_on = ""
             leaving = self.current_screen.query("CommandLine, FilterLine") or self.current_screen.leaves_later
             if len(clusters) == 1 and not self.sessions.many and len(self.screen_stack) == 1 and not leaving:
                 self.go(noun, clusters[0])

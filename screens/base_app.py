@@ -65,7 +65,8 @@ class BaseApp(App[Result]):
 
     def refresh_css(self, animate: bool = True) -> None:  # noqa: FBT001, FBT002 - Textual's signature
         """Apply the styles again; not for the first theme, because that would parse all styles twice."""
-        begun, self._begun = self._begun, ""
+        begun = self._begun
+        self._begun = ""
         if begun != self.theme:
             super().refresh_css(animate)
 

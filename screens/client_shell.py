@@ -44,4 +44,6 @@ def _run(command: Sequence[str]) -> str:
     finally:
         signal.signal(signal.SIGINT, before)
         signal.signal(signal.SIGTSTP, suspend)
-    return f"the connection failed; {shlex.join(command)} shows why" if code == _SSH_FAILED else ""
+    if code == _SSH_FAILED:
+        return f"the connection failed; {shlex.join(command)} shows why"
+    return ""

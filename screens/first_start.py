@@ -62,11 +62,11 @@ class FirstStartScreen(Screen[None]):
 
     def __init__(self, command: Session, *, logo: bool) -> None:
         super().__init__()
-        self._aws, self._lab, self._keys = AwsPanel(command), LabPanel(command), Static(id="keys")
-        self._path, self._logo = (
-            config_path(command.environ),
-            "\n".join(_LOGO).replace(" ", "\N{NO-BREAK SPACE}") if logo else "hsmctl",
-        )
+        self._aws = AwsPanel(command)
+        self._lab = LabPanel(command)
+        self._keys = Static(id="keys")
+        self._path = config_path(command.environ)
+        self._logo = "\n".join(_LOGO).replace(" ", "\N{NO-BREAK SPACE}") if logo else "hsmctl"
 
     def compose(self) -> ComposeResult:
         """The name, the panels, where the settings go, and the keys."""
@@ -122,7 +122,8 @@ class FirstStartApp(BaseApp[Mapping[str, str]]):
         self, command: Session, *, theme: str = "", ascii_only: bool = False, handles_signals: bool = False
     ) -> None:
         super().__init__(theme, ascii_only=ascii_only)
-        self._command, self._handles_signals = command, handles_signals
+        self._command = command
+        self._handles_signals = handles_signals
 
     def on_mount(self) -> None:
         """Show the screen, and handle signals."""

@@ -28,7 +28,8 @@ class KeyQueue:
     """The keys and pasted texts that were not delivered yet."""
 
     def __init__(self, app: App[Any], deliver: Callable[[Key | Paste], Awaitable[None]]) -> None:
-        self._app, self._deliver = app, deliver
+        self._app = app
+        self._deliver = deliver
         self._waiting: deque[Key | Paste] = deque()
         self._deaf_until = 0.0
         self._ready: DOMNode | None = None

@@ -23,17 +23,23 @@ def argument_values(screen: BaseScreen, takes: ArgumentKind) -> Sequence[str]:
         case ArgumentKind.CLUSTER:
             return sorted(_clusters(screen))
         case ArgumentKind.HSM:
-            return sorted(hsm.hsm_id for hsm in screen.cluster.hsms) if screen.cluster else ()
+            if screen.cluster:
+                return sorted(hsm.hsm_id for hsm in screen.cluster.hsms)
+            return ()
         case ArgumentKind.COLUMN:
             return [name.lower() for name in screen.table.rows.names if name]
         case ArgumentKind.ZONE:
-            return sorted(screen.cluster.subnets) if screen.cluster else ()
+            if screen.cluster:
+                return sorted(screen.cluster.subnets)
+            return ()
         case ArgumentKind.TIME:
             return ("1h", "24h", "7d", "30d", f"{screen.session.connection.clock.now():%Y-%m-%dT%H:%M}")
         case ArgumentKind.SECONDS:
             return ("5", "15", "30", "60", "off")
         case ArgumentKind.CONTEXT:
-            return other_contexts.contexts() if other_contexts else ()
+            if other_contexts:
+                return other_contexts.contexts()
+            return ()
         case ArgumentKind.REGION:
             return (*(other_contexts.regions() if other_contexts else ()), ALL)
         case ArgumentKind.FILE:
@@ -60,7 +66,9 @@ def argument_values(screen: BaseScreen, takes: ArgumentKind) -> Sequence[str]:
             ways = ("login", *(("lab-node",) if screen.session.lab else ()), "each-hsm", "host", "control")
             return (*(f"--via {way}" for way in ways), "--deep")
         case ArgumentKind.BUNDLE:
-            return [f"evidence-{screen.cluster.cluster_id}-{_moment(screen)}.json"] if screen.cluster else ()
+            if screen.cluster:
+                return [f"evidence-{screen.cluster.cluster_id}-{_moment(screen)}.json"]
+            return ()
         case _:
             return ()
 
@@ -68,13 +76,17 @@ def argument_values(screen: BaseScreen, takes: ArgumentKind) -> Sequence[str]:
 def _keys(screen: BaseScreen) -> Iterable[Key]:
     """The keys that the last check of this cluster found."""
     judged = screen.session.fleet.check(screen.cluster).judgement if screen.cluster else None
-    return (key for keys in judged.listed.values() for key in keys) if judged else ()
+    if judged:
+        return (key for keys in judged.listed.values() for key in keys)
+    return ()
 
 
 def _labels(screen: BaseScreen) -> set[str]:
     """The labels of the keys that the cluster reported at the last check."""
     report = screen.session.fleet.check(screen.cluster).coverage if screen.cluster else None
-    return {key.label for key in report.evidence.keys or () if key.label} if report else set()
+    if report:
+        return {key.label for key in report.evidence.keys or () if key.label}
+    return set()
 
 
 def _moment(screen: BaseScreen) -> str:

@@ -77,12 +77,15 @@ def _parsed(form: Form, text: str) -> tuple[FieldValues, Sequence[str]]:
 
 def _option(field: Field) -> click.Option:
     names = [*(field.spellings or (f"--{field.name}",)), field.name]
-    return click.Option(names, is_flag=True) if field.kind is FieldKind.FLAG else click.Option(names, multiple=True)
+    if field.kind is FieldKind.FLAG:
+        return click.Option(names, is_flag=True)
+    return click.Option(names, multiple=True)
 
 
 def _checked(form: Form, field: Field, values: Sequence[str]) -> list[str]:
     """Return the values, choices as the command spells them, without the placeholders of printed advice."""
-    name, choices = field.option or field.name, {each.lower(): each for each in field.choices}
+    name = field.option or field.name
+    choices = {each.lower(): each for each in field.choices}
     given = [each for each in values if each not in _PLACEHOLDERS]
     if len(given) > 1 and not field.several:
         raise _refusal(form, f"{name} takes one value")
@@ -107,7 +110,8 @@ def _in_context(session: ContextSession, form: Form, text: str) -> str:
     }
     own = {spelling for field in form.fields for spelling in field.spellings}
     try:
-        words, kept = iter(shlex.split(text)), []
+        words = iter(shlex.split(text))
+        kept = []
     except ValueError as error:
         raise _refusal(form, str(error)) from None
     for word in words:
@@ -257,8 +261,11 @@ class _FormRun:
 
 def _begun(screen: BaseScreen, form: Form) -> FieldValues:
     """Fill in the approval file that was made or signed last, where a command needs one."""
-    field, path = form.field(_APPROVAL), screen.hsmctl_app.approval_file
-    return {_APPROVAL: (path,)} if field and field.required and path else {}
+    field = form.field(_APPROVAL)
+    path = screen.hsmctl_app.approval_file
+    if field and field.required and path:
+        return {_APPROVAL: (path,)}
+    return {}
 
 
 def show_answer(screen: BaseScreen, form: Form, answer: FormAnswer) -> None:
@@ -271,7 +278,9 @@ def context_options(context: Context) -> tuple[str, ...]:
     """Return the options that select this context in a shell."""
     if context.kind is ContextKind.LAB:
         return ("--lab",)
-    return ("-c", context.name) if context.name else ()
+    if context.name:
+        return ("-c", context.name)
+    return ()
 
 
 def _lines(said: Iterable[str]) -> Iterable[Spans]:

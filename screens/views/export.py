@@ -81,4 +81,6 @@ def formatted(form: str, found: Sequence[Mapping[str, str]]) -> str:
 def _cells(told: Any, name: str, text: Any, item: Any) -> list[tuple[str, str]]:  # noqa: ANN401 - of any table
     if told is not None:
         return list(told(item).items())
-    return [(name.lower(), text(item))] if name else []
+    if name:
+        return [(name.lower(), text(item))]
+    return []

@@ -35,8 +35,12 @@ class OwnData(Generic[Data]):
         empty: Sequence[Spans] = (),
     ) -> None:
         """`show` fills the table, or it shows `empty`; `judge` gives the verdict for a width. `what` follows "read"."""
-        self._screen, self._what, self._ask = screen, what, ask
-        self._show, self._judge, self._empty = show, judge, empty
+        self._screen = screen
+        self._what = what
+        self._ask = ask
+        self._show = show
+        self._judge = judge
+        self._empty = empty
         self.value: Data | None = None
         self.at: datetime | None = None
         self.error: HsmctlError | None = None
@@ -55,7 +59,8 @@ class OwnData(Generic[Data]):
             self.error = error
             screen.table.set_empty_text(error_lines(error, screen.table.size.width))
         else:
-            self.at, self.error = screen.session.connection.clock.now(), None
+            self.at = screen.session.connection.clock.now()
+            self.error = None
             screen.table.set_empty_text(self._empty)
             self._show(value)
         screen.verdict.update()

@@ -24,7 +24,8 @@ def restore(table: Table[Any], app: HsmctlApp) -> None:
 
 
 def _remember(app: HsmctlApp, table: Table[Any]) -> None:
-    name, preferences = str(table.id), app.preferences
+    name = str(table.id)
+    preferences = app.preferences
     orders = {**preferences.orders, name: str(table.rows.order or "")}
     hidden = {**preferences.hidden, name: tuple(sorted(table.hidden))}
     app.save_preferences(replace(preferences, orders=orders, hidden=hidden))
@@ -36,7 +37,8 @@ async def sort(table: Table[Any], name: str) -> None:
     Raises:
         UsageError: there is no such column.
     """
-    names, order = table.rows.sortable, table.rows.order
+    names = table.rows.sortable
+    order = table.rows.order
     if not name:
         following = names[names.index(order.column) + 1 :] if order and order.column in names else names
         await table.sort(SortOrder(following[0]) if following else None)
@@ -58,7 +60,8 @@ def hide(table: Table[Any], name: str) -> None:
     Raises:
         UsageError: there is no such column.
     """
-    wanted, names = name.strip().upper(), [name for name in table.rows.names[1:] if name]
+    wanted = name.strip().upper()
+    names = [name for name in table.rows.names[1:] if name]
     if wanted not in names:
         raise UsageError("which column?", ", ".join(names).lower(), ":hide COLUMN")
     table.hide(table.hidden ^ {wanted})

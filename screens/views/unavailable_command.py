@@ -62,12 +62,14 @@ def read_line(line: str, own: Sequence[UiCommand], screen: BaseScreen) -> tuple[
     line = line.strip().removeprefix("hsmctl ").strip()
     before = found[0] if (found := _BEFORE_NOUN.match(line)) else ""
     name, _, arguments = line.removeprefix(before).partition(" ")
-    commands, arguments = reachable_commands(own, screen), arguments.strip()
+    commands = reachable_commands(own, screen)
+    arguments = arguments.strip()
     exact = next((command for command in commands if name in (command.name, *command.aliases)), None)
     words = [name, *arguments.split()]
     if exact and not exact.takes and arguments.startswith("-"):  # such as `check --via login`
         path = next((path for path, command in OWN_WAYS.items() if command.name == exact.name), name)
-        words, arguments = path.split(), f"{path.partition(' ')[2]} {arguments}"
+        words = path.split()
+        arguments = f"{path.partition(' ')[2]} {arguments}"
     usable = [command for command in own if command.runs(screen)]
     short = exact or find_command(name, usable) or find_command(name, commands)
     shell = _shell_command(words, commands) if arguments or not short else None
@@ -93,8 +95,14 @@ def _shell_command(words: Sequence[str], declared: Sequence[UiCommand]) -> UiCom
         return None
     if known := next((each for each in declared if each.form == path), None):
         return known
-    form, name = forms.form(path), " ".join(path)
-    available = _in_shell if _SHELL_ONLY.fullmatch(name) else in_lab if path[0] == "lab" else always
+    form = forms.form(path)
+    name = " ".join(path)
+    if _SHELL_ONLY.fullmatch(name):
+        available = _in_shell
+    elif path[0] == "lab":
+        available = in_lab
+    else:
+        available = always
     changes = form.changes or (name in OWN_WAYS and OWN_WAYS[name].changes)
     return UiCommand(name=name, help=form.help, form=path, changes=changes, available=available)
 
@@ -115,7 +123,9 @@ def why_unavailable(command: UiCommand, screen: BaseScreen) -> str:
         return "only in the lab"
     if command.available is has_client_host:
         return "the context has no client host"
-    return f"the cluster is {screen.cluster.state.upper()}" if screen.cluster else "select a cluster first"
+    if screen.cluster:
+        return f"the cluster is {screen.cluster.state.upper()}"
+    return "select a cluster first"
 
 
 def why_refused(command: UiCommand, screen: BaseScreen) -> str:

@@ -28,13 +28,17 @@ _OF_THE_ROW = ("open", "fix", "describe", "copy", "shell")
 def menu_of(offers: Sequence[Offer]) -> list[Offer]:
     """Order the actions: the screen's own, those on the row, the screens, then the rest."""
     listed = [offer for offer in offers if offer.command.name not in _LEFT_OUT]
-    return sorted(
-        listed, key=lambda it: (it.command in COMMON, it.command.name not in _OF_THE_ROW, not it.command.noun)
-    )
+    return sorted(listed, key=_menu_order)
+
+
+def _menu_order(offer: Offer) -> tuple[bool, bool, bool]:
+    command = offer.command
+    return command in COMMON, command.name not in _OF_THE_ROW, not command.noun
 
 
 def _name(offer: Offer) -> Spans:
-    return ((offer.command.title, TextRole.MUTED if offer.why_not else TextRole.STRONG),)
+    role = TextRole.MUTED if offer.why_not else TextRole.STRONG
+    return ((offer.command.title, role),)
 
 
 def _effect(offer: Offer) -> Spans:
@@ -68,7 +72,9 @@ class ActionsWindow(ReadingWindow):
     def __init__(self, title: str, offers: Sequence[Offer], run: Callable[[UiCommand], object]) -> None:
         """`run` is called with the chosen command when the menu is closed."""
         super().__init__()
-        self._heading, self._offers, self._run = title, offers, run
+        self._heading = title
+        self._offers = offers
+        self._run = run
         self._menu: Table[Offer] = Table(_COLUMNS, lambda offer: offer.command.name, id="actions")
         self._filter = Input(placeholder="filter", compact=True)
         self._filter.display = False

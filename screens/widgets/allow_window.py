@@ -29,16 +29,20 @@ class AllowWindow(ModalScreen[bool]):
 
     def __init__(self, arming: Arming, where: str) -> None:
         super().__init__()
-        self._arming, self._where = arming, where
+        self._arming = arming
+        self._where = where
 
     def compose(self) -> ComposeResult:
         """What it means, the reason if one is needed, and two buttons."""
         with Vertical() as window:
             window.border_title = "Allow changes for 10 min?"
             window.border_subtitle = "enter allows · esc cancels"
-            mode = "protected. Your reason goes into the journal" if self._arming.needs_reason else "read-only now"
-            says = (self._where, TextRole.STRONG), (f" is {mode}.", TextRole.PLAIN)
-            yield Static(content([says, (("You still confirm each change; :disarm ends this.", TextRole.MUTED),)]))
+            if self._arming.needs_reason:
+                mode = "protected. Your reason goes into the journal"
+            else:
+                mode = "read-only now"
+            state = (self._where, TextRole.STRONG), (f" is {mode}.", TextRole.PLAIN)
+            yield Static(content([state, (("You still confirm each change; :disarm ends this.", TextRole.MUTED),)]))
             if self._arming.needs_reason:
                 yield Input(placeholder="reason, such as a ticket number", compact=True)
             with Horizontal(id="answers"):
@@ -49,7 +53,7 @@ class AllowWindow(ModalScreen[bool]):
     @on(Button.Pressed, "#apply")
     def action_allow(self) -> None:
         """Allow changes."""
-        reason = "".join(each.value for each in self.query(Input)).strip()
+        reason = "".join(field.value for field in self.query(Input)).strip()
         if self._arming.needs_reason and not reason:
             self.notify("Type a reason first", severity="warning")
         elif self.is_active:

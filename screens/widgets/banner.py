@@ -23,8 +23,9 @@ class Banner(Detail):
 
     def _visible(self, size: Size) -> Sequence[Spans]:
         lines = super()._visible(size)
-        tint = _TINTS.get(next((its for line in lines for text, its in line if text.strip()), TextRole.PLAIN), "")
-        if self.classes != {tint} - {""}:
+        first_role = next((role for line in lines for text, role in line if text.strip()), TextRole.PLAIN)
+        tint = _TINTS.get(first_role, "")
+        if " ".join(self.classes) != tint:
             self.call_later(self.set_classes, tint)  # not while it is being drawn
         return lines
 
@@ -35,4 +36,6 @@ def verdict_lines(
     """Show a verdict in a word and a sentence; the note stands at the right if there is room."""
     first, *more = wrap_spans((SPACE, chip(mark, word), SPACE, (f" {sentence}", TextRole.STRONG)), width, most)
     fits = sum(len(text) for text, _ in first) + len(note) + 2 <= width
-    return [apart(first, ((note, TextRole.MUTED),), width) if fits else first, *more]
+    if fits:
+        first = apart(first, ((note, TextRole.MUTED),), width)
+    return [first, *more]

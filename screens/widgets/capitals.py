@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 _ABBREVIATIONS = {
-    each.lower(): each for each in ("ARN", "AZ", "CA", "CSR", "HSM", "HSMs", "ID", "IP", "KMS", "MFA", "TLS", "UTC")
+    word.lower(): word for word in ("ARN", "AZ", "CA", "CSR", "HSM", "HSMs", "ID", "IP", "KMS", "MFA", "TLS", "UTC")
 }
 _FIRST_WORD = re.compile(r"(?!hsmctl)[a-z]+(?=[ ,]|: |$)")
 
@@ -13,7 +13,9 @@ _FIRST_WORD = re.compile(r"(?!hsmctl)[a-z]+(?=[ ,]|: |$)")
 def capital(text: str) -> str:
     """Begin with a capital letter, unless the first word is a name."""
     first = _FIRST_WORD.match(text)
-    return _ABBREVIATIONS.get(first[0], first[0].capitalize()) + text[first.end() :] if first else text
+    if first:
+        return _ABBREVIATIONS.get(first[0], first[0].capitalize()) + text[first.end() :]
+    return text
 
 
 def heading_text(name: str) -> str:

@@ -16,9 +16,9 @@ Item = TypeVar("Item")
 
 _ID = r" *[a-z]+-[0-9a-z]{8,17}"
 """An id as AWS writes it; its end distinguishes it from others."""
-_TELLING = 8
+_SHORTEST_ID = 8
 """Width below which a shortened id says nothing."""
-_LONGEST = 24
+_LONGEST_WORD = 24
 """Longest word that is dropped rather than cut in half; ids are shorter."""
 
 
@@ -52,16 +52,22 @@ class TableColumn(NamedTuple, Generic[Item]):
     @property
     def name(self) -> str:
         """The name used by filters, sorting and saved files."""
-        return self.heading[0] if self.heading else ""
+        if self.heading:
+            return self.heading[0]
+        return ""
 
     def spans(self, item: Item) -> Spans:
         """Draw the item's cell."""
-        return self.draw(item) if self.draw else ((self.text(item), self.role),)
+        if self.draw:
+            return self.draw(item)
+        return ((self.text(item), self.role),)
 
     def head(self, line: int, height: int) -> str:
         """Return one line of a heading that is `height` lines high."""
         index = line - height + len(self.heading)
-        return self.heading[index] if index >= 0 else ""
+        if index >= 0:
+            return self.heading[index]
+        return ""
 
 
 def fit_spans(spans: Spans, width: int, *, right: bool = False) -> Iterator[Span]:
@@ -81,59 +87,67 @@ def fit_spans(spans: Spans, width: int, *, right: bool = False) -> Iterator[Span
 def apart(left: Spans, right: Spans, width: int) -> Spans:
     """Put spans at both ends of a line; the left ones are cut if there is no room."""
     room = width - sum(cell_len(text) for text, _ in right)
-    return (*fit_spans(left, max(1, room - 1)), (" ", TextRole.PLAIN), *right) if right else left
+    if right:
+        return (*fit_spans(left, max(1, room - 1)), (" ", TextRole.PLAIN), *right)
+    return left
 
 
 def wrap_spans(spans: Spans, width: int, most: int | None = None) -> Iterator[Spans]:
     """Wrap spans to this width and at `most` so many lines; continuation lines are indented below the last span."""
-    *lead, (says, role) = spans or (("", TextRole.PLAIN),)
-    text = says.lstrip()
-    margin = sum(cell_len(before) for before, _ in lead) + len(says) - len(text)
-    room = max(_LONGEST, width - margin)
+    *lead, (last_text, role) = spans or (("", TextRole.PLAIN),)
+    text = last_text.lstrip()
+    indent = last_text.removesuffix(text)
+    margin = sum(cell_len(lead_text) for lead_text, _ in lead) + len(indent)
+    room = max(_LONGEST_WORD, width - margin)
     first, *more = wrap(text, room, break_on_hyphens=False, max_lines=most, placeholder=" …") or [""]
-    yield *lead, (says[: len(says) - len(text)] + first, role)
+    yield *lead, (indent + first, role)
     yield from (((" " * margin, TextRole.PLAIN), (line, role)) for line in more)
 
 
 def merge_spans(spans: Iterable[Span]) -> Iterator[Span]:
     """Join spaces to the text before them: the terminal draws a line of few pieces faster."""
-    whole, its = "", TextRole.PLAIN
+    merged = ""
+    its = TextRole.PLAIN
     for text, role in spans:
         if role is its or (text.isspace() and its not in FILLED and role not in FILLED):
-            whole += text
+            merged += text
         else:
-            if whole:
-                yield whole, its
-            whole, its = text, role
-    if whole:
-        yield whole, its
+            if merged:
+                yield merged, its
+            merged = text
+            its = role
+    if merged:
+        yield merged, its
 
 
 def _cut(spans: Spans, room: int) -> Iterator[Span]:
     """Cut spans to this width and add an ellipsis, between two words if possible."""
     for text, role in spans:
         if cell_len(text) > room:
-            if re.fullmatch(_ID, text) and room > _TELLING:
+            if re.fullmatch(_ID, text) and room > _SHORTEST_ID:
                 yield shortened(text, room + 1), role
                 return
-            kept = _between_words(text, set_cell_size(text, room))
-            yield kept + "…" + " " * (room - cell_len(kept)), role
+            beginning = _between_words(text, set_cell_size(text, room))
+            yield beginning + "…" + " " * (room - cell_len(beginning)), role
             return
         yield text, role
         room -= cell_len(text)
 
 
-def _between_words(text: str, kept: str) -> str:
+def _between_words(text: str, beginning: str) -> str:
     """Drop the beginning of a word that does not fit, because half an id would name something else."""
-    if text[len(kept) : len(kept) + 1] in ("", " "):
-        return kept
-    head, blank, tail = kept.rpartition(" ")
-    return head + blank if blank and head.strip() and len(tail) <= _LONGEST else kept
+    if text[len(beginning) : len(beginning) + 1] in ("", " "):
+        return beginning
+    head, blank, tail = beginning.rpartition(" ")
+    if blank and head.strip() and len(tail) <= _LONGEST_WORD:
+        return head + blank
+    return beginning
 
 
 _SAMPLE = 100
 """Largest number of rows measured; in longer tables, rows at regular distances."""
-_WIDE, _TIGHT = 2, 1
+_WIDE_GAP = 2
+_TIGHT_GAP = 1
 """Spaces between columns, with much and with little room."""
 
 
@@ -141,7 +155,7 @@ class ColumnLayout(NamedTuple, Generic[Item]):
     """The columns shown, their widths, and the space between them."""
 
     columns: tuple[tuple[TableColumn[Item], int], ...] = ()
-    gap: int = _TIGHT
+    gap: int = _TIGHT_GAP
 
     def at(self, x: int) -> TableColumn[Item] | None:
         """Return the column at this position."""
@@ -158,11 +172,15 @@ def lay_out(columns: Sequence[TableColumn[Item]], items: Sequence[Item], width: 
     room = width - 1
     least = [column.width for column in columns]
     sample = items[:: max(1, len(items) // _SAMPLE)]
-    wanted = [_needed(column, sample) if column.grows else column.width for column in columns]
-    gap = _WIDE if sum(wanted) + _WIDE * (len(columns) - 1) <= room else _TIGHT
-    widths = share_room(least, wanted, room - gap * (len(columns) - 1))
-    spare = max(0, room - 1 - gap * (len(columns) - 1) - sum(widths))
-    widths = [width + spare * column.fills for column, width in zip(columns, widths, strict=True)]
+    wanted = [_needed(column, sample) for column in columns]
+    gaps = len(columns) - 1
+    is_roomy = sum(wanted) + _WIDE_GAP * gaps <= room
+    gap = _WIDE_GAP if is_roomy else _TIGHT_GAP
+    widths = share_room(least, wanted, room - gap * gaps)
+    spare = max(0, room - 1 - gap * gaps - sum(widths))
+    for index, column in enumerate(columns):
+        if column.fills:
+            widths[index] += spare
     return ColumnLayout(tuple(zip(columns, widths, strict=True)), gap)
 
 
@@ -170,15 +188,17 @@ def share_room(least: Sequence[int], wanted: Sequence[int], room: int) -> list[i
     """Share the free room; columns that need little are served first, and none gets more than it needs."""
     widths = list(least)
     spare = max(0, room - sum(least))
-    hungry = sorted(range(len(least)), key=lambda index: wanted[index] - least[index])
-    for rest, index in zip(range(len(hungry), 0, -1), hungry, strict=True):
-        more = min(max(0, wanted[index] - least[index]), spare // rest)
-        widths[index] += more
-        spare -= more
+    by_need = sorted(range(len(least)), key=lambda index: wanted[index] - least[index])
+    for columns_left, index in zip(range(len(by_need), 0, -1), by_need, strict=True):
+        extra = min(max(0, wanted[index] - least[index]), spare // columns_left)
+        widths[index] += extra
+        spare -= extra
     return widths
 
 
 def _needed(column: TableColumn[Any], sample: Sequence[Any]) -> int:
-    """Return the width of the longest cell."""
+    """Return the width that a column asks for: if it grows, that of its longest cell."""
+    if not column.grows:
+        return column.width
     cells = (sum(cell_len(printable(text)) for text, _ in column.spans(item)) for item in sample)
     return max(column.width, *(cell_len(head) for head in column.heading), max(cells, default=0))

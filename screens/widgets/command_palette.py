@@ -11,9 +11,11 @@ from hsmctl.screens.views.base_screen import BaseScreen
 from textual.command import DiscoveryHit, Hit, Hits, Provider
 from textual.content import Content
 
-_KEYS, _NAMES = 8, 14
+_KEYS = 8
+_NAMES = 14
 """Widths of the columns for keys and names."""
-_WINDOW, _FRAME = 110, 6
+_WINDOW = 110
+_FRAME = 6
 """Largest width of the window, and the width of its frame and scrollbar."""
 
 
@@ -44,8 +46,12 @@ class CommandProvider(Provider):
         screen = self.screen
         if isinstance(screen, BaseScreen):
             commands = screen.available_commands()
-            for command in sorted(commands, key=lambda each: (each in BASIC, each in COMMON, not each.noun)):
+            for command in sorted(commands, key=_palette_order):
                 yield " ".join(screen.keys_of(command)), command, partial(screen.perform, command)
+
+
+def _palette_order(command: UiCommand) -> tuple[bool, bool, bool]:
+    return command in BASIC, command in COMMON, not command.noun
 
 
 def _line(keys: str, command: UiCommand, name: Content, room: int) -> Content:

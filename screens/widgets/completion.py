@@ -37,19 +37,26 @@ class Completion:
             self._offered = tuple(self._complete(text))
         if not self._offered or self._offered == (text,):
             return None
-        index = self._offered.index(text) + 1 if text in self._offered else 0
-        return self._offered[index % len(self._offered)]
+        if text not in self._offered:
+            return self._offered[0]
+        following = self._offered.index(text) + 1
+        return self._offered[following % len(self._offered)]
 
 
 def paths(typed: str) -> Sequence[str]:
     """Return files and folders that begin with this text. Folders end with a slash; hidden files need a leading dot."""
-    folder, slash, name = typed.rpartition("/")
-    where = at_home(folder + slash) if slash else Path()
+    folder, slash, beginning = typed.rpartition("/")
+    folder_path = Path()
+    if slash:
+        folder_path = at_home(folder + slash)
     try:
-        found = [(each.name, each.is_dir()) for each in islice(where.iterdir(), MOST)]
+        entries = [(entry.name, entry.is_dir()) for entry in islice(folder_path.iterdir(), MOST)]
     except OSError:
         return ()
-    fitting = (
-        pair for pair in sorted(found) if pair[0].startswith(name) and pair[0].startswith(".") <= (name[:1] == ".")
-    )
-    return tuple(f"{folder}{slash}{each}{'/' if is_folder else ''}" for each, is_folder in fitting)
+    matches = []
+    for name, is_folder in sorted(entries):
+        is_hidden = name.startswith(".") and not beginning.startswith(".")
+        if name.startswith(beginning) and not is_hidden:
+            ending = "/" if is_folder else ""
+            matches.append(f"{folder}{slash}{name}{ending}")
+    return tuple(matches)

@@ -42,12 +42,17 @@ def deleted_name(plan: Plan, done: Collection[int] = (), target: str = "") -> st
 
     `done` are the numbers of steps that are already done; `target` is the plan's own by default.
     """
-    left = [step for number, step in enumerate(plan.steps, 1) if number not in done and step.effect is Effect.DESTROY]
-    if not left:
+    deletions = [
+        step for number, step in enumerate(plan.steps, 1) if number not in done and step.effect is Effect.DESTROY
+    ]
+    if not deletions:
         return ""
-    names = {_name(step) for step in left}
-    name = names.pop() if len(names) == 1 else ""
-    return name if _can_be_typed(name) else target or plan.target
+    names = {_name(step) for step in deletions}
+    if len(names) == 1:
+        name = names.pop()
+        if _can_be_typed(name):
+            return name
+    return target or plan.target
 
 
 def _name(step: Step) -> str:
@@ -67,7 +72,7 @@ def _can_be_typed(name: str) -> bool:
 
 
 _ID = re.compile(r"[a-z]+-[a-z0-9]{11,}")
-_NAME = 24
+_LONGEST_NAME = 24
 """Length of the longest name that is asked for whole."""
 _PINNED = 2
 """Number of irreversible steps that stay in sight in a long plan: both halves of a key."""
@@ -104,20 +109,30 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         `where` the context, and `command` the shell command that makes the plan.
         """
         super().__init__()
-        self._plan, self._done, self._cluster, self._command = plan, done, cluster, command
-        self._whole = deleted_name(plan, done, target)
-        self._wanted = self._whole[-CONFIRMED_BY:].lstrip()
-        self._asked = self._wanted if _ID.fullmatch(self._whole) or len(self._whole) > _NAME else self._whole
+        self._plan = plan
+        self._done = done
+        self._cluster = cluster
+        self._command = command
+        self._deleted_name = deleted_name(plan, done, target)
+        self._name_end = self._deleted_name[-CONFIRMED_BY:].lstrip()
+        self._asked_text = self._deleted_name
         """What is asked for: a short name whole. Its end is enough, too."""
-        self._possible = all(each.waiver for each in plan.unmet)
-        waivers = (each.waiver for each in plan.unmet if self._possible)
+        if _ID.fullmatch(self._deleted_name) or len(self._deleted_name) > _LONGEST_NAME:
+            self._asked_text = self._name_end
+        self._can_apply = all(check.waiver for check in plan.unmet)
+        waivers = (check.waiver for check in plan.unmet if self._can_apply)
         self._reasons = {name: Input(placeholder="saved in the journal", compact=True) for name in waivers}
-        self._opened = 0.0
+        self._opened_at = 0.0
         title = capital(plan.title)
-        verb = "Bring up" if title.startswith("Bring up") else title.partition(" ")[0]
-        does = verb if self._whole and verb[:1].isupper() and verb[1:].islower() else "Apply"
-        self._apply = Button(does, "error" if self._whole else "primary", id="apply", compact=True)
-        self._frame = Frame(f"{title} ({where})" if where else title, (), "-grave" if self._whole else "")
+        frame_class = ""
+        if self._deleted_name:
+            self._apply = Button(_verb_of(title), "error", id="apply", compact=True)
+            frame_class = "-grave"
+        else:
+            self._apply = Button("Apply", "primary", id="apply", compact=True)
+        if where:
+            title = f"{title} ({where})"
+        self._frame = Frame(title, (), frame_class)
         self._failed = _part(lambda width: plan_text.check_lines(_failed(self.plan), width), "apart")
         self._pinned = _part(self._final_lines, "pinned -bad")
         self._verdict = Static(id="verdict")
@@ -131,14 +146,16 @@ class ConfirmWindow(ModalScreen[Plan | None]):
 
     def compose(self) -> ComposeResult:
         """The plan, which scrolls; below it what must be seen and typed, and the buttons."""
-        plan, done = self._plan, self._done
-        passed = [each for each in plan_text.checks_of(plan) if each.holds and not plan_text.to_compare(each)]
+        plan = self._plan
+        done = self._done
+        passed = [check for check in plan_text.checks_of(plan) if check.holds and not plan_text.to_compare(check)]
         with self._frame:
             if _failed(plan):
                 yield self._failed
             yield _part(lambda _: [plan_text.heading("What happens")])
-            for final, steps in groupby(enumerate(plan.steps, 1), lambda each: plan_text.is_final(each, done)):
-                yield _part(partial(plan_text.step_lines, list(steps), done=done), "-bad" if final else "")
+            for final, steps in groupby(enumerate(plan.steps, 1), lambda numbered: plan_text.is_final(numbered, done)):
+                classes = "-bad" if final else ""
+                yield _part(partial(plan_text.step_lines, list(steps), done=done), classes)
             effects = partial(plan_text.effect_lines, plan, cluster=self._cluster)
             if any(effects(0)):
                 yield _part(effects, "effects")
@@ -146,8 +163,12 @@ class ConfirmWindow(ModalScreen[Plan | None]):
                 if passed:
                     title = f"✓ {len(passed)} of {counted(len(passed) + len(_failed(plan)), 'check')} passed"
                     yield _fold(title, partial(plan_text.check_lines, passed))
-                if plan.permissions or self._command:
-                    names = ("IAM permissions",) * bool(plan.permissions) + ("command line",) * bool(self._command)
+                names = []
+                if plan.permissions:
+                    names.append("IAM permissions")
+                if self._command:
+                    names.append("command line")
+                if names:
                     lines = partial(plan_text.permission_lines, plan, command=self._command)
                     yield _fold(capital(" and ".join(names)), lines)
             with VerticalGroup(classes="foot"):
@@ -160,18 +181,20 @@ class ConfirmWindow(ModalScreen[Plan | None]):
             asks = sign(Mark.ATTENTION), (" Reason for ", TextRole.PLAIN), (f"{name}  ", TextRole.WARN)
             yield HorizontalGroup(Static(content([asks])), reason, classes="waiver")
         cancel = Button("Cancel", id="cancel", compact=True)
-        if not self._possible:
-            final = counted(sum(not each.waiver for each in _failed(self._plan)), "failed check")
-            yield Static(content([(sign(Mark.BAD), (f" {final} cannot be waived: fix this first", TextRole.PLAIN))]))
-        elif self._wanted:
-            words = ("Type ", TextRole.PLAIN), (self._asked, TextRole.WARN), (" to confirm", TextRole.PLAIN)
+        if not self._can_apply:
+            checks = counted(sum(not check.waiver for check in _failed(self._plan)), "failed check")
+            yield Static(content([(sign(Mark.BAD), (f" {checks} cannot be waived: fix this first", TextRole.PLAIN))]))
+            yield answers(cancel)
+            return
+        if self._name_end:
+            words = ("Type ", TextRole.PLAIN), (self._asked_text, TextRole.WARN), (" to confirm", TextRole.PLAIN)
             yield HorizontalGroup(Static(content([words])), self._typed, self._verdict, id="confirmation")
-        yield answers(cancel, self._apply) if self._possible else answers(cancel)
+        yield answers(cancel, self._apply)
 
     def on_mount(self, event: Mount) -> None:
         """Put the cursor where something must be typed, else on Cancel."""
-        self._opened = event.time
-        self._judge()
+        self._opened_at = event.time
+        self._update_verdict()
         self.set_focus(next(iter(self._missing()), self.query_one("#cancel")), scroll_visible=False)
         self.watch(self._frame, "show_vertical_scrollbar", self._fit)
 
@@ -182,49 +205,63 @@ class ConfirmWindow(ModalScreen[Plan | None]):
 
     def on_key(self, event: Key) -> None:
         """Apply the plan with ^j, unless that was pressed before the plan could be seen."""
-        if event.key == "ctrl+j" and event.time > self._opened:
+        if event.key == "ctrl+j" and event.time > self._opened_at:
             self._submit()
 
     def action_page(self, by: int) -> None:
         """Scroll the plan."""
-        seen = self._frame.size.height - self.query_one(".foot").outer_size.height
-        self._frame.scroll_relative(y=by * max(1, seen - 2), animate=False)
+        visible_height = self._frame.size.height - self.query_one(".foot").outer_size.height
+        self._frame.scroll_relative(y=by * max(1, visible_height - 2), animate=False)
 
     def _fit(self) -> None:
         """If the plan is longer than the window, keep what cannot be undone in sight, and say how to scroll."""
-        long = self._frame.show_vertical_scrollbar
-        self._pinned.display = long and bool(self._whole)
-        applies = f"{'enter' if self._wanted else '^j'} {str(self._apply.label).lower()}"
-        keys = (*(applies,) * self._possible, *("pgup pgdn scroll",) * long, "tab details", "esc cancel")
-        self._frame.name_keys(keys)
+        scrolls = self._frame.show_vertical_scrollbar
+        self._pinned.display = scrolls and bool(self._deleted_name)
+        keys = []
+        if self._can_apply:
+            apply_key = "enter" if self._name_end else "^j"
+            keys.append(f"{apply_key} {str(self._apply.label).lower()}")
+        if scrolls:
+            keys.append("pgup pgdn scroll")
+        self._frame.name_keys((*keys, "tab details", "esc cancel"))
 
     def _final_lines(self, width: int) -> Iterator[Spans]:
-        final = [each for each in enumerate(self._plan.steps, 1) if plan_text.is_final(each, self._done)]
-        yield from plan_text.step_lines(final[:_PINNED], width)
-        if more := len(final[_PINNED:]):
+        irreversible = [
+            numbered for numbered in enumerate(self._plan.steps, 1) if plan_text.is_final(numbered, self._done)
+        ]
+        yield from plan_text.step_lines(irreversible[:_PINNED], width)
+        if more := len(irreversible[_PINNED:]):
             yield ((f"   and {counted(more, 'more step')} that cannot be undone", TextRole.BAD),)
 
     @on(Input.Changed)
-    def _judge(self) -> None:
+    def _update_verdict(self) -> None:
         """Show the waived conditions, and enable the Apply button once nothing is missing."""
         self._failed.update()
-        whose = "" if self._whole == self._asked else f"the end of {self._whole}"
-        said = (sign(Mark.REPORTED), (" matches", TextRole.PLAIN)) if self._matches else ((whose, TextRole.MUTED),)
-        self._verdict.update(content([said]), layout=False)
+        self._verdict.update(content([self._typing_note()]), layout=False)
         self._apply.disabled = bool(self.plan.unmet) or not self._matches
+
+    def _typing_note(self) -> Spans:
+        """Return what stands beside the field for the confirmation."""
+        if self._matches:
+            return sign(Mark.REPORTED), (" matches", TextRole.PLAIN)
+        if self._deleted_name == self._asked_text:
+            return ()
+        return ((f"the end of {self._deleted_name}", TextRole.MUTED),)
 
     @property
     def _matches(self) -> bool:
         """Whether the end of the id was typed, or more of it."""
         typed = self._typed.value.strip()
-        return typed.endswith(self._wanted) and self._whole.endswith(typed)
+        return typed.endswith(self._name_end) and self._deleted_name.endswith(typed)
 
     def _missing(self) -> Sequence[Input]:
         """Return the fields that must still be filled in."""
-        if not self._possible:
+        if not self._can_apply:
             return ()
         blank = [reason for reason in self._reasons.values() if not reason.value.strip()]
-        return blank if self._matches else [*blank, self._typed]
+        if self._matches:
+            return blank
+        return [*blank, self._typed]
 
     @on(Input.Submitted)
     def _entered(self, event: Input.Submitted) -> None:
@@ -239,12 +276,14 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         """Apply the plan, or go to what is missing."""
         missing = self._missing()
         if not missing:
-            if self._possible and self.is_active:
+            if self._can_apply and self.is_active:
                 self.dismiss(self.plan)
             return
         if missing[0] is self._typed:
-            typed = f"{self._typed.value} does not match" if self._typed.value else "nothing was typed"
-            self._verdict.update(content([(sign(Mark.BAD), (f" {typed}", TextRole.BAD))]))
+            complaint = "nothing was typed"
+            if self._typed.value:
+                complaint = f"{self._typed.value} does not match"
+            self._verdict.update(content([(sign(Mark.BAD), (f" {complaint}", TextRole.BAD))]))
             self._typed.select_all()
         self.set_focus(missing[0])
 
@@ -253,8 +292,18 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         self.dismiss(None)
 
 
+def _verb_of(title: str) -> str:
+    """Return the verb that a plan's title begins with, for its button; "Apply" if it begins with a name."""
+    if title.startswith("Bring up"):
+        return "Bring up"
+    word = title.partition(" ")[0]
+    if word[:1].isupper() and word[1:].islower():
+        return word
+    return "Apply"
+
+
 def _failed(plan: Plan) -> Sequence[Precondition]:
-    return [each for each in plan_text.checks_of(plan) if not each.holds]
+    return [check for check in plan_text.checks_of(plan) if not check.holds]
 
 
 def _part(lines: Callable[[int], Iterable[Spans]], classes: str = "") -> Detail:

@@ -20,7 +20,7 @@ from hsmctl.base.text_format import counted
 
 _PLENTY = 100
 """Number of lines offered to a pane whose height follows its text."""
-_TWO = 76
+_TWO_COLUMNS = 76
 """Width from which facts are shown in two columns."""
 
 
@@ -33,11 +33,11 @@ class Detail(Widget):
     def __init__(self, *children: Widget, id: str | None = None, classes: str = "") -> None:
         super().__init__(*children, id=id, classes=classes)
         self._lines: Callable[[Size], Iterable[Spans]] = lambda _: ()
-        self._given = 0
+        self._laid_out_height = 0
         """Number of lines at the last layout."""
         self._shown: tuple[Size, Sequence[Spans]] | None = None
         """The lines shown and the size they were made for; None if they must be made again."""
-        self._brush = SpanPainter(self)
+        self._painter = SpanPainter(self)
         self.top = 0
         """Number of lines scrolled out of sight."""
 
@@ -48,15 +48,16 @@ class Detail(Widget):
 
     def update(self) -> None:
         """Make the lines again, and redraw those that have changed."""
-        height, shown = self.styles.height, self._shown
-        if height is not None and height.is_auto and self._needed(self.size.width) != self._given:
+        height = self.styles.height
+        shown = self._shown
+        if height is not None and height.is_auto and self._line_count(self.size.width) != self._laid_out_height:
             self.refresh(layout=True)
         elif shown is None or shown[0] != self.size:
             self.refresh()
         else:
-            made = self._visible(self.size)
-            self._shown = self.size, made
-            self._redraw(shown[1], made)
+            new_lines = self._visible(self.size)
+            self._shown = self.size, new_lines
+            self._redraw(shown[1], new_lines)
 
     def show(self, lines: Sequence[Spans]) -> None:
         """Show lines that do not depend on the size."""
@@ -78,12 +79,19 @@ class Detail(Widget):
     def _visible(self, size: Size) -> Sequence[Spans]:
         """Return the lines that fit. In the pane that keys scroll, the last line counts the others."""
         lines = tuple(self._lines(size))
-        counts = self.id == "detail" and len(lines) > size.height > 1
-        room = size.height - counts
+        has_counter = self.id == "detail" and len(lines) > size.height > 1
+        room = size.height
+        if has_counter:
+            room -= 1
         self.top = max(0, min(self.top, len(lines) - room))
-        shown, below = lines[self.top : self.top + room], len(lines) - self.top - room
-        words = f"{counted(below, 'more line')}: ] scrolls down" if below else "[ scrolls up"
-        return (*shown, ((f" … {words}", TextRole.MUTED),)) if counts else shown
+        visible = lines[self.top : self.top + room]
+        if not has_counter:
+            return visible
+        if lines_below := len(lines) - self.top - room:
+            counter = f"{counted(lines_below, 'more line')}: ] scrolls down"
+        else:
+            counter = "[ scrolls up"
+        return (*visible, ((f" … {counter}", TextRole.MUTED),))
 
     def refresh(self, *regions: Region, repaint: bool = True, layout: bool = False, recompose: bool = False) -> Self:
         """Redraw, and make the lines again unless only some regions are redrawn."""
@@ -97,18 +105,18 @@ class Detail(Widget):
 
     def get_content_height(self, container: Size, viewport: Size, width: int) -> int:  # noqa: ARG002 - Textual's
         """Return the number of lines."""
-        self._given = self._needed(width)
-        return self._given
+        self._laid_out_height = self._line_count(width)
+        return self._laid_out_height
 
-    def _needed(self, width: int) -> int:
+    def _line_count(self, width: int) -> int:
         """Return the number of lines at this width."""
         return len(list(self._lines(Size(width, _PLENTY))))
 
     def render(self) -> Content:
         """Return all lines."""
-        return content(self._made(self.size))
+        return content(self._cached_lines(self.size))
 
-    def _made(self, size: Size) -> Sequence[Spans]:
+    def _cached_lines(self, size: Size) -> Sequence[Spans]:
         """Return the lines for this size, cached."""
         if self._shown is None or self._shown[0] != size:
             self._shown = size, self._visible(size)
@@ -119,19 +127,21 @@ class Detail(Widget):
         if self.text_selection is not None:
             return super().render_line(y)
         size = self.size
-        lines, width = self._made(size), size.width
+        lines = self._cached_lines(size)
+        width = size.width
         if y >= len(lines):
-            return self._brush.blank(width)
-        return self._brush.strip(fit_spans(lines[y], width), width).apply_offsets(0, y)
+            return self._painter.blank(width)
+        return self._painter.strip(fit_spans(lines[y], width), width).apply_offsets(0, y)
 
     def notify_style_update(self) -> None:
         """Drop cached colours after a theme change."""
         super().notify_style_update()
-        self._brush.forget()
+        self._painter.forget()
 
     def _redraw(self, old: Sequence[Spans], new: Sequence[Spans]) -> None:
         """Redraw only the lines that have changed."""
-        changed = [y for y, pair in enumerate(zip_longest(old, new, fillvalue=())) if pair[0] != pair[1]]
+        line_pairs = zip_longest(old, new, fillvalue=())
+        changed = [y for y, (old_line, new_line) in enumerate(line_pairs) if old_line != new_line]
         if changed:
             self.refresh(*(Region(0, y, self.size.width, 1) for y in changed))
 
@@ -147,12 +157,16 @@ def note_lines(sign: Span, text: str, width: int = 10_000) -> list[Spans]:
 
 def heading(text: str, note: str = "") -> Spans:
     """Show the heading of a section in a panel."""
-    return (f" {text}", TextRole.HEADING), (f"   {note}" if note else "", TextRole.MUTED)
+    if note:
+        note = f"   {note}"
+    return (f" {text}", TextRole.HEADING), (note, TextRole.MUTED)
 
 
 def side_by_side(left: Iterable[Spans], right: Iterable[Spans], width: int) -> list[Spans]:
     """Put two blocks side by side; the left one gets this width."""
-    return [(*fit_spans(own, width), *other) for own, other in zip_longest(left, right, fillvalue=())]
+    return [
+        (*fit_spans(left_line, width), *right_line) for left_line, right_line in zip_longest(left, right, fillvalue=())
+    ]
 
 
 def in_columns(blocks: Sequence[Sequence[Spans]], width: int) -> list[Spans]:
@@ -164,22 +178,29 @@ def in_columns(blocks: Sequence[Sequence[Spans]], width: int) -> list[Spans]:
 
 def fact_lines(pairs: Iterable[tuple[str, str]], width: int = 0) -> list[Spans]:
     """Show names and their values, short ones in two columns. Without a width, nothing is wrapped."""
-    given = [(name, value) for name, value in pairs if value]
-    margin = max((len(name) for name, _ in given), default=0) + 2
-    half = width // 2 if width >= _TWO and all(name for name, _ in given) else 0  # no name continues the line above
-    short = [(name, value) for name, value in given if margin + len(value) + 2 <= half]
-    rows = -(-len(short) // 2)
+    facts = [(name, value) for name, value in pairs if value]
+    margin = max((len(name) for name, _ in facts), default=0) + 2
+    column_width = 0
+    # A value without a name continues the line above, so the order must stay.
+    if width >= _TWO_COLUMNS and all(name for name, _ in facts):
+        column_width = width // 2
+    short_facts = [(name, value) for name, value in facts if margin + len(value) + 2 <= column_width]
+    rows = (len(short_facts) + 1) // 2
     lines = [
-        tuple(span for pair in short[row::rows] for span in fit_spans(_fact(*pair, margin), half))
+        tuple(span for pair in short_facts[row::rows] for span in fit_spans(_fact(*pair, margin), column_width))
         for row in range(rows)
     ]
-    long = (_lines(name, value, margin, width) for name, value in given if (name, value) not in short)
-    return [*lines, *chain.from_iterable(long)]
+    for name, value in facts:
+        if (name, value) not in short_facts:
+            lines += _wrapped_fact(name, value, margin, width)
+    return lines
 
 
-def _lines(name: str, value: str, margin: int, width: int) -> Iterator[Spans]:
+def _wrapped_fact(name: str, value: str, margin: int, width: int) -> Iterator[Spans]:
     """Show one name and value, wrapped to this width; on one line if there is none."""
-    parts = wrap(value, max(10, width - margin - 2), break_on_hyphens=False) if width else [value]
+    parts = [value]
+    if width:
+        parts = wrap(value, max(10, width - margin - 2), break_on_hyphens=False)
     for head, part in zip(chain((name,), repeat("")), parts, strict=False):
         yield _fact(head, part, margin)
 

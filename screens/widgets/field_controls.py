@@ -29,8 +29,9 @@ class Radio(RadioButton):
 
     def render(self) -> Content:
         """A full or an empty circle, and the label."""
-        sign = ("●", ".role--heading") if self.value else ("○", ".role--muted")
-        return Content.assemble(sign, " ", self.label)
+        if self.value:
+            return Content.assemble(("●", ".role--heading"), " ", self.label)
+        return Content.assemble(("○", ".role--muted"), " ", self.label)
 
     def get_content_width(self, *_: object) -> int:
         """The width of the circle and the label."""
@@ -44,8 +45,9 @@ class Check(Checkbox):
 
     def render(self) -> Content:
         """A box, and the label."""
-        sign = ("[x]", ".role--heading") if self.value else ("[ ]", ".role--muted")
-        return Content.assemble(sign, " ", self.label)
+        if self.value:
+            return Content.assemble(("[x]", ".role--heading"), " ", self.label)
+        return Content.assemble(("[ ]", ".role--muted"), " ", self.label)
 
     def get_content_height(self, _: object, __: object, width: int) -> int:
         """The number of lines of the wrapped label."""
@@ -66,12 +68,14 @@ class Choice(RadioSet):
     def __init__(self, options: Sequence[Option], value: str) -> None:
         self._buttons = [Radio() for _ in range(MOST_CHOICES + 2)]  # also "Default", and a value that was typed
         super().__init__(*self._buttons, compact=True)
-        self.options, self.value = tuple(options), value
+        self.options = tuple(options)
+        self.value = value
 
     def offer(self, options: Sequence[Option], value: str) -> None:
         """Show other choices."""
         if (self.options, self.value) != (tuple(options), value):
-            self.options, self.value = tuple(options), value
+            self.options = tuple(options)
+            self.value = value
             self._draw()
 
     def choose(self, value: str) -> None:
@@ -107,15 +111,18 @@ class Choice(RadioSet):
         if not letter.isalnum():
             return
         event.stop()
-        if named := next((each for each in self._following if each.name.lower().startswith(letter)), None):
-            self.choose(named.value)
-        elif letter in "hl":
-            (self.action_next_button if letter == "l" else self.action_previous_button)()
+        matching = [option for option in self._following if option.name.lower().startswith(letter)]
+        if matching:
+            self.choose(matching[0].value)
+        elif letter == "l":
+            self.action_next_button()
+        elif letter == "h":
+            self.action_previous_button()
 
     @property
     def _following(self) -> Sequence[Option]:
         """All choices, beginning after the current one."""
-        after = next((place for place, each in enumerate(self.options, 1) if each.value == self.value), 0)
+        after = next((number for number, option in enumerate(self.options, 1) if option.value == self.value), 0)
         return *self.options[after:], *self.options[:after]
 
     def on_radio_button_changed(self, event: RadioButton.Changed) -> None:
@@ -124,12 +131,21 @@ class Choice(RadioSet):
         event.prevent_default()
         self.choose(self.options[self.children.index(event.radio_button)].value)
 
+    def _fit_in_one_line(self) -> bool:
+        """Return whether the choices can stand side by side. Before the first layout, any width is enough."""
+        if any(option.meaning for option in self.options):
+            return False
+        needed = sum(len(option.name) + 4 for option in self.options)
+        if any(option.default for option in self.options):
+            needed += 8
+        return not self.size.width or needed <= self.size.width
+
     def _draw(self) -> None:
         options = self.options
-        notes = [" (default)" if each.default and each.value != self.value else "" for each in options]
-        needed = sum(len(each.name) + 4 for each in options) + 8 * any(each.default for each in options)
-        across = not any(each.meaning for each in options) and needed <= (self.size.width or needed)
-        margin = 0 if across else max(len(each.name) for each in options) + 2
+        across = self._fit_in_one_line()
+        margin = 0
+        if not across:
+            margin = max(len(option.name) for option in options) + 2
         self.set_class(across, "-across")
         with self.prevent(RadioButton.Changed):
             for index, button in enumerate(self._buttons):
@@ -137,5 +153,7 @@ class Choice(RadioSet):
                 if button.display:
                     option = options[index]
                     button.value = option.value == self.value
-                    said = f"{option.meaning}{notes[index]}"
-                    button.label = Content.assemble(option.name.ljust(margin), (said, ".role--muted"))
+                    note = option.meaning
+                    if option.default and option.value != self.value:
+                        note += " (default)"
+                    button.label = Content.assemble(option.name.ljust(margin), (note, ".role--muted"))

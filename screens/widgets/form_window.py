@@ -71,15 +71,28 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
         of an earlier try.
         """
         super().__init__()
-        self._form, self._given, self._run, self._begin = form, dict(filled), run, begin
-        self._about, self._refused, self._allowed = tuple(about), refused, allowed
-        self._sent_off: Future[FormAnswer] | None = None
-        self._warned, self._at_once = False, at_once
-        self._fields = fields(replace(form, fields=tuple(each for each in form.fields if each.name not in filled)))
-        self._help, self._line, self._wrong = Static(classes="help"), Static(classes="line"), Static(classes="wrong")
+        self._form = form
+        self._known_values = dict(filled)
+        self._run = run
+        self._context_options = begin
+        self._about = tuple(about)
+        self._refused = refused
+        self._allowed = allowed
+        self._running: Future[FormAnswer] | None = None
+        self._warned_of_discarding = False
+        self._at_once = at_once
+        self._fields = fields(replace(form, fields=tuple(field for field in form.fields if field.name not in filled)))
+        self._help = Static(classes="help")
+        self._line = Static(classes="line")
+        self._message = Static(classes="wrong")
         verb = form.title.split()[0]
-        does = "Review plan" if form.plans else verb if verb.lower() == form.path[-1] else "Run"
-        self._go = Button(does, id="apply", compact=True, variant="primary")
+        if form.plans:
+            does = "Review plan"
+        elif verb.lower() == form.path[-1]:
+            does = verb
+        else:
+            does = "Run"
+        self._run_button = Button(does, id="apply", compact=True, variant="primary")
 
     @property
     def controls(self) -> Mapping[str, Control]:
@@ -93,26 +106,28 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
         Raises:
             UsageError: a quotation mark is not closed.
         """
-        return {**self._given, **self._fields.values}
+        return {**self._known_values, **self._fields.values}
 
     def compose(self) -> ComposeResult:
         """Description and fields; below them, always in sight, help, the shell command and two buttons."""
-        choose = ("←→ choose",) * any(each.kind is FieldKind.CHOICE for each in self._fields.form.fields)
-        keys = ("↑↓ field", *choose, f"^j {str(self._go.label).lower()}", "esc cancel")
+        keys = ["↑↓ field"]
+        if any(field.kind is FieldKind.CHOICE for field in self._fields.form.fields):
+            keys.append("←→ choose")
+        keys += [f"^j {str(self._run_button.label).lower()}", "esc cancel"]
         with Frame(self._form.title, keys):
             yield Static(content([((self._form.help, TextRole.PLAIN),), *self._about]), classes="about")
             yield self._fields
-            buttons = answers(Button("Cancel", id="cancel", compact=True), self._go)
-            yield VerticalGroup(self._help, self._line, self._wrong, buttons, classes="foot")
+            buttons = answers(Button("Cancel", id="cancel", compact=True), self._run_button)
+            yield VerticalGroup(self._help, self._line, self._message, buttons, classes="foot")
 
     def on_mount(self) -> None:
         """Put the cursor in the first field that still needs a value."""
         if not self._fields.focus_missing():
-            usual = (each for each in self.focus_chain if each in self.controls.values())
-            self.set_focus(next(usual, self._go))
+            inputs = (widget for widget in self.focus_chain if widget in self.controls.values())
+            self.set_focus(next(inputs, self._run_button))
         self._draw()
         if self._refused:
-            self._say(Mark.BAD, error_text(self._refused))
+            self._show_message(Mark.BAD, error_text(self._refused))
         if self._at_once:
             self.action_send()
 
@@ -124,63 +139,67 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
 
     def action_leave(self) -> None:
         """Close the window. A running command continues; typed text is dropped only if escape is pressed twice."""
-        if self._sent_off is not None or self._warned or not self._fields.edited:
-            self.dismiss(self._sent_off)
+        if self._running is not None or self._warned_of_discarding or not self._fields.edited:
+            self.dismiss(self._running)
         else:
-            self._warned = True
-            self._say(Mark.ATTENTION, "Press esc again to discard what you typed")
+            self._warned_of_discarding = True
+            self._show_message(Mark.ATTENTION, "Press esc again to discard what you typed")
 
     @work(group="send", exclusive=True, exit_on_error=True, description="")
     async def send(self) -> None:
         """Run the command on a thread and show its error, if any."""
         try:
             if self._allowed and not await self._allowed():
-                self._say(Mark.ATTENTION, "Changes are not allowed; nothing was changed")
+                self._show_message(Mark.ATTENTION, "Changes are not allowed; nothing was changed")
                 return
-            self._say(Mark.PENDING, "Making the plan" if self._form.plans else "Running; esc leaves it running")
-            self._sent_off = start(partial(self._run, self.filled))
-            answer = await wait_for(self._sent_off, FORM_SECONDS)
+            if self._form.plans:
+                self._show_message(Mark.PENDING, "Making the plan")
+            else:
+                self._show_message(Mark.PENDING, "Running; esc leaves it running")
+            self._running = start(partial(self._run, self.filled))
+            answer = await wait_for(self._running, FORM_SECONDS)
             self.dismiss(answer)
         except TimeoutError:
-            self.dismiss(self._sent_off)
+            self.dismiss(self._running)
         except HsmctlError as error:
             cast("HsmctlApp", self.app).key_queue.drop()
-            self._say(Mark.BAD, error_text(error))
+            self._show_message(Mark.BAD, error_text(error))
             self._fields.focus_missing()
         finally:
-            self._sent_off = None
+            self._running = None
             self.remove_class(COVER, update=False)
 
     @on(FieldList.Changed)
     def _changed(self, event: FieldList.Changed) -> None:
-        if event.edited and self._warned:
-            self._warned = self._wrong.display = False
+        if event.edited and self._warned_of_discarding:
+            self._warned_of_discarding = False
+            self._message.display = False
         self._draw()
 
     @on(FieldList.Finished)
     def _finished(self) -> None:
-        self.set_focus(self._go)
+        self.set_focus(self._run_button)
 
     @on(Button.Pressed, "#cancel")
     def _cancelled(self) -> None:
-        self.dismiss(self._sent_off)
+        self.dismiss(self._running)
 
     @on(Button.Pressed, "#apply")
     def _sent(self) -> None:
         self.action_send()
 
-    def _say(self, mark: Mark, text: str) -> None:
-        self._wrong.display = True
-        self._wrong.update(content([(sign(mark), (f" {text}", TextRole.PLAIN))]))
+    def _show_message(self, mark: Mark, text: str) -> None:
+        self._message.display = True
+        self._message.update(content([(sign(mark), (f" {text}", TextRole.PLAIN))]))
 
     def _draw(self) -> None:
         """Show the help of the current field, and the same command for a shell, without secrets."""
         self._help.update(content([((self._fields.help, TextRole.MUTED),)]), layout=False)
         secret = {field.name for field in self._form.fields if field.secret}
-        fields = tuple(self._fields.form.field(each.name) or each for each in self._form.fields)
+        fields = tuple(self._fields.form.field(field.name) or field for field in self._form.fields)
         try:
-            shown = {name: values for name, values in self.filled.items() if name not in secret}
-            line = command_line(replace(self._form, fields=fields), shown, self._begin)
+            public_values = {name: values for name, values in self.filled.items() if name not in secret}
+            line = command_line(replace(self._form, fields=fields), public_values, self._context_options)
         except UsageError as error:
             line = str(error)
         self._line.update(content([(("$ ", TextRole.MUTED), (line, TextRole.ACCENT))]))

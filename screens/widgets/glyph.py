@@ -78,7 +78,9 @@ def role(mark: Mark) -> TextRole:
 
 def sign(mark: Mark) -> Span:
     """Return the symbol with its role; that of a failure is in reverse video."""
-    return mark.glyph, TextRole.LOUD if mark.tone is Tone.BAD else role(mark)
+    if mark.tone is Tone.BAD:
+        return mark.glyph, TextRole.LOUD
+    return mark.glyph, role(mark)
 
 
 def chip(mark: Mark, word: str) -> Span:
@@ -114,10 +116,10 @@ def needed_filters(filters: Sequence[LineFilter]) -> Sequence[LineFilter]:
 
     Each filter makes every line again at every key press.
     """
-    return [each for each in filters if not isinstance(each, ANSIToTruecolor | DimFilter)]
+    return [line_filter for line_filter in filters if not isinstance(line_filter, ANSIToTruecolor | DimFilter)]
 
 
-_OTHER = {
+_ASCII_BY_SYMBOL = {
     **dict(zip("▁▂▃▄▅▆▇█°■○►▼╸╺", "_.-:=+*# #o>v  ", strict=True)),
     **dict.fromkeys("╭╮╰╯┤", "+"),
     **dict.fromkeys("▀▐▌▗▖▝▘", " "),
@@ -140,7 +142,7 @@ _OTHER = {
     "↑": "^",
     "↓": "v",
 }
-_ASCII = str.maketrans({mark.glyph: mark.plain for mark in Mark} | _OTHER)
+_ASCII = str.maketrans({mark.glyph: mark.plain for mark in Mark} | _ASCII_BY_SYMBOL)
 
 
 class AsciiFilter(LineFilter):
@@ -154,4 +156,10 @@ class AsciiFilter(LineFilter):
 def _in_ascii(text: str) -> str:
     if text.isascii():
         return text
-    return "".join(char if char.isascii() else "?" * cell_len(char) for char in text.translate(_ASCII))
+    return "".join(map(_ascii_character, text.translate(_ASCII)))
+
+
+def _ascii_character(character: str) -> str:
+    if character.isascii():
+        return character
+    return "?" * cell_len(character)

@@ -61,7 +61,8 @@ class Header(Widget):
         left = list(self._shown[0])
         right = [each for part in self._shown[1] for each in (_gap(3), part)]
         for index, part in enumerate(left):
-            (name, its), over = part.spans[0], _width((*left, *right)) + 1 - self.size.width
+            (name, its) = part.spans[0]
+            over = _width((*left, *right)) + 1 - self.size.width
             if over > 0 and part.command:
                 short = shortened(name, max(_SHORTEST, len(name) - over)), its
                 left[index] = part._replace(spans=(short, *part.spans[1:]))
@@ -77,7 +78,8 @@ class Header(Widget):
 
 
 def _path(screen: BaseScreen, *, roomy: bool) -> Iterator[Part]:
-    session, sessions = screen.session, screen.hsmctl_app.sessions
+    session = screen.session
+    sessions = screen.hsmctl_app.sessions
     yield Part(((" hsmctl ", TextRole.PRIMARY_CHIP), (" LAB " if session.lab else "", TextRole.ACCENT_CHIP), SPACE))
     names = [("" if session.lab else session.connection.context.name, FLEET)]
     if roomy and not (sessions.many and screen.cluster is None):
@@ -89,7 +91,8 @@ def _path(screen: BaseScreen, *, roomy: bool) -> Iterator[Part]:
 
 
 def _state(screen: BaseScreen, *, roomy: bool) -> Iterator[Part]:
-    app, session = screen.hsmctl_app, screen.session
+    app = screen.hsmctl_app
+    session = screen.session
     sessions = app.sessions
     yield Part(_problems(sessions), ATTENTION)
     if sessions.many and sessions.read < sessions.total:
@@ -185,4 +188,6 @@ def _cells(key: str, command: UiCommand) -> int:
 
 def _label(key: str, command: UiCommand) -> str:
     """Return the text after the key; nothing if the key is the command's name."""
-    return "" if key == f":{command.name}" else f"{command.title} "
+    if key == f":{command.name}":
+        return ""
+    return f"{command.title} "

@@ -20,7 +20,7 @@ from textual.content import Content
 from hsmctl.base.marks import SIGNS
 from hsmctl.base.row_filter import GRAMMAR
 
-_TWO = 130
+_TWO_COLUMNS = 130
 """Width from which sections are shown in two columns."""
 _KEYS = 8
 _NAMES = 22
@@ -35,7 +35,8 @@ class HelpWindow(ReadingWindow):
     def __init__(self, title: str, offers: Sequence[Offer]) -> None:
         """Show the help of the screen with this title, with its commands and their keys."""
         super().__init__()
-        self._heading, self._offers = title, {offer.command: offer for offer in offers}
+        self._heading = title
+        self._offers = {offer.command: offer for offer in offers}
 
     def compose(self) -> ComposeResult:
         """The text."""
@@ -48,10 +49,10 @@ class HelpWindow(ReadingWindow):
 
     def _lines(self, width: int) -> Iterable[Spans]:
         """Return all sections, in two columns if there is room."""
-        sections = list(self._sections(width // 2 - 1 if width >= _TWO else width))
-        if width < _TWO:
-            yield from (line for section in sections for line in (*section, ()))
+        if width < _TWO_COLUMNS:
+            yield from (line for section in self._sections(width) for line in (*section, ()))
             return
+        sections = list(self._sections(width // 2 - 1))
         half = sum(map(len, sections)) / 2
         left: list[Spans] = []
         right: list[Spans] = []
@@ -62,9 +63,9 @@ class HelpWindow(ReadingWindow):
 
     def _sections(self, width: int) -> Iterable[Sequence[Spans]]:
         commands = list(self._offers)
-        own = [command for command in commands if command not in COMMON]
-        groups = [("This screen", own), ("Screens", [command for command in commands if command.noun])]
-        groups += [(title, [each for each in commands if each in members]) for title, members in SECTIONS]
+        screen_commands = [command for command in commands if command not in COMMON]
+        groups = [("This screen", screen_commands), ("Screens", [command for command in commands if command.noun])]
+        groups += [(title, [command for command in commands if command in members]) for title, members in SECTIONS]
         rows = [(title, [self._row(command) for command in members]) for title, members in groups if members]
         keys = [binding for binding in Table.BINDINGS if isinstance(binding, Binding)]
         rows += [("Moving", [(_keys(binding.key), "", binding.description) for binding in keys])]
@@ -74,19 +75,29 @@ class HelpWindow(ReadingWindow):
         yield [(("Signs", TextRole.HEADING),), *((sign(mark), (f"  {mark.word}", TextRole.PLAIN)) for mark in SIGNS)]
 
     def _row(self, command: UiCommand) -> tuple[str, str, str]:
-        takes = f" {command.takes.upper()}" if command.takes else ""
-        _, keys, why_not = self._offers[command]
-        return "  ".join(keys), f":{command.name}{takes} ", f"{command.help} ({why_not})" if why_not else command.help
+        usage = f":{command.name}"
+        if command.takes:
+            usage += f" {command.takes.upper()}"
+        offer = self._offers[command]
+        description = command.help
+        if offer.why_not:
+            description += f" ({offer.why_not})"
+        return "  ".join(offer.keys), f"{usage} ", description
 
 
 def _keys(keys: str) -> str:
     return keys.replace(",", "  ").replace("pageup", "pgup").replace("pagedown", "pgdn")
 
 
-def _line(keys: str, name: str, says: str, width: int) -> Iterable[Spans]:
+def _line(keys: str, name: str, description: str, width: int) -> Iterable[Spans]:
     """Show a command or a key with its description, wrapped to this width."""
-    lead = f"{keys:<{_KEYS}}" if name else f"{keys:<{_KEYS + _NAMES}}"
-    margin = max(len(lead), _KEYS) + (_NAMES if name else 0)
-    first, *more = wrap(says, max(20, width - margin)) or [""]
-    yield (lead, TextRole.ACCENT), (f"{name:<{_NAMES}}" if name else "", TextRole.MUTED), (first, TextRole.PLAIN)
+    if name:
+        keys = keys.ljust(_KEYS)
+        name = name.ljust(_NAMES)
+        margin = len(keys) + _NAMES
+    else:
+        keys = keys.ljust(_KEYS + _NAMES)
+        margin = len(keys)
+    first, *more = wrap(description, max(20, width - margin)) or [""]
+    yield (keys, TextRole.ACCENT), (name, TextRole.MUTED), (first, TextRole.PLAIN)
     yield from (((" " * margin, TextRole.PLAIN), (line, TextRole.PLAIN)) for line in more)

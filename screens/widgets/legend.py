@@ -18,13 +18,16 @@ def legend(width: int, marks: Iterable[Mark] = SIGNS) -> list[Spans]:
         if used + len(word) + 3 > width and lines[-1]:
             lines.append([])
             used = 1
-        lines[-1] += [("  " if lines[-1] else " ", TextRole.PLAIN), sign(mark), (word, TextRole.MUTED)]
+        gap = "  " if lines[-1] else " "
+        lines[-1] += [(gap, TextRole.PLAIN), sign(mark), (word, TextRole.MUTED)]
         used += len(word) + 3
     return [tuple(line) for line in lines]
 
 
 def with_legend(lines: list[Spans], width: int, height: int, marks: Iterable[Mark] = SIGNS) -> list[Spans]:
     """Add the legend at the bottom, if there is room."""
-    told = legend(width, marks)
-    spare = height - len(lines) - len(told)
-    return [*lines, *([()] * spare), *told] if spare > 0 else lines
+    legend_lines = legend(width, marks)
+    spare = height - len(lines) - len(legend_lines)
+    if spare > 0:
+        return [*lines, *([()] * spare), *legend_lines]
+    return lines

@@ -32,26 +32,31 @@ class Panel(Widget):
 
     def __init__(self, title: str, *children: Widget, note: str = "", id: str | None = None, classes: str = "") -> None:
         super().__init__(*children, id=id, classes=classes)
-        self._title = self._note = ""
+        self._title = ""
+        self._note = ""
         self.entitle(title)
         self.note(note)
 
     def entitle(self, title: str) -> None:
         """Set the title."""
         if title != self._title:
-            self._title, self._edge = title, Region(-1, -1, self.outer_size.width, 1)
+            self._title = title
+            self._edge = Region(-1, -1, self.outer_size.width, 1)
             self.border_title = Content(printable(title))
 
     def note(self, note: str) -> None:
         """Set the note."""
         if note != self._note:
-            self._note, self._edge = note, Region(-1, self.outer_size.height - 2, self.outer_size.width, 1)
+            self._note = note
+            self._edge = Region(-1, self.outer_size.height - 2, self.outer_size.width, 1)
             self.border_subtitle = Content(printable(note))
 
     def refresh(self, *regions: Region, repaint: bool = True, layout: bool = False, recompose: bool = False) -> Self:
         """Redraw. Title and note change with the cursor, and Textual would draw all that is inside the frame too."""
-        edge, self._edge = self._edge, None
-        return super().refresh(*((edge,) if edge else regions), repaint=repaint, layout=layout, recompose=recompose)
+        if self._edge:
+            regions = (self._edge,)
+        self._edge = None
+        return super().refresh(*regions, repaint=repaint, layout=layout, recompose=recompose)
 
     def on_descendant_focus(self) -> None:
         """Brighten the frame. `:focus-within` would restyle all that is inside it."""

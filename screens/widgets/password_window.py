@@ -38,9 +38,11 @@ class PasswordWindow(ModalScreen[Secret | None]):
         self._first: Secret | None = None
         """The first entry of a new password."""
         self._typed = Input(password=True, compact=True)
-        new = prompt.kind is PromptKind.NEW_PASSWORD
-        says = "8 to 32 characters. You will type it twice." if new else "It is not shown and not saved."
-        self._note = Static(content([((says, TextRole.MUTED),)]))
+        if prompt.kind is PromptKind.NEW_PASSWORD:
+            note = "8 to 32 characters. You will type it twice."
+        else:
+            note = "It is not shown and not saved."
+        self._note = Static(content([((note, TextRole.MUTED),)]))
 
     def compose(self) -> ComposeResult:
         """A field that hides what is typed."""
@@ -58,19 +60,27 @@ class PasswordWindow(ModalScreen[Secret | None]):
 
     def action_submit(self) -> None:
         """Return the password and clear the field."""
-        value, self._typed.value = self._typed.value, ""
-        missing = self._missing(value) if self._prompt.kind is PromptKind.NEW_PASSWORD else ""
+        value = self._typed.value
+        self._typed.value = ""
+        missing = ""
+        if self._prompt.kind is PromptKind.NEW_PASSWORD:
+            missing = self._missing(value)
         if missing:
             mark = Mark.BAD if self._first is None else Mark.REPORTED
             self._note.update(content([(sign(mark), (f" {missing}", TextRole.PLAIN))]))
+        elif value:
+            self.dismiss(Secret(value))
         else:
-            self.dismiss(Secret(value) if value else None)
+            self.dismiss(None)
 
     def _missing(self, value: str) -> str:
         """Return what to type next for a new password, so that a slip does not end the change."""
-        first, self._first = self._first, None
+        first = self._first
+        self._first = None
         if first is not None:
-            return "" if first == Secret(value) else "the two entries differ; begin again"
+            if first == Secret(value):
+                return ""
+            return "the two entries differ; begin again"
         try:
             check_password(value)
         except UsageError as error:

@@ -32,32 +32,41 @@ def heading(text: str) -> Spans:
 
 def is_final(numbered: Numbered, done: Collection[int]) -> bool:
     """Return whether a step is still to come and cannot be undone."""
-    return numbered[1].effect is Effect.DESTROY and numbered[0] not in done
+    number, step = numbered
+    return step.effect is Effect.DESTROY and number not in done
 
 
 def step_lines(steps: Iterable[Numbered], width: int, done: Collection[int] = ()) -> Iterator[Spans]:
     """Show steps with their usual times; those that cannot be undone say so."""
     for number, step in steps:
-        final, over = is_final((number, step), done), number in done
-        its = TextRole.MUTED if over else TextRole.BAD if final else TextRole.PLAIN
-        note = "✓ done" if over else f"about {lasting(step.usual)}" if step.usual else ""
-        says = f"{capital(step.says)}{'. This cannot be undone.' if final else ''}"
-        lead = f"{number:>2} ", its if final or over else TextRole.HEADING
-        first, *more = wrap_spans((lead, (says, its)), width - len(note) - 2 * bool(note))
-        yield apart(first, ((note, TextRole.MUTED),), width) if note else first
-        yield from more
+        text = capital(step.says)
+        note = ""
+        if step.usual:
+            note = f"about {lasting(step.usual)}"
+        if number in done:
+            note = "✓ done"
+            spans = (f"{number:>2} ", TextRole.MUTED), (text, TextRole.MUTED)
+        elif is_final((number, step), done):
+            spans = (f"{number:>2} ", TextRole.BAD), (f"{text}. This cannot be undone.", TextRole.BAD)
+        else:
+            spans = (f"{number:>2} ", TextRole.HEADING), (text, TextRole.PLAIN)
+        if note:
+            first, *more = wrap_spans(spans, width - len(note) - 2)
+            yield apart(first, ((note, TextRole.MUTED),), width)
+            yield from more
+        else:
+            yield from wrap_spans(spans, width)
 
 
 def effect_lines(plan: Plan, width: int, cluster: Cluster | None = None) -> Iterator[Spans]:
     """Show what the plan means for the cluster, the time and the bill, then its warnings."""
-    timed = [step.usual for step in plan.steps if step.usual]
-    facts = (
-        *(_hsm_effects(plan, cluster) if cluster else ()),
-        ("Time", f"about {lasting(sum(timed, timedelta()))}" if len(timed) > 1 else ""),
-        ("Cost", plan.cost),
-    )
-    for name, value in facts:
-        yield from _fact(name, value, width)
+    if cluster:
+        for name, value in _hsm_effects(plan, cluster):
+            yield from _fact(name, value, width)
+    durations = [step.usual for step in plan.steps if step.usual]
+    if len(durations) > 1:
+        yield from _fact("Time", f"about {lasting(sum(durations, timedelta()))}", width)
+    yield from _fact("Cost", plan.cost, width)
     for warning in plan.warnings:
         yield from wrap_spans((sign(Mark.ATTENTION), (f" {capital(warning)}", TextRole.WARN)), width)
 
@@ -67,19 +76,23 @@ def _hsm_effects(plan: Plan, cluster: Cluster) -> Iterator[tuple[str, str]]:
     counts = [len(cluster.hsms)]
     for change, run in groupby(changes[step.action] for step in plan.steps if step.action in changes):
         counts.append(counts[-1] + change * len(list(run)))
-    going = {step.inputs.get("hsm") for step in plan.steps if step.action == ClusterAction.DELETE_HSM}
+    deleted_ids = {step.inputs.get("hsm") for step in plan.steps if step.action == ClusterAction.DELETE_HSM}
     if len(counts) > 1 and plan.noun in ("cluster", "hsm"):
         yield "HSMs", " → ".join(map(str, counts))
-        addresses = ", ".join(hsm.address for hsm in cluster.hsms if hsm.hsm_id in going and hsm.address)
+        addresses = ", ".join(hsm.address for hsm in cluster.hsms if hsm.hsm_id in deleted_ids and hsm.address)
         reused = any(step.inputs.get("address") for step in plan.steps if step.action == ClusterAction.CREATE_HSM)
-        yield "IP address", addresses and f"{addresses} is {'used again' if reused else 'released'}"
-        yield "On failure", "the old HSM is kept until the new one is ready" if going and counts[1] > counts[0] else ""
+        if addresses:
+            fate = "used again" if reused else "released"
+            yield "IP address", f"{addresses} is {fate}"
+        adds_first = counts[1] > counts[0]
+        if deleted_ids and adds_first:
+            yield "On failure", "the old HSM is kept until the new one is ready"
 
 
 def checks_of(plan: Plan) -> Sequence[Precondition]:
     """Return the plan's conditions, each once: every removal has the same ones."""
-    own = (each for step in plan.steps for each in step.preconditions)
-    return list({(each.what, each.why, each.holds): each for each in (*plan.preconditions, *own)}.values())
+    of_steps = (check for step in plan.steps for check in step.preconditions)
+    return list({(check.what, check.why, check.holds): check for check in (*plan.preconditions, *of_steps)}.values())
 
 
 def to_compare(check: Precondition) -> bool:
@@ -93,21 +106,31 @@ def compared_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans
         yield from _fact("Compare", capital(check.what), width, TextRole.STRONG)
         digits = check.why.split()[-1].replace(":", "")
         halves = [" ".join(wrap(half, 4)) for half in wrap(digits, 32)]
-        for index, part in enumerate([" ".join(halves)] if width >= _MARGIN + 80 else halves):
-            yield from _fact("" if index else "SHA-256", part, width, TextRole.STRONG)
+        if width >= _MARGIN + 80:
+            halves = [" ".join(halves)]
+        first, *more = halves
+        yield from _fact("SHA-256", first, width, TextRole.STRONG)
+        for half in more:
+            yield from _fact("", half, width, TextRole.STRONG)
 
 
 def check_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans]:
     """Show conditions; one that is not met with its fix, or the reason for waiving it."""
-    for each in checks:
-        mark = _check_mark(each)
-        what = each.refusal if not each.holds and (each.problem or each.unknown) else each.what
-        says = f" {capital(what)}{f': {each.why}' if each.why else ''}"
-        yield from wrap_spans((sign(mark), (says, TextRole.PLAIN if each.holds else role(mark))), width)
-        if each.waived:
-            yield from wrap_spans((("  Waived: ", TextRole.MUTED), (each.waived, TextRole.PLAIN)), width)
-        elif not each.holds and each.fix:
-            yield from wrap_spans((("  Fix: ", TextRole.MUTED), (ui_hint(each.fix), TextRole.ACCENT)), width)
+    for check in checks:
+        mark = _check_mark(check)
+        text = capital(check.what)
+        text_role = TextRole.PLAIN
+        if not check.holds:
+            text_role = role(mark)
+            if check.problem or check.unknown:
+                text = capital(check.refusal)
+        if check.why:
+            text += f": {check.why}"
+        yield from wrap_spans((sign(mark), (f" {text}", text_role)), width)
+        if check.waived:
+            yield from wrap_spans((("  Waived: ", TextRole.MUTED), (check.waived, TextRole.PLAIN)), width)
+        elif not check.holds and check.fix:
+            yield from wrap_spans((("  Fix: ", TextRole.MUTED), (ui_hint(check.fix), TextRole.ACCENT)), width)
 
 
 def permission_lines(plan: Plan, width: int, command: str = "") -> Iterator[Spans]:
@@ -127,13 +150,15 @@ def plan_lines(plan: Plan, width: int) -> Iterator[Spans]:
         yield from ((), heading("Checks"), *check_lines(checks, width))
 
 
-def _check_mark(each: Precondition) -> Mark:
-    if each.holds:
-        return GRADES.get(each.grade, Mark.REPORTED)
-    if each.waived:
+def _check_mark(check: Precondition) -> Mark:
+    if check.holds:
+        return GRADES.get(check.grade, Mark.REPORTED)
+    if check.waived:
         return Mark.ATTENTION
-    return Mark.UNPROVEN if each.unknown else Mark.BAD
+    return Mark.UNPROVEN if check.unknown else Mark.BAD
 
 
-def _fact(name: str, value: str, width: int, its: TextRole = TextRole.PLAIN) -> Iterable[Spans]:
-    return wrap_spans(((name.ljust(_MARGIN), TextRole.MUTED), (value, its)), width) if value else ()
+def _fact(name: str, value: str, width: int, value_role: TextRole = TextRole.PLAIN) -> Iterable[Spans]:
+    if value:
+        return wrap_spans(((name.ljust(_MARGIN), TextRole.MUTED), (value, value_role)), width)
+    return ()

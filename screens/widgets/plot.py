@@ -21,7 +21,8 @@ def over_time(samples: Sequence[Sample], since: datetime, until: datetime, width
     bars: list[float | None] = [None] * width
     step = (until - since) / max(1, width)
     for sample in samples:
-        first, end = (sample.at - since) // step, (sample.at + timedelta(minutes=1) - since) // step
+        first = (sample.at - since) // step
+        end = (sample.at + timedelta(minutes=1) - since) // step
         for index in range(max(0, min(first, width - 1)), min(width, max(first + 1, end))):
             bars[index] = max(sample.value, bars[index] or 0)
     return bars
@@ -30,10 +31,13 @@ def over_time(samples: Sequence[Sample], since: datetime, until: datetime, width
 def _scale(bars: Bars, *, alarm: bool) -> tuple[float, float]:
     """Return the values at the bottom and the top of a plot; a constant one is drawn from 0."""
     values = [value for value in bars if value is not None] or [0]
-    low, high = min(values), max(values)
+    low = min(values)
+    high = max(values)
     if alarm:
         return 0, high or 1
-    return (low, high) if low < high else (0, 2 * high or 1)
+    if low < high:
+        return (low, high)
+    return (0, 2 * high or 1)
 
 
 def bar_line(bars: Bars, *, alarm: bool = False) -> Spans:
@@ -43,13 +47,17 @@ def bar_line(bars: Bars, *, alarm: bool = False) -> Spans:
     def cell(value: float | None) -> Span:
         if value is None:
             return "·", TextRole.LINE
-        its = (TextRole.BAD if value else TextRole.GOOD) if alarm else TextRole.PLOT
-        return _BLOCKS[round((value - low) / (high - low) * 7)], its
+        block = _BLOCKS[round((value - low) / (high - low) * 7)]
+        if not alarm:
+            return block, TextRole.PLOT
+        if value:
+            return block, TextRole.BAD
+        return block, TextRole.GOOD
 
     return tuple(merge_spans(map(cell, bars)))
 
 
-def gauge(part: float, width: int, its: TextRole) -> Spans:
+def gauge(part: float, width: int, role: TextRole) -> Spans:
     """Draw a part between 0 and 1; anything above 0 is visible."""
     filled = max(0, min(width, ceil(part * width)))
-    return ("━" * filled, its), ("─" * (width - filled), TextRole.LINE)
+    return ("━" * filled, role), ("─" * (width - filled), TextRole.LINE)

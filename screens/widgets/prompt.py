@@ -64,9 +64,9 @@ class FilterLine(Horizontal):
         self._input.value = ""
         self.screen.set_focus(self._input)
 
-    def say(self, kept: int, total: int) -> None:
+    def say(self, matching: int, total: int) -> None:
         """Show the number of matching rows."""
-        self._count.update(f"{kept:,} of {total:,}")
+        self._count.update(f"{matching:,} of {total:,}")
 
     def action_drop(self) -> None:
         """Remove the filter."""
@@ -123,18 +123,18 @@ class CommandLine(Vertical):
         complete: Callable[[str], Sequence[str]],
         history: Sequence[str] = (),
         beginning: str = "",
-        says: Callable[[str], str] = lambda _: "",
+        explain: Callable[[str], str] = lambda _: "",
     ) -> None:
         """`complete` returns the matches for a partly typed line, best first; `history` are earlier lines.
 
-        `says` returns what the line would do, if that is clear.
+        `explain` returns what the line would do, if that is clear.
         """
         from textual.widgets import Input
 
         super().__init__()
         self.origin: Widget | None = None
         """The table that had the focus before, if any."""
-        self._says = says
+        self._explain = explain
         self._completion = Completion(complete)
         self._history = (*history, "")
         self._recalled = len(history)
@@ -157,11 +157,14 @@ class CommandLine(Vertical):
         self._offer(name + space)
         if space:
             self._completion.begin(name + space)
-        self._put(self._beginning)
+        self._set_line(self._beginning)
 
     def take_keyboard(self) -> None:
         """Take the focus at once."""
-        self.origin = self.screen.focused if isinstance(self.screen.focused, Table) else None
+        focused = self.screen.focused
+        self.origin = None
+        if isinstance(focused, Table):
+            self.origin = focused
         self.screen.set_focus(self._input)
 
     def refuse(self, why: str) -> None:
@@ -175,12 +178,12 @@ class CommandLine(Vertical):
     def action_complete(self) -> None:
         """Take the best completion, or the next one."""
         if line := self._completion.next(self._input.value):
-            self._put(line)
+            self._set_line(line)
 
     def action_recall(self, by: int) -> None:
         """Go through earlier lines."""
         self._recalled = max(0, min(len(self._history) - 1, self._recalled + by))
-        self._put(self._history[self._recalled])
+        self._set_line(self._history[self._recalled])
 
     def on_input_changed(self, event: Input.Changed) -> None:
         """Show the completions."""
@@ -199,7 +202,7 @@ class CommandLine(Vertical):
         if line and event.widget is self._candidates:
             if line == self._input.value:
                 self.post_message(self.Entered(self, line))
-            self._put(line)
+            self._set_line(line)
 
     def on_mouse_scroll_down(self) -> None:
         """Show later completions."""
@@ -209,7 +212,7 @@ class CommandLine(Vertical):
         """Show earlier completions."""
         self._offer(self._input.value, self._skipped - 1)
 
-    def _put(self, line: str) -> None:
+    def _set_line(self, line: str) -> None:
         self._input.value = line
         self._input.cursor_position = len(line)
 
@@ -219,11 +222,13 @@ class CommandLine(Vertical):
         self._skipped = max(0, min(skipped, len(matches) - 1))
         self._offered = matches[self._skipped :]
         first, *rest = [candidate.rpartition(" ")[2] for candidate in self._offered] or [""]
-        does = self._says(line)
-        spans: list[Span] = [(first, TextRole.MUTED if self._skipped else TextRole.ACCENT)]
+        meaning = self._explain(line)
+        first_role = TextRole.MUTED if self._skipped else TextRole.ACCENT
+        spans: list[Span] = [(first, first_role)]
         spans += [(f"  {name}", TextRole.MUTED) for name in rest]
-        gap = "   " if first else ""
-        spans += [(f"{gap}{does}", TextRole.PLAIN)] if does else []
-        if not first and not does:
+        if meaning:
+            gap = "   " if first else ""
+            spans.append((f"{gap}{meaning}", TextRole.PLAIN))
+        elif not first:
             spans = [("unknown command; esc cancels", TextRole.MUTED)]
         self._candidates.update(content([spans]), layout=False)

@@ -36,12 +36,14 @@ class QuitWindow(ModalScreen[bool]):
     def __init__(self, runs: Sequence[RunningChange], commands: Sequence[str]) -> None:
         """`runs` are running operations, `commands` the commands without an answer yet."""
         super().__init__()
-        self._runs, self._commands = tuple(runs), tuple(commands)
+        self._runs = tuple(runs)
+        self._commands = tuple(commands)
 
     def compose(self) -> ComposeResult:
         """Running changes, what will happen to them, and two buttons."""
         title = f"{counted(len(self._runs) + len(self._commands), 'change')} still running"
-        stay, leave = Button("Stay", id="cancel", compact=True), Button("Quit", "error", id="apply", compact=True)
+        stay = Button("Stay", id="cancel", compact=True)
+        leave = Button("Quit", "error", id="apply", compact=True)
         with Frame(title, ("^j quit", "esc stay")):
             yield Static(content(self._lines()), markup=False)
             yield VerticalGroup(answers(stay, leave), classes="foot")

@@ -28,8 +28,8 @@ class SpanPainter:
         style = self._styles.get((role, over))
         if style is None:
             widget = self._widget
-            own = widget.screen.get_component_rich_style(role, partial=True)
-            style = Style(bgcolor=widget.background_colors[1].rich_color) + own
+            role_style = widget.screen.get_component_rich_style(role, partial=True)
+            style = Style(bgcolor=widget.background_colors[1].rich_color) + role_style
             if over and role not in FILLED:
                 style += widget.get_component_rich_style(over, partial=True)
             self._styles[role, over] = style

@@ -22,27 +22,29 @@ class StepList(Table[Step]):
         self._step_lines = lines
 
     @property
-    def _pitch(self) -> int:
+    def _lines_per_step(self) -> int:
         return max(1, min(3, (self.size.height + 1) // max(1, len(self.rows.items))))
 
     def watch_cursor(self, old: int, new: int) -> None:
         """Redraw the lines of both steps."""
         super().watch_cursor(old, new)
         for row in (old, new):
-            self.refresh_lines(row * self._pitch, self._pitch)
+            self.refresh_lines(row * self._lines_per_step, self._lines_per_step)
 
     async def on_click(self, event: events.Click) -> None:
         """Select the clicked step."""
         event.prevent_default()
-        self.action_move(event.y // self._pitch - self.cursor)
+        self.action_move(event.y // self._lines_per_step - self.cursor)
 
     def _arrange(self) -> None:
         super()._arrange()
         self._head_height = 0
 
-    def _at(self, y: int, scrolled: int) -> Strip:
-        row, part = divmod(y + scrolled, self._pitch)
+    def _line_at(self, y: int, scrolled: int) -> Strip:
+        row, part = divmod(y + scrolled, self._lines_per_step)
         if row >= len(self._shown):
-            return self._brush.blank(self.size.width)
+            return self._painter.blank(self.size.width)
         spans = fit_spans(self._step_lines(self._shown[row])[part], self.size.width)
-        return self._brush.strip(spans, self.size.width, "table--cursor" if row == self.cursor and part < 2 else "")
+        is_highlighted = row == self.cursor and part < 2
+        style_class = "table--cursor" if is_highlighted else ""
+        return self._painter.strip(spans, self.size.width, style_class)

@@ -1,6 +1,6 @@
 """A table with a cursor that stays on its item when the items are refreshed, sorted or filtered.
 
-`prepared` and `sorted_by` are slow with many items; they use no widget, so they can run on a thread.
+`sorted_by` and `filter_texts` are slow with many items; they use no widget, so they can run on a thread.
 """
 
 from __future__ import annotations
@@ -44,17 +44,23 @@ class SortOrder(NamedTuple):
     def parse(cls, text: str) -> SortOrder | None:
         """Parse `keys` or `-keys`; None if empty, for the original order."""
         name = text.strip().removeprefix("-").upper()
-        return cls(name, text.strip().startswith("-")) if name else None
+        if name:
+            return cls(name, text.strip().startswith("-"))
+        return None
 
     def __str__(self) -> str:
-        return f"{'-' if self.descending else ''}{self.column.lower()}"
+        if self.descending:
+            return f"-{self.column.lower()}"
+        return self.column.lower()
 
 
 def next_order(order: SortOrder | None, name: str) -> SortOrder | None:
     """Return the order after another click on a column: ascending, descending, original."""
     if order is None or order.column != name:
         return SortOrder(name)
-    return None if order.descending else SortOrder(name, descending=True)
+    if order.descending:
+        return None
+    return SortOrder(name, descending=True)
 
 
 class TableRows(Generic[Item]):
@@ -84,28 +90,32 @@ class TableRows(Generic[Item]):
     def set_items(self, items: Sequence[Item], columns: Sequence[TableColumn[Item]]) -> None:
         """Set new items or columns."""
         if items is not self.items or self.columns is not columns:
-            self.items, self.columns = items, columns
+            self.items = items
+            self.columns = columns
             self.set_sorted(sorted_by(items, columns, self.order), None)
         self.filter_rows()
 
     def set_sorted(self, ordered: Sequence[Item], texts: list[str] | None) -> None:
         """Set the sorted items and the text that filters search."""
-        self._ordered, self._texts = ordered, texts
+        self._ordered = ordered
+        self._texts = texts
 
     def filter_rows(self) -> None:
         """Apply the filter."""
-        wanted = self.filter
-        if not wanted:
+        row_filter = self.filter
+        if not row_filter:
             self.shown = self._ordered
             return
         if self._texts is None:
             self._texts = filter_texts(self._ordered, self.columns)
-        kept = zip(self._ordered, self._texts, strict=True)
-        self.shown = [item for item, text in kept if wanted.keeps(text)]
+        items_with_text = zip(self._ordered, self._texts, strict=True)
+        self.shown = [item for item, text in items_with_text if row_filter.keeps(text)]
 
     def sort_work(self) -> Callable[[], tuple[Sequence[Item], list[str]]]:
         """Return a function that sorts the items and prepares their text on a thread."""
-        items, columns, order = self.items, self.columns, self.order
+        items = self.items
+        columns = self.columns
+        order = self.order
 
         def run() -> tuple[Sequence[Item], list[str]]:
             ordered = sorted_by(items, columns, order)
@@ -116,8 +126,10 @@ class TableRows(Generic[Item]):
 
 def sorted_by(items: Sequence[Item], columns: Sequence[TableColumn[Item]], order: SortOrder | None) -> Sequence[Item]:
     """Sort the items; without a matching column, return them unchanged."""
-    column = next((column for column in columns if order and column.sortable and column.name == order.column), None)
-    if column is None or order is None:
+    if order is None:
+        return items
+    column = next((column for column in columns if column.sortable and column.name == order.column), None)
+    if column is None:
         return items
     key = column.sort_key
     if key is None:
@@ -136,8 +148,10 @@ def filter_texts(items: Sequence[Item], columns: Sequence[TableColumn[Item]]) ->
 @lru_cache(maxsize=65_536)
 def natural_key(text: str) -> tuple[Any, ...]:
     """Return a sort key that compares numbers in texts by value: `key 9` before `key 10`, `900` before `5,310`."""
-    parts = re.split(_NUMBER, text.lower())
-    return tuple(int(part.replace(",", "")) if index % 2 else part for index, part in enumerate(parts))
+    parts: list[Any] = re.split(_NUMBER, text.lower())
+    # The split puts the numbers at the odd positions.
+    parts[1::2] = [int(number.replace(",", "")) for number in parts[1::2]]
+    return tuple(parts)
 
 
 _MARKED: Span = ("•", TextRole.ACCENT)
@@ -169,7 +183,7 @@ class TableView(ScrollView, Generic[Item]):
         self._layout: ColumnLayout[Item] = ColumnLayout()
         self._arranged_for = 0, 0
         self._head_height = _height(columns)
-        self._brush = SpanPainter(self)
+        self._painter = SpanPainter(self)
         self._strips: LRUCache[tuple[int, bool], Strip] = LRUCache(512)
         """Drawn lines by row and whether the cursor is there. Lines of the heading have negative numbers."""
 
@@ -185,7 +199,7 @@ class TableView(ScrollView, Generic[Item]):
     def notify_style_update(self) -> None:
         """Drop lines drawn in old colours."""
         super().notify_style_update()
-        self._brush.forget()
+        self._painter.forget()
         self._strips.clear()
 
     def set_empty_text(self, empty: Sequence[Spans]) -> None:
@@ -201,55 +215,66 @@ class TableView(ScrollView, Generic[Item]):
         Textual's own method adds border and padding to each line at every key press; this table has neither.
         """
         self._fit()  # a table that appears again at its old size gets no Resize event
-        filters, (_, background), width = self.get_line_filters(), self.background_colors, self.region.width
-        scrolled, plain = self.scroll_offset.y, self._brush.style(TextRole.PLAIN)
-        strips = [self._at(y, scrolled).adjust_cell_length(width, plain) for y in crop.line_range]
-        for each in filters:
-            strips = [strip.apply_filter(each, background) for strip in strips]
-        return strips if crop.column_span == (0, width) else [strip.crop(*crop.column_span) for strip in strips]
+        filters = self.get_line_filters()
+        (_, background) = self.background_colors
+        width = self.region.width
+        scrolled = self.scroll_offset.y
+        plain = self._painter.style(TextRole.PLAIN)
+        strips = [self._line_at(y, scrolled).adjust_cell_length(width, plain) for y in crop.line_range]
+        for line_filter in filters:
+            strips = [strip.apply_filter(line_filter, background) for strip in strips]
+        if crop.column_span == (0, width):
+            return strips
+        return [strip.crop(*crop.column_span) for strip in strips]
 
     def render_line(self, y: int) -> Strip:
         """Draw a line of the heading, a row, or the text for an empty table."""
-        return self._at(y, self.scroll_offset.y)
+        return self._line_at(y, self.scroll_offset.y)
 
     def watch_scroll_y(self, old_value: float, new_value: float) -> None:
         """Redraw the rows, and the scrollbar only when it moves visibly: it costs more than all rows."""
         step = max(1, self.virtual_size.height // max(1, 2 * self.size.height))
         if self.show_vertical_scrollbar:
-            self.vertical_scrollbar.position = new_value if new_value >= self.max_scroll_y else new_value // step * step
+            position = new_value
+            if position < self.max_scroll_y:
+                position = position // step * step
+            self.vertical_scrollbar.position = position
         if round(old_value) != round(new_value):
             self.refresh(self.size.region)
 
-    def _at(self, y: int, scrolled: int) -> Strip:
+    def _line_at(self, y: int, scrolled: int) -> Strip:
         """Return a line; `scrolled` is the number of rows above the first visible one."""
         if y < self._head_height:
             return self._head(y)
         row = y - self._head_height + scrolled
         if row < len(self._shown):
             return self._line(row, at_cursor=row == self.cursor)
-        if not self._shown and row < len(self._words):
-            return self._strip([self._words[row]])
-        return self._brush.blank(self.size.width)
+        if not self._shown and row < len(self._empty_lines):
+            return self._strip([self._empty_lines[row]])
+        return self._painter.blank(self.size.width)
 
     @property
     def _shown(self) -> Sequence[Item]:
         return self.rows.shown
 
     @property
-    def _words(self) -> Sequence[Spans]:
+    def _empty_lines(self) -> Sequence[Spans]:
         if self.rows.filter and self.rows.items:
             return ((("no row matches the filter; esc removes it", TextRole.MUTED),),)
-        return [line for each in self._empty for line in wrap_spans(each, self.size.width - 2)]
+        return [line for paragraph in self._empty for line in wrap_spans(paragraph, self.size.width - 2)]
 
     def _measure(self) -> None:
-        below = len(self._shown) or len(self._words)
+        below = len(self._shown) or len(self._empty_lines)
         self.virtual_size = Size(self.size.width, self._head_height + below)
 
     def _arrange(self) -> None:
         """Choose the visible columns and their widths."""
-        columns = [column for column in self.rows.columns if self._wanted(column)]
+        columns = [column for column in self.rows.columns if self._is_visible(column)]
         self._strips.clear()
-        self._head_height = _height(self.rows.columns) if self.rows.items or not self._empty else 0
+        if self._empty and not self.rows.items:
+            self._head_height = 0
+        else:
+            self._head_height = _height(self.rows.columns)
         self._layout = lay_out(columns, self.rows.items, self._room)
         self._arranged_for = self.size.width, self._room
 
@@ -262,14 +287,17 @@ class TableView(ScrollView, Generic[Item]):
     def _room(self) -> int:
         """Width of a line without the scrollbar, which appears if not all rows fit."""
         overflows = self._head_height + len(self._shown) > self.size.height
-        return self.size.width - (self.scrollbar_size_vertical if overflows else 0)
+        if overflows:
+            return self.size.width - self.scrollbar_size_vertical
+        return self.size.width
 
-    def _wanted(self, column: TableColumn[Item]) -> bool:
+    def _is_visible(self, column: TableColumn[Item]) -> bool:
         """Return whether there is room for the column and it is not hidden."""
         return self.size.width >= column.from_width and column.name not in self.hidden
 
     def _head(self, y: int) -> Strip:
-        strip, height = self._strips.get((~y, False)), self._head_height
+        strip = self._strips.get((~y, False))
+        height = self._head_height
         if strip is None:
             heads = (
                 fit_spans(((self._title(column, y, height), TextRole.MUTED),), width, right=column.align_right)
@@ -280,10 +308,13 @@ class TableView(ScrollView, Generic[Item]):
 
     def _title(self, column: TableColumn[Item], y: int, height: int) -> str:
         """Return a line of a heading; the last line has an arrow if the table is sorted by this column."""
+        title = heading_text(column.head(y, height))
         order = self.rows.order
-        sorted_here = order is not None and column.sortable and order.column == column.name and y == height - 1
-        arrow = ("↓" if order.descending else "↑") if order and sorted_here else ""
-        return f"{heading_text(column.head(y, height))}{arrow}"
+        sorted_here = order is not None and column.sortable and order.column == column.name
+        if order is None or not sorted_here or y != height - 1:
+            return title
+        arrow = "↓" if order.descending else "↑"
+        return f"{title}{arrow}"
 
     def _line(self, row: int, *, at_cursor: bool) -> Strip:
         strip = self._strips.get((row, at_cursor))
@@ -292,8 +323,10 @@ class TableView(ScrollView, Generic[Item]):
             cells = (
                 fit_spans(column.spans(item), width, right=column.align_right) for column, width in self._layout.columns
             )
-            picked = bool(self.marked) and self._identity(item) in self.marked
-            strip = self._strip(cells, "table--cursor" if at_cursor else "", _MARKED if picked else SPACE)
+            is_marked = bool(self.marked) and self._identity(item) in self.marked
+            lead = _MARKED if is_marked else SPACE
+            style_class = "table--cursor" if at_cursor else ""
+            strip = self._strip(cells, style_class, lead)
             self._strips[row, at_cursor] = strip
         return strip
 
@@ -304,7 +337,7 @@ class TableView(ScrollView, Generic[Item]):
         """
         leads = chain((first,), repeat((" " * self._layout.gap, TextRole.PLAIN)))
         spans = (span for lead, cell in zip(leads, cells, strict=False) for span in (lead, *cell))
-        return self._brush.strip(spans, self.size.width, over)
+        return self._painter.strip(spans, self.size.width, over)
 
 
 def _height(columns: Sequence[TableColumn[Any]]) -> int:
@@ -313,7 +346,7 @@ def _height(columns: Sequence[TableColumn[Any]]) -> int:
 
 
 class Table(TableView[Item], can_focus=True):
-    """The table."""
+    """A table with a cursor that keys and the mouse move."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("up,k", "move(-1)", "one row up", show=False),
@@ -368,17 +401,23 @@ class Table(TableView[Item], can_focus=True):
     @property
     def current(self) -> Item | None:
         """The selected item."""
-        return self._shown[self.cursor] if self.cursor < len(self._shown) else None
+        if self.cursor < len(self._shown):
+            return self._shown[self.cursor]
+        return None
 
     @property
     def current_identity(self) -> Hashable:
         """The identity of the selected item; None if there is none."""
-        return None if self.current is None else self._identity(self.current)
+        if self.current is None:
+            return None
+        return self._identity(self.current)
 
     @property
     def marked_items(self) -> tuple[Item, ...]:
         """The marked items that still exist, including filtered ones."""
-        return tuple(item for item in self.rows.items if self._identity(item) in self.marked) if self.marked else ()
+        if self.marked:
+            return tuple(item for item in self.rows.items if self._identity(item) in self.marked)
+        return ()
 
     def mark(self, items: Iterable[Item]) -> None:
         """Mark these items, or unmark them if all are marked."""
@@ -394,7 +433,10 @@ class Table(TableView[Item], can_focus=True):
     def show(self, items: Sequence[Item], columns: Sequence[TableColumn[Item]] | None = None) -> None:
         """Show these items and keep the cursor on its item. `columns` replaces the columns."""
         current = self.current
-        self.rows.set_items(items, self.rows.columns if columns is None else tuple(columns))
+        if columns is None:
+            self.rows.set_items(items, self.rows.columns)
+        else:
+            self.rows.set_items(items, tuple(columns))
         self._arrange()
         self._place_cursor(current)
         self._select_awaited()
@@ -402,14 +444,17 @@ class Table(TableView[Item], can_focus=True):
     async def prepare(self) -> None:
         """Sort the items and prepare their text for filters, on a thread."""
         rows = self.rows
-        items, columns, order = rows.items, rows.columns, rows.order
+        items = rows.items
+        columns = rows.columns
+        order = rows.order
         ordered, texts = await call(rows.sort_work())
         if items is rows.items and columns is rows.columns and order == rows.order:
             rows.set_sorted(ordered, texts)
 
     async def sort(self, order: SortOrder | None) -> None:
         """Sort by a column; None restores the original order."""
-        current, self.rows.order = self.current, order
+        current = self.current
+        self.rows.order = order
         await self.prepare()
         self.rows.filter_rows()
         self._place_cursor(current)
@@ -425,23 +470,29 @@ class Table(TableView[Item], can_focus=True):
 
     def select_when_listed(self, identity: Hashable) -> None:
         """Select an item now or as soon as it is listed, unless the cursor is moved before."""
-        self._awaited = None if identity is None else lambda each: each == identity
+        if identity is None:
+            self._awaited = None
+        else:
+            self._awaited = lambda listed: listed == identity
         self._select_awaited()
 
     def select_next_new(self) -> None:
         """Select the next item that is added, unless the cursor is moved before."""
-        known = frozenset(map(self._identity, self.rows.items))
-        self._awaited = lambda each: each not in known
+        old_identities = frozenset(map(self._identity, self.rows.items))
+        self._awaited = lambda listed: listed not in old_identities
 
     def keep_selection(self) -> None:
         """Let the cursor stay with its item from now on, whatever is listed."""
-        self._moved, self._awaited = bool(self._shown), None
+        self._moved = bool(self._shown)
+        self._awaited = None
 
     def _select_awaited(self) -> None:
-        found = next(filter(self._awaited, map(self._identity, self._shown)), None) if self._awaited else None
-        if found is not None:
+        if self._awaited is None:
+            return
+        identity = next(filter(self._awaited, map(self._identity, self._shown)), None)
+        if identity is not None:
             self._awaited = None
-            self.select(found)
+            self.select(identity)
 
     def hide(self, hidden: Iterable[str]) -> None:
         """Hide these columns and show all others."""
@@ -494,7 +545,12 @@ class Table(TableView[Item], can_focus=True):
         elif row < len(self._shown):
             self.keep_selection()
             self.cursor = row
-            kind = self.MenuWanted if event.button == 3 else self.Opened if event.chain == 2 else self.Clicked
+            if event.button == 3:
+                kind = self.MenuWanted
+            elif event.chain == 2:
+                kind = self.Opened
+            else:
+                kind = self.Clicked
             self.post_message(kind(self))
 
     async def _sort_at(self, x: int) -> None:

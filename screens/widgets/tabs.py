@@ -24,10 +24,11 @@ class ViewTabs(Tabs, can_focus=False):
 
     def __init__(self, noun: str, keys: Mapping[UiCommand, str]) -> None:
         """`noun` names the active tab, More if it has none; `keys` has the key of each tab."""
-        self._keys, self._noun = keys, noun
+        self._keys = keys
+        self._noun = noun
         self._marks: Mapping[str, Mark] = {}
         self._narrow = False
-        self._by_name = {each.name: Tab(content([self._label(each)]), id=each.name) for each in TABS}
+        self._by_name = {tab.name: Tab(content([self._label(tab)]), id=tab.name) for tab in TABS}
         super().__init__(*self._by_name.values(), active=self._tab_of(noun))
 
     def mark(self, marks: Mapping[str, Mark]) -> None:
@@ -38,7 +39,8 @@ class ViewTabs(Tabs, can_focus=False):
 
     def on_resize(self, event: Resize) -> None:
         """Move the tabs that do not fit to More."""
-        if self._narrow != (narrow := event.size.width < _ALL_FIT):
+        narrow = event.size.width < _ALL_FIT
+        if narrow != self._narrow:
             self._narrow = narrow
             for name in _FOLDED:
                 self._by_name[name].display = not narrow
@@ -46,24 +48,28 @@ class ViewTabs(Tabs, can_focus=False):
             self._relabel()
 
     def _relabel(self) -> None:
-        for each in TABS:
-            self._by_name[each.name].label = content([self._label(each)])
+        for tab in TABS:
+            self._by_name[tab.name].label = content([self._label(tab)])
 
     def _tab_of(self, noun: str) -> str:
-        return noun if noun in self._by_name and not (self._narrow and noun in _FOLDED) else MORE.name
+        """Return the name of the tab that a screen belongs to: its own if that is shown, else More."""
+        has_tab = any(tab.name == noun for tab in TABS)
+        is_folded = self._narrow and noun in _FOLDED
+        if has_tab and not is_folded:
+            return noun
+        return MORE.name
 
     def _label(self, tab: UiCommand) -> Spans:
-        mark = next((mark for noun, mark in self._marks.items() if self._holds(tab, noun)), None)
-        its = TextRole.STRONG if self._holds(tab, self._noun) else TextRole.MUTED
-        name = (self._keys[tab], TextRole.KEY), (f" {tab.title}", its)
-        return (*name, (" ", TextRole.PLAIN), sign(mark)) if mark else name
-
-    def _holds(self, tab: UiCommand, noun: str) -> bool:
-        shown = any(each.name == noun for each in TABS) and not (self._narrow and noun in _FOLDED)
-        return tab.name == (noun if shown else MORE.name)
+        mark = next((mark for noun, mark in self._marks.items() if self._tab_of(noun) == tab.name), None)
+        is_active = self._tab_of(self._noun) == tab.name
+        title_role = TextRole.STRONG if is_active else TextRole.MUTED
+        name = (self._keys[tab], TextRole.KEY), (f" {tab.title}", title_role)
+        if mark:
+            return (*name, (" ", TextRole.PLAIN), sign(mark))
+        return name
 
     @on(Tab.Clicked)
     def _clicked(self, event: Tab.Clicked) -> None:
         event.prevent_default()
         event.stop()
-        self.post_message(KeyLine.Chosen(next(each for each in TABS if each.name == event.tab.id)))
+        self.post_message(KeyLine.Chosen(next(tab for tab in TABS if tab.name == event.tab.id)))

@@ -10,7 +10,8 @@ from textual.theme import BUILTIN_THEMES, Theme
 
 from hsmctl.base.errors import UsageError
 
-SCREEN_CSS, WINDOW_CSS = (Path(__file__).parents[1] / f"{name}.tcss" for name in ("screen", "window"))
+SCREEN_CSS = Path(__file__).parents[1] / "screen.tcss"
+WINDOW_CSS = Path(__file__).parents[1] / "window.tcss"
 """Styles that the first frame does not need."""
 COVER = "-cover"
 """The CSS class of a window during which keys wait for the next window."""
@@ -74,17 +75,20 @@ _MIXED = {
 
 def default_theme(colours: str | None) -> str:
     """Return the theme for a terminal with 16 colours or fewer; empty for others."""
-    return "ansi-dark" if colours in (None, "standard", "windows") else ""
+    if colours in (None, "standard", "windows"):
+        return "ansi-dark"
+    return ""
 
 
 def mixed_colours(theme: Theme, variables: Mapping[str, str]) -> dict[str, str]:
     """Return our variables for any theme, also Textual's. They are pale, so that coloured text stays readable."""
 
     def mixed(colour: str, share: float, ansi: str) -> str:
-        pair = variables["background"], variables[colour]
-        if not all(each.startswith("#") for each in pair):
+        background = variables["background"]
+        tint = variables[colour]
+        if not (background.startswith("#") and tint.startswith("#")):
             return ansi
-        return Color.parse(pair[0]).blend(Color.parse(pair[1]), share).hex
+        return Color.parse(background).blend(Color.parse(tint), share).hex
 
     return {name: theme.variables.get(name) or mixed(*recipe) for name, recipe in _MIXED.items()}
 
@@ -95,7 +99,9 @@ def checked_theme(wanted: str) -> str:
     Raises:
         UsageError: there is no such theme.
     """
-    known = [theme.name for theme in THEMES] + sorted(BUILTIN_THEMES)
-    if wanted and wanted not in known:
-        raise UsageError(f"theme {wanted}", f"it does not exist; known: {', '.join(known)}", f"--theme {DARK.name}")
+    theme_names = [theme.name for theme in THEMES] + sorted(BUILTIN_THEMES)
+    if wanted and wanted not in theme_names:
+        raise UsageError(
+            f"theme {wanted}", f"it does not exist; known: {', '.join(theme_names)}", f"--theme {DARK.name}"
+        )
     return wanted

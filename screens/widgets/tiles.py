@@ -30,58 +30,68 @@ class Tile(NamedTuple):
     """What is wrong with it."""
 
 
-def tile_lines(shown: Sequence[Tile], room: Size) -> list[Spans]:
+def tile_lines(tiles: Sequence[Tile], room: Size) -> list[Spans]:
     """Lay out tiles in the most detailed form that fits.
 
     First a line each with its problem, then whole ids by zone, then shorter ids, and at last only the worst ones.
     """
-    longest = max((len(tile.name) for tile in shown), default=0)
-    if any(tile.why for tile in shown) and len(shown) <= room.height and room.width >= _WIDE:
-        return _told(shown, longest)
+    longest = max((len(tile.name) for tile in tiles), default=0)
+    if any(tile.why for tile in tiles) and len(tiles) <= room.height and room.width >= _WIDE:
+        return _one_per_line(tiles, longest)
     for width, noted in ((longest, True), (9, True), (9, False), (4, False)):
-        lines = _laid_out(shown, room.width, width, noted=noted)
+        lines = _laid_out(tiles, room.width, width, noted=noted)
         if len(lines) <= room.height:
             return lines
-    worst_first = [tile._replace(group="") for tile in sorted(shown, key=lambda tile: rank(tile.mark))]
+    worst_first = [tile._replace(group="") for tile in sorted(tiles, key=lambda tile: rank(tile.mark))]
     return _laid_out(worst_first, room.width, 4, noted=False)[: max(1, room.height)]
 
 
-def _laid_out(shown: Sequence[Tile], room: int, width: int, *, noted: bool) -> list[Spans]:
+def _laid_out(tiles: Sequence[Tile], room: int, width: int, *, noted: bool) -> list[Spans]:
     """Lay out tiles with names of at most `width` characters."""
-    names = zone_names(tile.group for tile in shown)
+    names = zone_names(tile.group for tile in tiles)
     margin = max((len(name) for name in names.values()), default=0) + 2
-    note = max((len(tile.note) for tile in shown), default=0) + 1 if noted else 0
+    note = 0
+    if noted:
+        note = max((len(tile.note) for tile in tiles), default=0) + 1
     size = width + note + 4
-    each_line = max(1, (room - margin) // size)
+    tiles_per_line = max(1, (room - margin) // size)
     lines: list[Spans] = []
     for group, name in names.items():
-        members = [tile for tile in shown if tile.group == group]
-        for start in range(0, len(members), each_line):
+        members = [tile for tile in tiles if tile.group == group]
+        for start in range(0, len(members), tiles_per_line):
             head = name if start == 0 else ""
             spans: list[Span] = [(f" {head.ljust(margin - 1)}", TextRole.MUTED)]
-            for tile in members[start : start + each_line]:
+            for tile in members[start : start + tiles_per_line]:
                 spans += _tile(tile, width, note)
             lines.append(tuple(spans))
     return lines
 
 
-def _told(shown: Sequence[Tile], width: int) -> list[Spans]:
+def _one_per_line(tiles: Sequence[Tile], width: int) -> list[Spans]:
     """Show a line for each tile: its zone if that changes, its note, what is wrong."""
-    names = zone_names(tile.group for tile in shown)
+    names = zone_names(tile.group for tile in tiles)
     margin = max(map(len, names.values())) + 2
-    note = max(len(tile.note) for tile in shown) + 1
+    note = max(len(tile.note) for tile in tiles) + 1
     lines: list[Spans] = []
-    for above, tile in zip(chain((None,), shown), shown, strict=False):
-        head = "" if above and above.group == tile.group else names[tile.group]
+    for above, tile in zip(chain((None,), tiles), tiles, strict=False):
+        head = names[tile.group]
+        if above and above.group == tile.group:
+            head = ""
         spans = ((f" {head.ljust(margin - 1)}", TextRole.MUTED), *_tile(tile, width, note), (tile.why, TextRole.PLAIN))
         lines.append(spans)
     return lines
 
 
 def _tile(tile: Tile, width: int, note: int) -> Iterable[Span]:
-    name = shortened(tile.name, width) if width > 4 else tile.name[-width:]
+    if width > 4:
+        name = shortened(tile.name, width)
+    else:
+        name = tile.name[-width:]
+    name_role = TextRole.PLAIN
+    if rank(tile.mark) <= rank(Mark.PENDING):
+        name_role = role(tile.mark)
     yield sign(tile.mark)
-    yield f" {name.ljust(width)}", role(tile.mark) if rank(tile.mark) <= rank(Mark.PENDING) else TextRole.PLAIN
+    yield f" {name.ljust(width)}", name_role
     if note:
         yield tile.note.rjust(note), TextRole.MUTED
     yield "  ", TextRole.PLAIN

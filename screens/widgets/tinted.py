@@ -31,9 +31,12 @@ class TintedDetail(Detail):
 
     def render_line(self, y: int) -> Strip:
         """Draw one line; its first column is never tinted."""
-        lines, width = self._made(self.size), self.size.width
-        tint = _TINTS.get(lines[y][0]) if y < len(lines) and lines[y] else None
+        lines = self._cached_lines(self.size)
+        width = self.size.width
+        tint = None
+        if y < len(lines) and lines[y]:
+            tint = _TINTS.get(lines[y][0])
         if tint is None or self.text_selection is not None:
             return super().render_line(y)
-        line = self._brush.strip(fit_spans(lines[y], width), width, tint).crop(1)
-        return Strip.join((self._brush.strip((SPACE,), 1), line)).apply_offsets(0, y)
+        line = self._painter.strip(fit_spans(lines[y], width), width, tint).crop(1)
+        return Strip.join((self._painter.strip((SPACE,), 1), line)).apply_offsets(0, y)

@@ -41,16 +41,16 @@ class WaitWindow(ModalScreen[None]):
         super().__init__(classes=f"{COVER} -unseen")
         self._what = what
         self._escaped: Future[None] | None = None
-        self._over = False
+        self._leaving = False
 
     def leave(self) -> None:
         """Uncover the screen below, as soon as no other window is above this one."""
-        self._over = True
+        self._leaving = True
         self.on_screen_resume()
 
     def on_screen_resume(self) -> None:
         """Leave now if that was not possible earlier."""
-        if self._over and self.is_active:
+        if self._leaving and self.is_active:
             cast("HsmctlApp", self.app).key_queue.drop()
             self.dismiss(None)
 
@@ -69,7 +69,8 @@ class WaitWindow(ModalScreen[None]):
         """Return the answer, or None if escape was pressed first."""
         timer = self.set_timer(_QUIET, lambda: self.remove_class("-unseen"))
         working = asyncio.ensure_future(answer)
-        escaped = self._escaped = asyncio.get_running_loop().create_future()
+        escaped = asyncio.get_running_loop().create_future()
+        self._escaped = escaped
         try:
             await asyncio.wait({working, escaped}, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -77,11 +78,18 @@ class WaitWindow(ModalScreen[None]):
             self._escaped = None
             if not working.done():
                 working.cancel()
-        return working.result() if working.done() else None
+        if working.done():
+            return working.result()
+        return None
 
     async def ask(self, window: ModalScreen[Result]) -> Result | None:
         """Open a window on top, which gets the keys pressed so far, and return its result."""
         self.add_class("-unseen")
         closed: Future[Result | None] = asyncio.get_running_loop().create_future()
-        await self.app.push_screen(window, lambda result: None if closed.done() else closed.set_result(result))
+
+        def on_closed(answer: Result | None) -> None:
+            if not closed.done():
+                closed.set_result(answer)
+
+        await self.app.push_screen(window, on_closed)
         return await closed

@@ -40,8 +40,11 @@ class Frame(VerticalScroll, can_focus=False, inherit_bindings=False):
             self.watch(self, name, self._draw_edge, init=False)
 
     def _draw_edge(self) -> None:
-        more = self.is_mounted and self.show_vertical_scrollbar and self.scroll_y < max(1, self.max_scroll_y)
-        self.border_subtitle = " · ".join((*("▼ more",) * more, *self._keys))
+        keys = list(self._keys)
+        scrolls = self.is_mounted and self.show_vertical_scrollbar
+        if scrolls and self.scroll_y < max(1, self.max_scroll_y):
+            keys.insert(0, "▼ more")
+        self.border_subtitle = " · ".join(keys)
 
 
 def answers(*buttons: Button) -> HorizontalGroup:
