@@ -150,11 +150,11 @@ def _app(
     from hsmctl.screens.views.custom_keys import checked_keys
     from hsmctl.screens.widgets.theme import checked_theme
 
-    chosen = checked_theme(ui.theme) or theme
+    theme_name = checked_theme(ui.theme) or theme
     first, *others = opened.connections
     return HsmctlApp(
         first,
-        theme=chosen,
+        theme=theme_name,
         ascii_only=ascii_only,
         other_contexts=other_contexts,
         keymap=checked_keys(ui.keys),
@@ -167,6 +167,7 @@ def _app(
 
 def password_asker(app: HsmctlApp) -> Callable[[Prompt], Secret]:
     """Return a function that service threads call; it blocks until a password is entered or refused."""
+    # The window takes a new password twice, so the service's own second prompt is answered from here.
     repeated: dict[str, Secret] = {}
 
     def ask(prompt: Prompt) -> Secret:
@@ -176,12 +177,12 @@ def password_asker(app: HsmctlApp) -> Callable[[Prompt], Secret]:
             return repeated.pop(prompt)
         answer: Future[Secret | None] = Future()
         app.call_from_thread(app.push_screen, PasswordWindow(prompt), answer.set_result)
-        given = answer.result()
-        if given is None:
+        password = answer.result()
+        if password is None:
             raise UsageError(prompt, "no password was entered", "try again")
         if prompt.kind is PromptKind.NEW_PASSWORD:
-            repeated[prompt.repeated()] = given
-        return given
+            repeated[prompt.repeated()] = password
+        return password
 
     return ask
 

@@ -101,7 +101,7 @@ class HsmctlApp(BaseApp[None]):
         self.other_contexts = other_contexts
         """None where the context cannot be changed, as in a screenshot."""
         self.sessions = SessionGroup(
-            [ContextSession(each, self.changed.publish) for each in (connection, *others)], closed
+            [ContextSession(member, self.changed.publish) for member in (connection, *others)], closed
         )
         self._keys = dict(keymap or {})
         self.approval_file = ""
@@ -111,10 +111,10 @@ class HsmctlApp(BaseApp[None]):
         """Refresh interval in seconds; 0 means only by hand."""
         self.background_commands = BackgroundCommands(self, self.update_header, self.look_anew)
         self._handles_signals = handles_signals
-        self._last: Location | None = None
+        self._previous_location: Location | None = None
         self._start_on = start_on
         self._cluster_id = ""
-        self._kept: dict[str, BaseScreen] = {}
+        self._screens_by_key: dict[str, BaseScreen] = {}
 
     @property
     def session(self) -> ContextSession:
@@ -153,7 +153,7 @@ class HsmctlApp(BaseApp[None]):
 
     def show_fleet(self) -> None:
         """Show the clusters of `sessions`, which has changed."""
-        self._last = None
+        self._previous_location = None
         if isinstance(self.screen, FleetScreen):
             self.screen.move(self.sessions)
 
@@ -161,7 +161,9 @@ class HsmctlApp(BaseApp[None]):
         """Start to refresh at the interval, or restart."""
         if self._timer is not None:
             self._timer.stop()
-        self._timer = self.set_interval(self.every, self.look) if self.every else None
+        self._timer = None
+        if self.every:
+            self._timer = self.set_interval(self.every, self.look)
 
     def refresh_every(self, seconds: float) -> None:
         """Set the refresh interval."""
@@ -238,12 +240,12 @@ class HsmctlApp(BaseApp[None]):
         if self.is_running:
             self.save_preferences(replace(self.preferences, theme=theme))
 
-    def action_every(self, wanted: str = "") -> None:
+    def action_every(self, typed: str = "") -> None:
         """Set and save the refresh interval."""
         try:
-            seconds = 0.0 if wanted in ("off", "0") else max(FASTEST, float(wanted.removesuffix("s").strip()))
+            seconds = _interval_of(typed)
         except ValueError:
-            why = f"{wanted or 'empty text'} is not a number of seconds; use :every 30 or :every off"
+            why = f"{typed or 'empty text'} is not a number of seconds; use :every 30 or :every off"
             self.notify(why, severity="warning", markup=False)
             return
         self.refresh_every(seconds)
@@ -252,7 +254,10 @@ class HsmctlApp(BaseApp[None]):
 
     def action_pause(self) -> None:
         """Pause or continue refreshing."""
-        self.refresh_every(0.0 if self.every else self.usual_interval or self._default_interval)
+        if self.every:
+            self.refresh_every(0.0)
+        else:
+            self.refresh_every(self.usual_interval or self._default_interval)
 
     def action_arm(self, reason: str = "") -> None:
         """Allow changes for ten minutes."""
@@ -261,7 +266,9 @@ class HsmctlApp(BaseApp[None]):
         except HsmctlError as error:
             self.notify(f"{error}: {error.hint}", severity="error", markup=False)
             return
-        where = f" in {context_name(self.session)}" if self.sessions.many else ""
+        where = ""
+        if self.sessions.many:
+            where = f" in {context_name(self.session)}"
         self.notify(f"changes{where} are allowed for 10 minutes; :disarm ends this", markup=False)
         self.update_header()
 
@@ -274,15 +281,17 @@ class HsmctlApp(BaseApp[None]):
         """Switch to these contexts; without a name, list them."""
         if names:
             self.run_worker(self._switch(_split(names), ()), group="move", exclusive=True)
-        else:
-            known = ", ".join(self.other_contexts.contexts() if self.other_contexts else ()) or "none"
-            self.notify(f"contexts: {known}; to switch, type :context NAME", markup=False)
+            return
+        choices = ""
+        if self.other_contexts:
+            choices = ", ".join(self.other_contexts.contexts())
+        self.notify(f"contexts: {choices or 'none'}; to switch, type :context NAME", markup=False)
 
     def action_region(self, names: str = "") -> None:
         """Switch to these regions of the current context; without a name, show the current one."""
         if names:
-            here = self.session.connection.context.name or None
-            self.run_worker(self._switch((here,), _split(names)), group="move", exclusive=True)
+            context = self.session.connection.context.name or None
+            self.run_worker(self._switch((context,), _split(names)), group="move", exclusive=True)
         else:
             words = f"current region: {self.session.fleet.region}; to switch, type :region NAME, or A,B, or {ALL}"
             self.notify(words, markup=False)
@@ -301,10 +310,10 @@ class HsmctlApp(BaseApp[None]):
 
     def action_last(self) -> None:
         """Return to the screen that was shown before this one."""
-        if self._last is None:
+        if self._previous_location is None:
             self.notify("no other screen was shown yet")
         else:
-            self._visit(self._last)
+            self._visit(self._previous_location)
 
     def action_theme(self, name: str = "") -> None:
         """Set the theme, or offer a choice."""
@@ -323,11 +332,17 @@ class HsmctlApp(BaseApp[None]):
 
         if not isinstance(self.screen, QuitWindow):
             window = QuitWindow(runs, self.background_commands.titles)
-            self.push_screen(window, lambda leaves: self.exit() if leaves else None)
+            self.push_screen(window, self._quit_answered)
+
+    def _quit_answered(self, quits: bool | None) -> None:  # noqa: FBT001 - Textual's
+        if quits:
+            self.exit()
 
     @property
     def _default_interval(self) -> float:
-        return LAB_EVERY if all(session.lab for session in self.sessions.members) else AWS_EVERY
+        if all(session.lab for session in self.sessions.members):
+            return LAB_EVERY
+        return AWS_EVERY
 
     def _start(self, work: Callable[[], Any], group: str) -> None:
         """Start a worker from a function: a coroutine would print a warning if the app ended before it began."""
@@ -338,23 +353,23 @@ class HsmctlApp(BaseApp[None]):
         if self.other_contexts is None:
             self.notify("no other context or region is available here", severity="error")
             return
-        here = self.session.connection
+        ask_password = self.session.connection.ask
         try:
-            found = await call(partial(open_contexts, self.other_contexts, contexts, regions))
+            opened = await call(partial(open_contexts, self.other_contexts, contexts, regions))
         except HsmctlError as error:
             self.notify(f"{error}: {error.hint}", severity="error", markup=False)
             return
-        for connection in found.connections:
-            connection.ask = here.ask
+        for connection in opened.connections:
+            connection.ask = ask_password
         while len(self.screen_stack) > 1:
             await self.pop_screen()
-        while self._kept:
-            screen = self._kept.popitem()[1]
+        while self._screens_by_key:
+            screen = self._screens_by_key.popitem()[1]
             self.uninstall_screen(screen)
             await screen.remove()
         self._cluster_id = ""
         self._start_on = OVERVIEW.name
-        self.sessions = open_sessions(found, self.changed.publish)
+        self.sessions = open_sessions(opened, self.changed.publish)
         self.show_fleet()
         self.refresh_every(self.usual_interval)
         self.look()
@@ -372,75 +387,98 @@ class HsmctlApp(BaseApp[None]):
         """Import all screens on a thread, so that the first `:` line need not wait for their commands."""
         start(commands_by_screen)
 
-    def _visit(self, where: Location) -> None:
+    def _visit(self, location: Location) -> None:
+        """Show a screen. The stack holds the fleet screen and at most one other, so that one is replaced."""
         self._start_on = ""
-        here = self.current_screen
-        wanted = self._screen_at(where)
-        if wanted is None:
+        source = self.current_screen
+        target = self._screen_at(location)
+        if target is None:
             return
-        self._cluster_id = "" if wanted is self.screen_stack[0] else where.cluster.cluster_id if where.cluster else ""
-        if wanted is here:
+        fleet_screen = self.screen_stack[0]
+        self._cluster_id = ""
+        if location.cluster and target is not fleet_screen:
+            self._cluster_id = location.cluster.cluster_id
+        if target is source:
             return
-        self._last = here.location
-        if not wanted.is_mounted:
-            wanted.table.select_when_listed(where.item)
-        while self.screen is not here:
+        self._previous_location = source.location
+        if not target.is_mounted:
+            target.table.select_when_listed(location.item)
+        while self.screen is not source:  # close its windows
             self.pop_screen()
-        if wanted is self.screen_stack[0]:
+        if target is fleet_screen:
             self.pop_screen()
-        elif here is self.screen_stack[0]:
-            self.push_screen(wanted)
+        elif source is fleet_screen:
+            self.push_screen(target)
         else:
-            self.switch_screen(wanted)
+            self.switch_screen(target)
 
-    def _screen_at(self, where: Location) -> BaseScreen | None:
+    def _screen_at(self, location: Location) -> BaseScreen | None:
         """Return the screen; None if it needs a cluster and there is none.
 
         Screens are kept with their data and cursor, so that switching tabs asks nothing again. Those of HSMs are not.
         """
         from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 
-        noun, cluster, item = where
+        noun, cluster, item = location
         if noun == FLEET.name:
             return cast("BaseScreen", self.screen_stack[0])
-        session = (self.sessions.of(cluster) if cluster else None) or self.session
-        kind = screen_class(noun)
-        about: tuple[object, ...] = (self.sessions if issubclass(kind, OverallScreen) else session,)
-        name = f"{kind.__name__} {id(about[0])}"
-        if issubclass(kind, ClusterBaseScreen):
-            if cluster is None:
-                self.notify(f"Select a cluster first, or type :{noun} NAME", severity="warning", markup=False)
-                return None
-            about = (session, cluster)
-            name = f"{name} {cluster.cluster_id}"
-        elif noun == CEREMONY.name:  # without a cluster it creates one
-            about = (session, cluster)
-            name = f"{name} {cluster.cluster_id if cluster else ''}"
-        if name in self._kept:
-            return self._kept[name]
-        screen: BaseScreen = kind(*about, item or "") if noun == HSM.name else kind(*about)
+        session = self.session
+        if cluster:
+            session = self.sessions.of(cluster) or session
+        screen_type = screen_class(noun)
+        needs_cluster = issubclass(screen_type, ClusterBaseScreen)
+        if needs_cluster and cluster is None:
+            self.notify(f"Select a cluster first, or type :{noun} NAME", severity="warning", markup=False)
+            return None
+        arguments: list[object] = [session]
+        if issubclass(screen_type, OverallScreen):
+            arguments = [self.sessions]
+        key = f"{screen_type.__name__} {id(arguments[0])}"
+        if needs_cluster or noun == CEREMONY.name:  # without a cluster, the initialization creates one
+            arguments.append(cluster)
+            if cluster:
+                key += f" {cluster.cluster_id}"
+        if key in self._screens_by_key:
+            return self._screens_by_key[key]
+        if noun == HSM.name:
+            arguments.append(item or "")
+        screen: BaseScreen = screen_type(*arguments)
         screen.noun = noun
         if noun != HSM.name:
-            self._kept[name] = screen
-            self.install_screen(screen, name)
+            self._screens_by_key[key] = screen
+            self.install_screen(screen, key)
         return screen
 
     def _open_first_screen(self, _: object) -> None:
         """Open the only cluster as soon as it is known, unless the user is going elsewhere."""
         clusters = self.sessions.fleet.clusters
-        if self._start_on and clusters is not None:
-            noun = self._start_on
-            self._start_on = ""
-            leaving = self.current_screen.query("CommandLine, FilterLine") or self.current_screen.leaves_later
-            if len(clusters) == 1 and not self.sessions.many and len(self.screen_stack) == 1 and not leaving:
-                self.go(noun, clusters[0])
-                self._last = None
+        if not self._start_on or clusters is None:
+            return
+        noun = self._start_on
+        self._start_on = ""
+        is_only_cluster = len(clusters) == 1 and not self.sessions.many
+        screen = self.current_screen
+        going_elsewhere = len(self.screen_stack) > 1 or screen.query("CommandLine, FilterLine") or screen.leaves_later
+        if is_only_cluster and not going_elsewhere:
+            self.go(noun, clusters[0])
+            self._previous_location = None
 
     @on(BaseScreen.FormOpened)
     def _form_opened(self, event: BaseScreen.FormOpened) -> None:
         from hsmctl.screens.views.command_form import open_form
 
         open_form(event.screen, event.window, event.command, event.arguments)
+
+
+def _interval_of(typed: str) -> float:
+    """Return the seconds that were typed after `:every`; 0 means only by hand.
+
+    Raises:
+        ValueError: it is not a number.
+    """
+    if typed in ("off", "0"):
+        return 0.0
+    return max(FASTEST, float(typed.removesuffix("s").strip()))
 
 
 def _split(names: str) -> tuple[str, ...]:

@@ -24,23 +24,28 @@ class BaseApp(App[Result]):
     """An app of hsmctl."""
 
     TITLE = "hsmctl"
-    _begun: str | None = None
+    _first_theme: str | None = None
     """The first theme; None until Textual knows it, empty once it is applied."""
 
     def __init__(self, theme: str, *, ascii_only: bool) -> None:
         """An unknown theme is replaced by the default."""
         super().__init__()
         self.key_queue = KeyQueue(self, self._deliver)
-        self._fallback = AsciiFilter(enabled=ascii_only)
-        for ours in THEMES:
-            self.register_theme(ours)
-        self.theme = self._begun = theme if theme in self.available_themes else DARK.name
+        self._ascii_filter = AsciiFilter(enabled=ascii_only)
+        for own_theme in THEMES:
+            self.register_theme(own_theme)
+        if theme not in self.available_themes:
+            theme = DARK.name
+        self.theme = theme
+        self._first_theme = theme
         self.stylesheet.set_variables(self.get_css_variables())
 
     @property
     def bug(self) -> BaseException | None:
         """The exception that ended the app, if any."""
-        return self._exception.error if isinstance(self._exception, WorkerFailed) else self._exception
+        if isinstance(self._exception, WorkerFailed):
+            return self._exception.error
+        return self._exception
 
     async def on_event(self, event: Event) -> None:
         """Put keys into the queue. One that comes back unused is dropped: another screen may be open by now."""
@@ -58,21 +63,24 @@ class BaseApp(App[Result]):
 
     def get_css_variables(self) -> dict[str, str]:
         """Return the theme's colours and those derived from them; none before Textual knows the theme."""
-        if self._begun is None:
+        if self._first_theme is None:
             return {}
         variables = super().get_css_variables()
         return {**variables, **mixed_colours(self.current_theme, variables)}
 
     def refresh_css(self, animate: bool = True) -> None:  # noqa: FBT001, FBT002 - Textual's signature
         """Apply the styles again; not for the first theme, because that would parse all styles twice."""
-        begun = self._begun
-        self._begun = ""
-        if begun != self.theme:
+        first_theme = self._first_theme
+        self._first_theme = ""
+        if first_theme != self.theme:
             super().refresh_css(animate)
 
     def get_line_filters(self) -> list[LineFilter]:
         """Return the filters for all lines on their way to the terminal."""
-        return [*super().get_line_filters(), *((self._fallback,) if self._fallback.enabled else ())]
+        filters = list(super().get_line_filters())
+        if self._ascii_filter.enabled:
+            filters.append(self._ascii_filter)
+        return filters
 
     async def _deliver(self, event: Key | Paste) -> None:
         """Run the binding of a key at once; if it has none, send it to the widget with the focus."""

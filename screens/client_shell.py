@@ -19,31 +19,35 @@ _SSH_FAILED = 255
 def ssh_command(host: ClientEntry, ssh_config: Path | None) -> list[str]:
     """Return the command that logs in to a client host."""
     options = {"-F": ssh_config, "-l": host.user, "-p": host.port, "-o": "ConnectTimeout=20"}
-    return ["ssh", *(word for name, value in options.items() if value for word in (name, str(value))), "--", host.host]
+    words = ["ssh"]
+    for option, setting in options.items():
+        if setting:
+            words += [option, str(setting)]
+    return [*words, "--", host.host]
 
 
 def open_shell(app: App[Any], host: ClientEntry, ssh_config: Path | None) -> None:
     """Hide the UI until the shell ends. Running changes continue on their threads."""
     try:
         with app.suspend():
-            why = _run(ssh_command(host, ssh_config))
+            failure = _run(ssh_command(host, ssh_config))
     except SuspendNotSupported:
-        why = "there is no terminal"
-    if why:
-        app.notify(f"no shell on {host.name}: {why}", severity="error", markup=False, timeout=15)
+        failure = "there is no terminal"
+    if failure:
+        app.notify(f"no shell on {host.name}: {failure}", severity="error", markup=False, timeout=15)
 
 
 def _run(command: Sequence[str]) -> str:
     """Run ssh and return why it failed, if it did. Ctrl-C ends only ssh; Ctrl-Z stops both."""
-    before = signal.signal(signal.SIGINT, lambda *_: None)
-    suspend = signal.signal(signal.SIGTSTP, signal.SIG_DFL)
+    on_interrupt = signal.signal(signal.SIGINT, lambda *_: None)
+    on_suspend = signal.signal(signal.SIGTSTP, signal.SIG_DFL)
     try:
         code = subprocess.run(command, check=False).returncode  # noqa: S603 - the host is from the configuration
     except OSError as error:
         return f"ssh cannot be started: {error.strerror}"
     finally:
-        signal.signal(signal.SIGINT, before)
-        signal.signal(signal.SIGTSTP, suspend)
+        signal.signal(signal.SIGINT, on_interrupt)
+        signal.signal(signal.SIGTSTP, on_suspend)
     if code == _SSH_FAILED:
         return f"the connection failed; {shlex.join(command)} shows why"
     return ""

@@ -66,17 +66,21 @@ class FirstStartScreen(Screen[None]):
         self._lab = LabPanel(command)
         self._keys = Static(id="keys")
         self._path = config_path(command.environ)
-        self._logo = "\n".join(_LOGO).replace(" ", "\N{NO-BREAK SPACE}") if logo else "hsmctl"
+        self._logo = "hsmctl"
+        if logo:
+            self._logo = "\n".join(_LOGO).replace(" ", "\N{NO-BREAK SPACE}")
 
     def compose(self) -> ComposeResult:
         """The name, the panels, where the settings go, and the keys."""
         home = Path.home()
-        path = "~" / self._path.relative_to(home) if self._path.is_relative_to(home) else self._path
+        path = self._path
+        if path.is_relative_to(home):
+            path = "~" / path.relative_to(home)
         with VerticalScroll(can_focus=False), VerticalGroup(id="welcome"):
             yield Static(self._logo, id="logo")
             title = (("The operator's console for AWS CloudHSM", TextRole.STRONG),)
-            says = (("No configuration found. Choose how to start.", TextRole.MUTED),)
-            yield Static(content([title, says]), id="title")
+            subtitle = (("No configuration found. Choose how to start.", TextRole.MUTED),)
+            yield Static(content([title, subtitle]), id="title")
             yield HorizontalGroup(self._aws, self._lab)
             saved = f"Settings are saved in {path}. They hold no credentials."
             yield Static(content([((saved, TextRole.MUTED),)]), id="saved")
@@ -84,7 +88,10 @@ class FirstStartScreen(Screen[None]):
 
     def action_submit(self) -> None:
         """Press the button of the panel that has the focus."""
-        (self._lab if self._lab.has_focus_within else self._aws).submit()
+        if self._lab.has_focus_within:
+            self._lab.submit()
+        else:
+            self._aws.submit()
 
     def action_lab(self) -> None:
         """Go to the lab's choices."""
@@ -107,7 +114,8 @@ class FirstStartScreen(Screen[None]):
             keys = {"↑↓": "Choose", "enter": "Start the lab", "esc": "Connect to AWS", "?": "Help", "q": "Quit"}
         else:
             keys = {"tab": "Next", "^j": "Save and connect", "esc": "Don't save"}
-            keys |= {} if isinstance(event.widget, Input) else {"L": "Try the lab", "?": "Help", "q": "Quit"}
+            if not isinstance(event.widget, Input):  # there these keys type a letter
+                keys |= {"L": "Try the lab", "?": "Help", "q": "Quit"}
         pairs = (((f" {key} ", TextRole.KEY), (f"{does} ", TextRole.PLAIN)) for key, does in keys.items())
         self._keys.update(content([[span for pair in pairs for span in pair]]))
 
@@ -127,7 +135,7 @@ class FirstStartApp(BaseApp[Mapping[str, str]]):
 
     def on_mount(self) -> None:
         """Show the screen, and handle signals."""
-        self.push_screen(FirstStartScreen(self._command, logo=not self._fallback.enabled))
+        self.push_screen(FirstStartScreen(self._command, logo=not self._ascii_filter.enabled))
         if self._handles_signals:
             handle_signals(self)
 

@@ -31,8 +31,8 @@ class KeyQueue:
         self._app = app
         self._deliver = deliver
         self._waiting: deque[Key | Paste] = deque()
-        self._deaf_until = 0.0
-        self._ready: DOMNode | None = None
+        self._drop_until = 0.0
+        self._focused_screen: DOMNode | None = None
         """The screen that is known to have set its focus."""
 
     async def put(self, event: Key | Paste) -> None:
@@ -40,8 +40,8 @@ class KeyQueue:
         if isinstance(event, Key) and event.key in ("escape", "ctrl+q") and self._covered:
             self._waiting.clear()
             await self._deliver(event)
-        elif event.time < self._deaf_until:
-            self._deaf_until = event.time + BURST
+        elif event.time < self._drop_until:
+            self._drop_until = event.time + BURST
         else:
             self._waiting.append(event)
             await self.flush()
@@ -50,15 +50,15 @@ class KeyQueue:
         """Deliver the waiting keys, unless the window they are meant for is still to come."""
         while self._waiting and self._app.screen_stack and not self._covered:
             screen = self._app.screen
-            if screen is not self._ready:
-                await _handled(screen)
-                self._ready = screen
+            if screen is not self._focused_screen:
+                await _wait_until_handled(screen)
+                self._focused_screen = screen
                 continue
             event = self._waiting.popleft()
             involved = self._involved(event)
             await self._deliver(event)
             for node in involved:
-                await _handled(node)
+                await _wait_until_handled(node)
 
     def _involved(self, event: Key | Paste) -> Sequence[DOMNode]:
         """Return the widgets to wait for, in order. Twice each, because one may answer with a message to itself."""
@@ -72,7 +72,7 @@ class KeyQueue:
     def drop(self) -> None:
         """Forget the waiting keys and the rest of their burst, because the window they were meant for will not open."""
         if self._waiting:
-            self._deaf_until = self._waiting[-1].time + BURST
+            self._drop_until = self._waiting[-1].time + BURST
         self._waiting.clear()
 
     @property
@@ -80,7 +80,7 @@ class KeyQueue:
         return self._app.screen.has_class(COVER)
 
 
-async def _handled(node: DOMNode) -> None:
+async def _wait_until_handled(node: DOMNode) -> None:
     """Wait until a widget has handled the messages it has now, or is gone."""
     done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     if node.post_message(Callback(partial(done.set_result, None))):

@@ -16,7 +16,7 @@ from hsmctl.base.errors import UsageError
 
 _log = logging.getLogger(__name__)
 
-PATIENCE = 60.0
+WAIT_SECONDS = 60.0
 """Seconds before the picture is taken although some answers are missing."""
 
 
@@ -27,32 +27,34 @@ async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Se
         UsageError: there is no such screen.
     """
     async with app.run_test(size=size) as pilot:
-        await _settled(app, pilot)
+        await _wait_for_data(app, pilot)
         await _open(app, line)
-        await _settled(app, pilot)
+        await _wait_for_data(app, pilot)
         for key in keys:
             await pilot.press(key)
-            await _settled(app, pilot)
+            await _wait_for_data(app, pilot)
         return svg(app, f"hsmctl {line}")
 
 
 async def _open(app: HsmctlApp, line: str) -> None:
     screen = app.screen
     name, _, argument = line.partition(" ")
-    command = find_command(name, screen.available_commands()) if isinstance(screen, BaseScreen) else None
+    command = None
+    if isinstance(screen, BaseScreen):
+        command = find_command(name, screen.available_commands())
     if command is None or not isinstance(screen, BaseScreen):
         raise UsageError(f"screen {name}", "it does not exist", "hsmctl ui, then ? lists the screens")
     await screen.perform(command, argument.strip())
 
 
-async def _settled(app: HsmctlApp, pilot: Pilot[None]) -> None:
+async def _wait_for_data(app: HsmctlApp, pilot: Pilot[None]) -> None:
     """Wait for all answers, up to the time limit."""
     await pilot.pause()
     try:
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(WAIT_SECONDS):
             while any(not worker.is_finished for worker in app.workers):
                 await app.workers.wait_for_complete()
                 await pilot.pause()
     except TimeoutError:
-        _log.warning("some data did not arrive within %.0f s and is missing in the picture", PATIENCE)
+        _log.warning("some data did not arrive within %.0f s and is missing in the picture", WAIT_SECONDS)
     await pilot.pause()

@@ -19,9 +19,9 @@ from typing import Any
 
 from textual.app import App
 
-EVERY = 2.0
+CHECK_SECONDS = 2.0
 """Seconds between two checks whether the terminal still exists."""
-LAST = 10
+EXIT_SECONDS = 10
 """Seconds before a hanging process is ended."""
 
 
@@ -30,7 +30,7 @@ def handle_signals(app: App[Any]) -> None:
     loop = asyncio.get_running_loop()
 
     def leave(number: int, _: FrameType | None = None) -> None:
-        signal.alarm(LAST)  # the kernel handles SIGALRM, even if the event loop hangs
+        signal.alarm(EXIT_SECONDS)  # the kernel handles SIGALRM, even if the event loop hangs
         loop.call_soon_threadsafe(lambda: app.exit(return_code=128 + number))
 
     for number in (signal.SIGTERM, signal.SIGHUP):
@@ -44,7 +44,7 @@ def handle_signals(app: App[Any]) -> None:
             if terminal_is_gone():
                 leave(signal.SIGHUP)
                 return
-            time.sleep(EVERY)
+            time.sleep(CHECK_SECONDS)
 
     threading.Thread(target=watch, name="hsmctl-terminal", daemon=True).start()
 
@@ -52,7 +52,10 @@ def handle_signals(app: App[Any]) -> None:
 def terminal_is_gone() -> bool:
     """Return whether standard input was closed, or its terminal was; not if it never was a terminal."""
     try:
-        termios.tcgetattr(sys.__stdin__.fileno() if sys.__stdin__ else 0)
+        descriptor = 0
+        if sys.__stdin__:
+            descriptor = sys.__stdin__.fileno()
+        termios.tcgetattr(descriptor)
     except (OSError, ValueError, termios.error) as error:
         return bool(error.args[0] != errno.ENOTTY)
     return False

@@ -41,29 +41,26 @@ def argument_values(screen: BaseScreen, takes: ArgumentKind) -> Sequence[str]:
                 return other_contexts.contexts()
             return ()
         case ArgumentKind.REGION:
-            return (*(other_contexts.regions() if other_contexts else ()), ALL)
+            if other_contexts:
+                return (*other_contexts.regions(), ALL)
+            return (ALL,)
         case ArgumentKind.FILE:
-            from hsmctl.screens.views.export import FORMATS, file_name
-
-            return [
-                file_name(
-                    (*(name for name, leads in screen.crumbs if leads.name == "overview"), screen.noun),
-                    _moment(screen),
-                    form,
-                )
-                for form in FORMATS
-            ]
+            return _file_names(screen)
         case ArgumentKind.KEY:
             return sorted({str(key.identity) for key in _keys(screen)} | _labels(screen))
         case ArgumentKind.KEY_ID:
             return sorted({key.identity.key_id.hex() for key in _keys(screen) if key.identity.key_id})
         case ArgumentKind.TOKEN:
-            hsms = screen.cluster.hsms if screen.cluster else ()
-            return [*(each.name for each in screen.session.connection.context.tokens), *(hsm.hsm_id for hsm in hsms)]
+            names = [token.name for token in screen.session.connection.context.tokens]
+            if screen.cluster:
+                names += [hsm.hsm_id for hsm in screen.cluster.hsms]
+            return names
         case ArgumentKind.CLIENT:
-            return [each.name for each in screen.session.connection.context.clients]
+            return [client.name for client in screen.session.connection.context.clients]
         case ArgumentKind.CHECK:
-            ways = ("login", *(("lab-node",) if screen.session.lab else ()), "each-hsm", "host", "control")
+            ways = ["login", "each-hsm", "host", "control"]
+            if screen.session.lab:
+                ways.insert(1, "lab-node")
             return (*(f"--via {way}" for way in ways), "--deep")
         case ArgumentKind.BUNDLE:
             if screen.cluster:
@@ -73,17 +70,29 @@ def argument_values(screen: BaseScreen, takes: ArgumentKind) -> Sequence[str]:
             return ()
 
 
+def _file_names(screen: BaseScreen) -> list[str]:
+    """Suggest a name in each format, made of the cluster, the screen and the time."""
+    from hsmctl.screens.views.export import FORMATS, file_name
+
+    clusters = [name for name, command in screen.crumbs if command.name == "overview"]
+    return [file_name((*clusters, screen.noun), _moment(screen), ending) for ending in FORMATS]
+
+
 def _keys(screen: BaseScreen) -> Iterable[Key]:
     """The keys that the last check of this cluster found."""
-    judged = screen.session.fleet.check(screen.cluster).judgement if screen.cluster else None
-    if judged:
-        return (key for keys in judged.listed.values() for key in keys)
-    return ()
+    if screen.cluster is None:
+        return ()
+    judgement = screen.session.fleet.check(screen.cluster).judgement
+    if not judgement:
+        return ()
+    return (key for keys in judgement.listed.values() for key in keys)
 
 
 def _labels(screen: BaseScreen) -> set[str]:
     """The labels of the keys that the cluster reported at the last check."""
-    report = screen.session.fleet.check(screen.cluster).coverage if screen.cluster else None
+    if screen.cluster is None:
+        return set()
+    report = screen.session.fleet.check(screen.cluster).coverage
     if report:
         return {key.label for key in report.evidence.keys or () if key.label}
     return set()

@@ -33,12 +33,13 @@ class ClusterBaseScreen(BaseScreen):
     @property
     def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
         """The cluster, and the screen if it has no tab."""
-        own = (
-            ()
-            if self.opened_by in TABS[: TABS.index(BACKUPS) if self.has_class("-narrow") else None]
-            else super().crumbs
-        )
-        return ((cluster_name(self.cluster), OVERVIEW), *own)
+        cluster_crumb = (cluster_name(self.cluster), OVERVIEW)
+        visible_tabs = TABS[:]
+        if self.has_class("-narrow"):
+            visible_tabs = TABS[: TABS.index(BACKUPS)]
+        if self.opened_by in visible_tabs:
+            return (cluster_crumb,)
+        return (cluster_crumb, *super().crumbs)
 
     async def action_hold(self, reason: str = "") -> None:
         """Hold the cluster: refuse to delete anything from it."""

@@ -44,13 +44,19 @@ def typed_values(form: Form, text: str, shorthand: Callable[[str], str] | None =
         UsageError: the command does not take these arguments.
     """
     options, words = _parsed(form, text)
-    values = {name: list(given) for name, given in options.items()}
-    free = [field for field in form.fields if not field.option and field.name not in values]
+    values = {name: list(option_values) for name, option_values in options.items()}
+    open_positionals = [field for field in form.fields if not field.option and field.name not in values]
     for word in words:
-        name = shorthand(word) if shorthand else ""
-        if not name and not free:
-            raise _refusal(form, f"unexpected argument {word}")
-        values.setdefault(name or (free[0] if free[0].several else free.pop(0)).name, []).append(word)
+        name = ""
+        if shorthand:
+            name = shorthand(word)
+        if not name:
+            if not open_positionals:
+                raise _refusal(form, f"unexpected argument {word}")
+            name = open_positionals[0].name
+            if not open_positionals[0].several:
+                del open_positionals[0]
+        values.setdefault(name, []).append(word)
     return {field.name: _checked(form, field, values[field.name]) for field in form.fields if field.name in values}
 
 
@@ -66,13 +72,19 @@ def _parsed(form: Form, text: str) -> tuple[FieldValues, Sequence[str]]:
     ]
     command = click.Command("", params=[*options, click.Argument(["_words"], nargs=-1)], add_help_option=False)
     try:
-        found = command.make_context("", shlex.split(text)).params
+        parameters = command.make_context("", shlex.split(text)).params
     except click.ClickException as error:
         raise _refusal(form, error.format_message()) from None
     except ValueError as error:
         raise _refusal(form, str(error)) from None
-    words = found.pop("_words")
-    return {name: ("yes",) if given is True else given for name, given in found.items() if given}, words
+    words = parameters.pop("_words")
+    values: dict[str, Sequence[str]] = {}
+    for name, parsed in parameters.items():
+        if parsed is True:  # a flag
+            values[name] = ("yes",)
+        elif parsed:
+            values[name] = parsed
+    return values, words
 
 
 def _option(field: Field) -> click.Option:
@@ -85,14 +97,14 @@ def _option(field: Field) -> click.Option:
 def _checked(form: Form, field: Field, values: Sequence[str]) -> list[str]:
     """Return the values, choices as the command spells them, without the placeholders of printed advice."""
     name = field.option or field.name
-    choices = {each.lower(): each for each in field.choices}
-    given = [each for each in values if each not in _PLACEHOLDERS]
-    if len(given) > 1 and not field.several:
+    choices = {choice.lower(): choice for choice in field.choices}
+    real_values = [value for value in values if value not in _PLACEHOLDERS]
+    if len(real_values) > 1 and not field.several:
         raise _refusal(form, f"{name} takes one value")
-    for value in given:
+    for value in real_values:
         if choices and value.lower() not in choices:
             raise _refusal(form, f"{name} {value} is not one of {', '.join(field.choices)}")
-    return [choices.get(value.lower(), value) for value in given]
+    return [choices.get(value.lower(), value) for value in real_values]
 
 
 def _in_context(session: ContextSession, form: Form, text: str) -> str:
@@ -102,26 +114,33 @@ def _in_context(session: ContextSession, form: Form, text: str) -> str:
         UsageError: they name others.
     """
     context = session.connection.context
-    here = {
+    in_use = {
         "-c": context.name,
         "--context": context.name,
         "--region": session.fleet.region or context.region,
         "--profile": context.profile,
     }
-    own = {spelling for field in form.fields for spelling in field.spellings}
+    own_options = {spelling for field in form.fields for spelling in field.spellings}
     try:
         words = iter(shlex.split(text))
-        kept = []
     except ValueError as error:
         raise _refusal(form, str(error)) from None
+    arguments: list[str] = []
     for word in words:
-        option, _, value = ("--context=lab" if word == "--lab" else word).partition("=")
-        if option not in here or option in own or "--" in kept:
-            kept.append(word)
-        elif (value := value or next(words, "")) != here[option]:
-            switch = f":region {value}" if option == "--region" else ":context"
+        option, _, value = word.partition("=")
+        if word == "--lab":
+            option = "--context"
+            value = "lab"
+        if option not in in_use or option in own_options or "--" in arguments:
+            arguments.append(word)
+            continue
+        value = value or next(words, "")
+        if value != in_use[option]:
+            switch = ":context"
+            if option == "--region":
+                switch = f":region {value}"
             raise UsageError(f"{option} {value}", "another one is in use here", f"switch with {switch} first")
-    return shlex.join(kept)
+    return shlex.join(arguments)
 
 
 def _refusal(form: Form, why: str) -> UsageError:
@@ -135,7 +154,7 @@ _APPROVAL = "bundle"
 
 def open_form(screen: BaseScreen, window: WaitWindow, command: UiCommand, arguments: str) -> None:
     """Run a command with these arguments and what the screen knows; ask for the rest. `window` covers the screen."""
-    run_covered(screen, window, lambda window: _opened(screen, window, command, arguments))
+    run_covered(screen, window, lambda window: _run_form(screen, window, command, arguments))
 
 
 def _read_form(path: Sequence[str]) -> Form:
@@ -145,24 +164,37 @@ def _read_form(path: Sequence[str]) -> Form:
     return forms.form(path)
 
 
-async def _opened(screen: BaseScreen, window: WaitWindow, command: UiCommand, arguments: str) -> None:
+async def _run_form(screen: BaseScreen, window: WaitWindow, command: UiCommand, arguments: str) -> None:
     form = await call(partial(_read_form, command.form))
     typed = typed_values(form, _in_context(screen.session, form, arguments), command.shorthand)
-    named = {*typed, *(("keys",) if "terms" in typed else ())}
-    rest = replace(form, fields=tuple(field for field in form.fields if field.name not in named))
-    own = command in screen.commands
-    filled = screen.form_values(rest) if own else screen.cluster_values(rest)
+    typed_names = set(typed)
+    if "terms" in typed:  # they choose the keys, in place of the selected ones
+        typed_names.add("keys")
+    rest = replace(form, fields=tuple(field for field in form.fields if field.name not in typed_names))
+    is_own_command = command in screen.commands
+    if is_own_command:
+        filled = screen.form_values(rest)
+    else:
+        filled = screen.cluster_values(rest)
     if filled is None:
         return
+    not_filled = typed_names
     if is_undeclared(command):  # its `hsms` may be a number, and its `hsm` need not be the selected one
-        named |= {"hsm", "hsms"}
-    filled = {name: values for name, values in filled.items() if name not in named}
-    run = _FormRun(screen, screen.session, window, form, filled, screen.form_subject(rest) if own else ())
-    at_once = (bool(arguments) or command.at_once) and is_complete(form, {**typed, **filled}) and all(typed.values())
+        not_filled = typed_names | {"hsm", "hsms"}
+    filled = {name: values for name, values in filled.items() if name not in not_filled}
+    subject: Sequence[Spans] = ()
+    if is_own_command:
+        subject = screen.form_subject(rest)
+    run = _FormRun(screen, screen.session, window, form, filled, subject)
+    has_all_values = is_complete(form, {**typed, **filled}) and all(typed.values())
+    at_once = has_all_values and (bool(arguments) or command.at_once)
     if is_undeclared(command) and not form.plans:  # nothing else would show what it is going to do
         at_once = not form.fields
-    typed = {**_begun(screen, form), **typed}  # a file that is only guessed is shown before it is signed
-    await (run.plan(typed) if at_once and form.plans else run.ask(typed, at_once=at_once))
+    typed = {**_approval_file(screen, form), **typed}  # a file that is only guessed is shown before it is signed
+    if at_once and form.plans:
+        await run.plan(typed)
+    else:
+        await run.ask(typed, at_once=at_once)
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,7 +226,10 @@ class _FormRun:
     async def ask(self, typed: FieldValues, *, at_once: bool = False, refused: UsageError | None = None) -> None:
         """Show the form, and again with the same values if its plan is cancelled."""
         suggest = partial(field_completion, self.screen, self.form)
-        shown = FormWindow(
+        allowed = None
+        if self.form.changes:
+            allowed = partial(changes_allowed, self.session, self.window)
+        form_window = FormWindow(
             self.form,
             self.filled,
             self._run,
@@ -203,28 +238,33 @@ class _FormRun:
             about=self.about,
             at_once=at_once,
             refused=refused,
-            allowed=partial(changes_allowed, self.session, self.window) if self.form.changes else None,
+            allowed=allowed,
         )
-        answer = await self.window.ask(shown)
+        answer = await self.window.ask(form_window)
         if not isinstance(answer, FormAnswer) or answer.plan is None:
             self._finish(answer)
-        elif not await self._confirm(answer.plan, shown.filled):
-            await self.ask(shown.filled)
+        elif not await self._confirm(answer.plan, form_window.filled):
+            await self.ask(form_window.filled)
 
     async def _confirm(self, plan: Plan, values: FieldValues) -> bool:
-        secret = {field.name for field in self.form.fields if field.secret}
-        shown = {name: given for name, given in values.items() if name not in secret}
-        line = command_line(self.form, shown, context_options(self.session.connection.context))
+        secret_names = {field.name for field in self.form.fields if field.secret}
+        public_values = {name: texts for name, texts in values.items() if name not in secret_names}
+        line = command_line(self.form, public_values, context_options(self.session.connection.context))
         return await confirm_and_apply(self.screen, self.window, lambda: plan, line)
 
     def _narrow(self, form: Form, values: FieldValues) -> Form:
         name = next(iter({**values, **self.filled}.get("cluster", ())), "")
         form = with_context(form, self.session.connection.context)
-        return narrowed(form, values, self.session.fleet.cluster(name) if name else None, lab=self.session.lab)
+        cluster = None
+        if name:
+            cluster = self.session.fleet.cluster(name)
+        return narrowed(form, values, cluster, lab=self.session.lab)
 
     def _remark(self) -> Callable[[Field, str], Spans]:
         """Return a function that says whether a listed key has the label that a new one is to get."""
-        taken = frozenset(self.screen.arguments(ArgumentKind.KEY) if self.form.path in _NEW_LABELS else ())
+        taken: frozenset[str] = frozenset()
+        if self.form.path in _NEW_LABELS:
+            taken = frozenset(self.screen.arguments(ArgumentKind.KEY))
 
         def remark(field: Field, value: str) -> Spans:
             if not (field.name == "label" and value and taken):
@@ -259,7 +299,7 @@ class _FormRun:
             self.screen.notify(CANCELLED)
 
 
-def _begun(screen: BaseScreen, form: Form) -> FieldValues:
+def _approval_file(screen: BaseScreen, form: Form) -> FieldValues:
     """Fill in the approval file that was made or signed last, where a command needs one."""
     field = form.field(_APPROVAL)
     path = screen.hsmctl_app.approval_file
@@ -270,7 +310,9 @@ def _begun(screen: BaseScreen, form: Form) -> FieldValues:
 
 def show_answer(screen: BaseScreen, form: Form, answer: FormAnswer) -> None:
     """Show the output of a command."""
-    title = f"{form.title}{f' · exit {answer.code}' if answer.code else ''}"
+    title = form.title
+    if answer.code:
+        title += f" · exit {answer.code}"
     screen.app.push_screen(TextWindow(title, list(_lines(answer.lines))))
 
 
@@ -283,12 +325,14 @@ def context_options(context: Context) -> tuple[str, ...]:
     return ()
 
 
-def _lines(said: Iterable[str]) -> Iterable[Spans]:
+def _lines(output: Iterable[str]) -> Iterable[Spans]:
     """Colour the symbols at the beginning of lines."""
     marks = {mark.glyph: mark for mark in Mark}
-    for line in said:
-        mark = marks.get(line[:1])
-        yield (sign(mark), (line[1:], TextRole.PLAIN)) if mark else ((line, TextRole.PLAIN),)
+    for line in output:
+        if mark := marks.get(line[:1]):
+            yield sign(mark), (line[1:], TextRole.PLAIN)
+        else:
+            yield ((line, TextRole.PLAIN),)
 
 
 def argument_kind(form: Form, field: Field) -> ArgumentKind:
@@ -297,7 +341,7 @@ def argument_kind(form: Form, field: Field) -> ArgumentKind:
         return ArgumentKind.PATH
     if field.name in ("name", "user", "admin") and form.path[0] in ("user", "quorum"):
         return ArgumentKind.USER
-    return _FIELDS.get(field.name, ArgumentKind.NOTHING)
+    return _KIND_BY_FIELD.get(field.name, ArgumentKind.NOTHING)
 
 
 def field_completion(screen: BaseScreen, form: Form, field: Field) -> Callable[[str], Sequence[str]]:
@@ -305,11 +349,15 @@ def field_completion(screen: BaseScreen, form: Form, field: Field) -> Callable[[
     takes = argument_kind(form, field)
     if takes is ArgumentKind.PATH:
         return paths
-    known = screen.arguments(takes)
-    return lambda typed: tuple(each for each in known if each.startswith(typed))
+    candidates = screen.arguments(takes)
+
+    def complete(typed: str) -> Sequence[str]:
+        return tuple(candidate for candidate in candidates if candidate.startswith(typed))
+
+    return complete
 
 
-_FIELDS = {
+_KIND_BY_FIELD = {
     "cluster": ArgumentKind.CLUSTER,
     "hsm": ArgumentKind.HSM,
     "hsms": ArgumentKind.HSM,

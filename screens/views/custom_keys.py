@@ -22,18 +22,20 @@ def checked_keys(keys: Mapping[str, str]) -> Mapping[str, str]:
     Raises:
         UsageError: a command does not exist or may have no key, or a key is invalid.
     """
-    known = {command.name: command.key for command in ALL}
-    if not set(keys) <= set(known):
-        known |= _all_keys()
-    for name, wanted in keys.items():
-        if name not in known:
-            near = get_close_matches(name, known, 1)
-            raise UsageError(f"ui.keys.{name}", "unknown command", f"did you mean {near[0]}?" if near else "")
-        if not known[name]:
+    default_keys = {command.name: command.key for command in ALL}
+    if not set(keys) <= set(default_keys):
+        default_keys |= _all_keys()
+    for name, key_names in keys.items():
+        if name not in default_keys:
+            hint = ""
+            if similar := get_close_matches(name, default_keys, 1):
+                hint = f"did you mean {similar[0]}?"
+            raise UsageError(f"ui.keys.{name}", "unknown command", hint)
+        if not default_keys[name]:
             raise UsageError(f"ui.keys.{name}", "this command cannot have a key", f":{name}")
-        if not _KEYS.fullmatch(wanted):
+        if not _KEYS.fullmatch(key_names):
             hint = "for example f5, ctrl+r or S; separate several with commas"
-            raise UsageError(f"ui.keys.{name}", f"{wanted or 'empty text'} is not a key", hint)
+            raise UsageError(f"ui.keys.{name}", f"{key_names or 'empty text'} is not a key", hint)
     return keys
 
 

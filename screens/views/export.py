@@ -7,11 +7,13 @@ apostrophe, because anybody can choose the label of a key (OWASP, CSV Injection)
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.table import Table
 from textual.app import App
 
@@ -32,8 +34,11 @@ async def save_view(app: App[Any], table: Table[Any], name: str) -> Path:
         Conflict: the file exists, or cannot be created.
     """
     path = await call(lambda: at_home(name.strip()).absolute())
-    form = ending(path)
-    text = svg(app, "hsmctl") if form == "svg" else await call(lambda: formatted(form, records(table)))
+    file_format = ending(path)
+    if file_format == "svg":
+        text = svg(app, "hsmctl")
+    else:
+        text = await call(lambda: formatted(file_format, records(table)))
     await call(lambda: write_output(path, _EXPORT, text.encode("utf-8", "backslashreplace")))
     return path
 
@@ -45,7 +50,7 @@ def svg(app: App[Any], title: str) -> str:
 
 def file_name(path: Sequence[str], moment: str, ending: str) -> str:
     """Suggest a name made of screen and time, such as `lab-sync-20261123T021000Z.csv`."""
-    stem = "-".join("".join(char if char.isalnum() else "-" for char in name) for name in path[-2:])
+    stem = "-".join(re.sub(r"[\W_]", "-", name) for name in path[-2:])
     return f"{stem}-{moment}.{ending}"
 
 
@@ -55,32 +60,32 @@ def ending(path: Path) -> str:
     Raises:
         UsageError: it has no known ending.
     """
-    found = path.suffix.removeprefix(".").lower()
-    if found not in FORMATS:
+    suffix = path.suffix.removeprefix(".").lower()
+    if suffix not in FORMATS:
         raise UsageError(str(path), "the file name has no known ending", f"use .{', .'.join(FORMATS)}")
-    return found
+    return suffix
 
 
 def records(table: Table[Any]) -> list[dict[str, str]]:
     """Return the rows of the table; a column for several replicas gives a value for each."""
     columns = [column for column in table.rows.columns if column.name not in table.hidden]
     return [
-        {name: value for column in columns for name, value in _cells(column.saved, column.name, column.text, item)}
-        for item in table.rows.shown
+        {name: text for column in columns for name, text in _cells(column, row).items()} for row in table.rows.shown
     ]
 
 
-def formatted(form: str, found: Sequence[Mapping[str, str]]) -> str:
+def formatted(file_format: str, rows: Sequence[Mapping[str, str]]) -> str:
     """Return the records as CSV or JSON."""
-    if form == "json":
-        return json.dumps(found, ensure_ascii=False, indent=1) + "\n"
-    names = list(dict.fromkeys(name for record in found for name in record))
-    return csv_text([names, *([record.get(name, "") for name in names] for record in found)])
+    if file_format == "json":
+        return json.dumps(rows, ensure_ascii=False, indent=1) + "\n"
+    names = list(dict.fromkeys(name for row in rows for name in row))
+    return csv_text([names, *([row.get(name, "") for name in names] for row in rows)])
 
 
-def _cells(told: Any, name: str, text: Any, item: Any) -> list[tuple[str, str]]:  # noqa: ANN401 - of any table
-    if told is not None:
-        return list(told(item).items())
-    if name:
-        return [(name.lower(), text(item))]
-    return []
+def _cells(column: TableColumn[Any], row: object) -> Mapping[str, str]:
+    """Return what a column saves of a row, by name. One without a heading saves nothing."""
+    if column.saved is not None:
+        return column.saved(row)
+    if column.name:
+        return {column.name.lower(): column.text(row)}
+    return {}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
@@ -10,9 +10,6 @@ from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.widgets.table import Table
 from textual import on
-
-if TYPE_CHECKING:
-    pass
 
 
 class OverallScreen(BaseScreen):
@@ -25,7 +22,9 @@ class OverallScreen(BaseScreen):
     @property
     def session(self) -> ContextSession:
         """The context and region of the selected cluster; the first ones if there is none."""
-        return (self._sessions.of(self.cluster) if self.cluster else None) or self._sessions.members[0]
+        if self.cluster and (session := self._sessions.of(self.cluster)):
+            return session
+        return self._sessions.members[0]
 
     @property
     def fleet(self) -> FleetState:

@@ -54,15 +54,16 @@ class OwnData(Generic[Data]):
     async def _read(self) -> None:
         screen = self._screen
         try:
-            self.value = value = await self._ask()
+            data = await self._ask()
         except HsmctlError as error:
             self.error = error
             screen.table.set_empty_text(error_lines(error, screen.table.size.width))
         else:
+            self.value = data
             self.at = screen.session.connection.clock.now()
             self.error = None
             screen.table.set_empty_text(self._empty)
-            self._show(value)
+            self._show(data)
         screen.verdict.update()
         screen.detail.update()
         screen.update_header()

@@ -22,8 +22,7 @@ if TYPE_CHECKING:
     from hsmctl.screens.widgets.wait_window import WaitWindow
 
 PLAN_SECONDS = 300.0
-"""A plan that deletes an HSM may list all keys twice."""
-"""Time limit for making a plan, which reads safety checks from AWS and HSMs."""
+"""Time limit for making a plan, which reads safety checks from AWS and HSMs and may list all keys twice."""
 CANCELLED = "cancelled; nothing was changed"
 
 
@@ -72,13 +71,12 @@ async def confirm_and_apply(
     from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
     connection = screen.session.connection
+
+    def checked_plan() -> Plan:
+        return connection.operations.with_preconditions(with_warnings(connection, make()))
+
     try:
-        plan = await window.wait(
-            call(
-                lambda: connection.operations.with_preconditions(with_warnings(connection, make())),
-                seconds=PLAN_SECONDS,
-            )
-        )
+        plan = await window.wait(call(checked_plan, seconds=PLAN_SECONDS))
     except HsmctlError as error:
         screen.warn(error_text(error))
         return False
@@ -87,23 +85,23 @@ async def confirm_and_apply(
         return True
     confirmed = None
     if plan:
-        cluster = screen.session.fleet.cluster(plan.cluster_id) if plan.cluster_id else None
+        cluster = None
+        if plan.cluster_id:
+            cluster = screen.session.fleet.cluster(plan.cluster_id)
         where = context_name(screen.session)
         confirmed = await window.ask(ConfirmWindow(plan, cluster=cluster, where=where, command=command))
-    if confirmed and not await changes_allowed(screen.session, window):
-        confirmed = None
-    if confirmed is None:
+    if confirmed is None or not await changes_allowed(screen.session, window):
         screen.notify(CANCELLED)
-    else:
-        screen.table.select_next_new()
-        _start(screen.hsmctl_app, screen.session.apply(confirmed))
-    return confirmed is not None
+        return False
+    screen.table.select_next_new()
+    _start(screen.hsmctl_app, screen.session.apply(confirmed))
+    return True
 
 
 async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation: Operation) -> None:
     from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
-    done = {each.number for each in operation.steps if each.state is StepState.DONE}
+    done = {step.number for step in operation.steps if step.state is StepState.DONE}
     confirmed = await window.ask(
         ConfirmWindow(operation.plan, operation.target, done, where=context_name(screen.session))
     )

@@ -38,20 +38,31 @@ async def sort(table: Table[Any], name: str) -> None:
         UsageError: there is no such column.
     """
     names = table.rows.sortable
-    order = table.rows.order
     if not name:
-        following = names[names.index(order.column) + 1 :] if order and order.column in names else names
-        await table.sort(SortOrder(following[0]) if following else None)
-    elif (wanted := SortOrder.parse(name)) and wanted.column in names:
-        await table.sort(wanted)
-    else:
+        await table.sort(_next_order(names, table.rows.order))
+        return
+    order = SortOrder.parse(name)
+    if order is None or order.column not in names:
         raise UsageError(f"cannot sort by {name}", f"the columns are {', '.join(names).lower()}", ":sort COLUMN")
+    await table.sort(order)
+
+
+def _next_order(names: list[str], order: SortOrder | None) -> SortOrder | None:
+    """Return the order by the next column; None after the last one."""
+    following = names
+    if order and order.column in names:
+        following = names[names.index(order.column) + 1 :]
+    if following:
+        return SortOrder(following[0])
+    return None
 
 
 async def reverse(table: Table[Any]) -> None:
     """Reverse the sort order."""
     order = table.rows.order
-    await table.sort(order._replace(descending=not order.descending) if order else None)
+    if order:
+        order = order._replace(descending=not order.descending)
+    await table.sort(order)
 
 
 def hide(table: Table[Any], name: str) -> None:
@@ -60,8 +71,8 @@ def hide(table: Table[Any], name: str) -> None:
     Raises:
         UsageError: there is no such column.
     """
-    wanted = name.strip().upper()
-    names = [name for name in table.rows.names[1:] if name]
-    if wanted not in names:
+    column = name.strip().upper()
+    names = [heading for heading in table.rows.names[1:] if heading]
+    if column not in names:
         raise UsageError("which column?", ", ".join(names).lower(), ":hide COLUMN")
-    table.hide(table.hidden ^ {wanted})
+    table.hide(table.hidden ^ {column})

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from hsmctl.screens.state import command_list
@@ -34,22 +34,37 @@ _BEFORE_NOUN = re.compile(r"(?:(?:--lab|(?:-c|--context|--region|--profile)[ =]\
 
 def find_command(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
     """Return the command with this name, also in the plural, or the only one that begins with it."""
-    spellings = (name, name.removesuffix("s"))
-    exact = next((each for word in spellings for each in commands if word in (each.name, *each.aliases)), None)
-    beginning = [command for command in commands if name and command.name.startswith(name)]
-    return exact or (beginning[0] if len(beginning) == 1 else None)
+    for spelling in (name, name.removesuffix("s")):
+        if command := _named(spelling, commands):
+            return command
+    candidates = [command for command in commands if name and command.name.startswith(name)]
+    if len(candidates) == 1:
+        return candidates[0]
+    return None
 
 
-def reachable_commands(own: Sequence[UiCommand], screen: BaseScreen) -> tuple[UiCommand, ...]:
+def _named(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
+    return next((command for command in commands if name in (command.name, *command.aliases)), None)
+
+
+def reachable_commands(own_commands: Sequence[UiCommand], screen: BaseScreen) -> tuple[UiCommand, ...]:
     """Return a screen's commands, then those of other screens that have other names.
 
     `:sign`, `:verify` and `:csr` mean the steps of the initialization only while the cluster needs one.
     """
-    initializing = needs_initialization(screen)
-    found = {command.name: command for command in own}
-    for noun, command in sorted(commands_by_screen(), key=lambda pair: (pair[0] == "ceremony") != initializing):
-        found.setdefault(command.name, command._replace(available=in_lab) if noun == "lab" else command)
-    return tuple(found.values())
+    steps = [(noun, command) for noun, command in commands_by_screen() if noun == "ceremony"]
+    others = [(noun, command) for noun, command in commands_by_screen() if noun != "ceremony"]
+    if needs_initialization(screen):
+        by_precedence = steps + others
+    else:
+        by_precedence = others + steps
+    by_name = {command.name: command for command in own_commands}
+    for noun, command in by_precedence:
+        if noun == "lab":
+            by_name.setdefault(command.name, command._replace(available=in_lab))
+        else:
+            by_name.setdefault(command.name, command)
+    return tuple(by_name.values())
 
 
 def screen_of(name: str) -> str:
@@ -57,28 +72,36 @@ def screen_of(name: str) -> str:
     return next(noun for noun, command in commands_by_screen() if command.name == name)
 
 
-def read_line(line: str, own: Sequence[UiCommand], screen: BaseScreen) -> tuple[UiCommand | None, str]:
+def read_line(line: str, own_commands: Sequence[UiCommand], screen: BaseScreen) -> tuple[UiCommand | None, str]:
     """Return the command of a `:` line and its arguments. Every shell command counts too: `cluster scale --to 8`."""
     line = line.strip().removeprefix("hsmctl ").strip()
-    before = found[0] if (found := _BEFORE_NOUN.match(line)) else ""
-    name, _, arguments = line.removeprefix(before).partition(" ")
-    commands = reachable_commands(own, screen)
+    context_options = ""
+    if match := _BEFORE_NOUN.match(line):
+        context_options = match[0]
+    name, _, arguments = line.removeprefix(context_options).partition(" ")
+    commands = reachable_commands(own_commands, screen)
     arguments = arguments.strip()
-    exact = next((command for command in commands if name in (command.name, *command.aliases)), None)
+    exact = _named(name, commands)
     words = [name, *arguments.split()]
     if exact and not exact.takes and arguments.startswith("-"):  # such as `check --via login`
         path = next((path for path, command in OWN_WAYS.items() if command.name == exact.name), name)
         words = path.split()
         arguments = f"{path.partition(' ')[2]} {arguments}"
-    usable = [command for command in own if command.runs(screen)]
-    short = exact or find_command(name, usable) or find_command(name, commands)
-    shell = _shell_command(words, commands) if arguments or not short else None
-    if shell is None or (exact and len(shell.form) == 1 and "-" not in (word[0] for word in arguments.split())):
-        return short, arguments
-    rest = "".join(arguments.split(maxsplit=len(shell.form) - 1)[len(shell.form) - 1 :])
-    if shell.form == ("operation", "resume"):
-        return command_list.RESUME, rest.partition(" ")[0]
-    return shell, f"{before}{rest}".strip()
+    usable = [command for command in own_commands if command.runs(screen)]
+    ui_command = exact or find_command(name, usable) or find_command(name, commands)
+    if ui_command and not arguments:
+        return ui_command, arguments
+    shell_command = _shell_command(words, commands)
+    if shell_command is None:
+        return ui_command, arguments
+    verb_count = len(shell_command.form) - 1
+    has_options = any(word.startswith("-") for word in arguments.split())
+    if exact and verb_count == 0 and not has_options:  # both have this name, and only options tell them apart
+        return ui_command, arguments
+    after_verbs = "".join(arguments.split(maxsplit=verb_count)[verb_count:])
+    if shell_command.form == ("operation", "resume"):
+        return command_list.RESUME, after_verbs.partition(" ")[0]
+    return shell_command, f"{context_options}{after_verbs}".strip()
 
 
 def is_undeclared(command: UiCommand) -> bool:
@@ -93,10 +116,12 @@ def _shell_command(words: Sequence[str], declared: Sequence[UiCommand]) -> UiCom
     path = forms.command_in(words)
     if not path:
         return None
-    if known := next((each for each in declared if each.form == path), None):
-        return known
+    for command in declared:
+        if command.form == path:
+            return command
     form = forms.form(path)
     name = " ".join(path)
+    available: Callable[[BaseScreen], bool]
     if _SHELL_ONLY.fullmatch(name):
         available = _in_shell
     elif path[0] == "lab":
@@ -131,4 +156,8 @@ def why_unavailable(command: UiCommand, screen: BaseScreen) -> str:
 def why_refused(command: UiCommand, screen: BaseScreen) -> str:
     """Return why a command cannot be used now, as a sentence; empty if it can."""
     why = why_unavailable(command, screen)
-    return why and f"{command.name} {'changes something' if command.available(screen) else 'is not possible'}; {why}"
+    if not why:
+        return ""
+    if command.available(screen):
+        return f"{command.name} changes something; {why}"
+    return f"{command.name} is not possible; {why}"

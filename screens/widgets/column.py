@@ -107,17 +107,17 @@ def wrap_spans(spans: Spans, width: int, most: int | None = None) -> Iterator[Sp
 def merge_spans(spans: Iterable[Span]) -> Iterator[Span]:
     """Join spaces to the text before them: the terminal draws a line of few pieces faster."""
     merged = ""
-    its = TextRole.PLAIN
+    merged_role = TextRole.PLAIN
     for text, role in spans:
-        if role is its or (text.isspace() and its not in FILLED and role not in FILLED):
+        if role is merged_role or (text.isspace() and merged_role not in FILLED and role not in FILLED):
             merged += text
         else:
             if merged:
-                yield merged, its
+                yield merged, merged_role
             merged = text
-            its = role
+            merged_role = role
     if merged:
-        yield merged, its
+        yield merged, merged_role
 
 
 def _cut(spans: Spans, room: int) -> Iterator[Span]:

@@ -78,7 +78,7 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
         self._about = tuple(about)
         self._refused = refused
         self._allowed = allowed
-        self._running: Future[FormAnswer] | None = None
+        self._pending_answer: Future[FormAnswer] | None = None
         self._warned_of_discarding = False
         self._at_once = at_once
         self._fields = fields(replace(form, fields=tuple(field for field in form.fields if field.name not in filled)))
@@ -87,12 +87,12 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
         self._message = Static(classes="wrong")
         verb = form.title.split()[0]
         if form.plans:
-            does = "Review plan"
+            button_label = "Review plan"
         elif verb.lower() == form.path[-1]:
-            does = verb
+            button_label = verb
         else:
-            does = "Run"
-        self._run_button = Button(does, id="apply", compact=True, variant="primary")
+            button_label = "Run"
+        self._run_button = Button(button_label, id="apply", compact=True, variant="primary")
 
     @property
     def controls(self) -> Mapping[str, Control]:
@@ -139,8 +139,8 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
 
     def action_leave(self) -> None:
         """Close the window. A running command continues; typed text is dropped only if escape is pressed twice."""
-        if self._running is not None or self._warned_of_discarding or not self._fields.edited:
-            self.dismiss(self._running)
+        if self._pending_answer is not None or self._warned_of_discarding or not self._fields.edited:
+            self.dismiss(self._pending_answer)
         else:
             self._warned_of_discarding = True
             self._show_message(Mark.ATTENTION, "Press esc again to discard what you typed")
@@ -156,17 +156,17 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
                 self._show_message(Mark.PENDING, "Making the plan")
             else:
                 self._show_message(Mark.PENDING, "Running; esc leaves it running")
-            self._running = start(partial(self._run, self.filled))
-            answer = await wait_for(self._running, FORM_SECONDS)
+            self._pending_answer = start(partial(self._run, self.filled))
+            answer = await wait_for(self._pending_answer, FORM_SECONDS)
             self.dismiss(answer)
         except TimeoutError:
-            self.dismiss(self._running)
+            self.dismiss(self._pending_answer)
         except HsmctlError as error:
             cast("HsmctlApp", self.app).key_queue.drop()
             self._show_message(Mark.BAD, error_text(error))
             self._fields.focus_missing()
         finally:
-            self._running = None
+            self._pending_answer = None
             self.remove_class(COVER, update=False)
 
     @on(FieldList.Changed)
@@ -182,7 +182,7 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
 
     @on(Button.Pressed, "#cancel")
     def _cancelled(self) -> None:
-        self.dismiss(self._running)
+        self.dismiss(self._pending_answer)
 
     @on(Button.Pressed, "#apply")
     def _sent(self) -> None:

@@ -18,7 +18,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.host.rules.user import check_password
 
-PATIENCE = 120.0
+OPEN_SECONDS = 120.0
 """Seconds before the window closes."""
 
 
@@ -52,7 +52,7 @@ class PasswordWindow(ModalScreen[Secret | None]):
 
     def on_mount(self) -> None:
         """Start the time limit."""
-        self.set_timer(PATIENCE, lambda: self.dismiss(None))
+        self.set_timer(OPEN_SECONDS, lambda: self.dismiss(None))
 
     def on_input_submitted(self) -> None:
         """Submit with enter, too."""

@@ -546,12 +546,11 @@ class Table(TableView[Item], can_focus=True):
             self.keep_selection()
             self.cursor = row
             if event.button == 3:
-                kind = self.MenuWanted
+                self.post_message(self.MenuWanted(self))
             elif event.chain == 2:
-                kind = self.Opened
+                self.post_message(self.Opened(self))
             else:
-                kind = self.Clicked
-            self.post_message(kind(self))
+                self.post_message(self.Clicked(self))
 
     async def _sort_at(self, x: int) -> None:
         """Sort by the clicked column; a second click reverses the order, a third restores the original one."""
