@@ -18,6 +18,7 @@ _log = logging.getLogger(__name__)
 
 WAIT_SECONDS = 60.0
 """Seconds before the picture is taken although some answers are missing."""
+_POLL_SECONDS = 0.02
 
 
 async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Sequence[str]) -> str:
@@ -52,9 +53,19 @@ async def _wait_for_data(app: HsmctlApp, pilot: Pilot[None]) -> None:
     await pilot.pause()
     try:
         async with asyncio.timeout(WAIT_SECONDS):
-            while any(not worker.is_finished for worker in app.workers):
-                await app.workers.wait_for_complete()
-                await pilot.pause()
+            while _is_busy(app):
+                await _wait_for_workers(app)
+                await pilot.pause()  # their results may start others
     except TimeoutError:
         _log.warning("some data did not arrive within %.0f s and is missing in the picture", WAIT_SECONDS)
     await pilot.pause()
+
+
+async def _wait_for_workers(app: HsmctlApp) -> None:
+    """Wait until no worker runs. Textual's own wait raises if one is cancelled, as a read is by a newer one."""
+    while _is_busy(app):  # noqa: ASYNC110 - Textual has no event for this
+        await asyncio.sleep(_POLL_SECONDS)
+
+
+def _is_busy(app: HsmctlApp) -> bool:
+    return any(not worker.is_finished for worker in app.workers)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Sequence
 from pathlib import Path
@@ -64,3 +65,18 @@ def test_what_libraries_complain_of_goes_to_the_log(tmp_path: Path) -> None:
     ran = hsmctl(world, "ui", "--screenshot", "fleet", "-o", str(tmp_path / "fleet.svg"), folder=tmp_path)
     assert (ran.code, ran.err) == (ExitCode.OK, "")
     assert "Connection pool is full" in (tmp_path / "ui.log").read_text()
+
+
+class _AppWithCancelledRead(HsmctlApp):
+    """Cancels a read while the picture waits for it, as a newer read of the same data does."""
+
+    def action_stop(self) -> None:
+        self.cancelled_read = self.run_worker(asyncio.Event().wait)
+        self.set_timer(1.0, self.cancelled_read.cancel)
+
+
+async def test_a_screen_is_drawn_although_a_read_was_cancelled() -> None:
+    app = _AppWithCancelledRead(World().hsmctl())
+    picture = await draw_screen(app, "stop", (80, 24), [])
+    assert app.cancelled_read.is_cancelled
+    assert picture.startswith("<svg")
