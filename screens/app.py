@@ -1,4 +1,4 @@
-"""The Textual app: its sessions, screens, themes and keys, and how it ends."""
+"""The Textual app: its stack of screens, switching the context, and how it starts and ends."""
 
 from __future__ import annotations
 
@@ -6,56 +6,38 @@ import asyncio
 import gc
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, cast
+from typing import TYPE_CHECKING, ClassVar, cast
 
-from hsmctl.screens.base_app import BaseApp
 from hsmctl.screens.signals import handle_signals
-from hsmctl.screens.state.background_commands import BackgroundCommands
 from hsmctl.screens.state.background_threads import call, start
 from hsmctl.screens.state.command_list import CEREMONY, FLEET, HSM, OVERVIEW
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.last_known import keep_last_known
 from hsmctl.screens.state.other_contexts import OtherContexts
-from hsmctl.screens.state.preferences import Preferences, PreferencesFile
 from hsmctl.screens.state.session_group import (
     ALL,
-    SessionGroup,
     UnopenedContext,
-    context_name,
     open_contexts,
     open_sessions,
 )
-from hsmctl.screens.views.base_screen import BaseScreen, Location
+from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.screens.views.command_palette import CommandProvider
+from hsmctl.screens.views.command_runner import FormOpened, HandedOver
+from hsmctl.screens.views.data_screen import Location
 from hsmctl.screens.views.fleet import FleetScreen
 from hsmctl.screens.views.overall_screen import OverallScreen
 from hsmctl.screens.views.registry import commands_by_screen, screen_class
-from hsmctl.screens.widgets.command_palette import CommandProvider
+from hsmctl.screens.views.session_app import SessionApp
 from hsmctl.screens.widgets.theme import SCREEN_CSS, WINDOW_CSS
 from textual import on
 from textual.command import Provider
 from textual.screen import Screen
-from textual.signal import Signal
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
-    from hsmctl.screens.state.sync_check import CheckOptions
-    from textual.timer import Timer
-
     from hsmctl.aws.cluster import Cluster
-
-LAB_EVERY = 15.0
-AWS_EVERY = 30.0
-"""Seconds between two refreshes; CloudHSM throttles DescribeClusters like any API."""
-FASTEST = 2.0
-"""The shortest refresh interval, in seconds."""
-KEPT_BY_STOP = frozenset({"operation", "memory"})
-"""Groups of workers that `:stop` does not cancel."""
-
 
 _THREAD_TURN = 0.001
 """Seconds a thread may run before a key gets its turn; Python's default of 5 ms is noticeable."""
@@ -65,7 +47,7 @@ _FRAME_WRITTEN = 0.005
 """Seconds for Textual's thread to write the first frame; it would wait while this one works."""
 
 
-class HsmctlApp(BaseApp[None]):
+class HsmctlApp(SessionApp):
     """The terminal UI of hsmctl."""
 
     CSS_PATH = "hsmctl.tcss"
@@ -94,26 +76,18 @@ class HsmctlApp(BaseApp[None]):
 
         `handles_signals` makes the app exit on a signal or when the terminal is gone, and restore the terminal.
         """
-        self._preferences_file = PreferencesFile(connection.settings.state_folder / "ui.json")
-        self.preferences = self._preferences_file.load()
-        super().__init__(theme or self.preferences.theme, ascii_only=ascii_only)
-        self.changed: Signal[FleetState] = Signal(self, "fleet")
-        self.other_contexts = other_contexts
-        """None where the context cannot be changed, as in a screenshot."""
-        self.sessions = SessionGroup(
-            [ContextSession(member, self.changed.publish) for member in (connection, *others)], closed
+        super().__init__(
+            (connection, *others),
+            closed,
+            theme=theme,
+            ascii_only=ascii_only,
+            every=every,
+            other_contexts=other_contexts,
+            keymap=keymap,
         )
-        self._keys = dict(keymap or {})
-        self.approval_file = ""
-        """The file of the last quorum approval that was requested or signed here."""
-        self._timer: Timer | None = None
-        self.every = self.usual_interval if every is None else every
-        """Refresh interval in seconds; 0 means only by hand."""
-        self.background_commands = BackgroundCommands(self, self.update_header, self.look_anew)
         self._handles_signals = handles_signals
         self._previous_location: Location | None = None
         self._start_on = start_on
-        self._cluster_id = ""
         self._screens_by_key: dict[str, BaseScreen] = {}
 
     @property
@@ -124,21 +98,9 @@ class HsmctlApp(BaseApp[None]):
         return self.sessions.members[0]
 
     @property
-    def usual_interval(self) -> float:
-        """The saved refresh interval of the context, or the default."""
-        return self.preferences.every.get(self.sessions.members[0].connection.context.name, self._default_interval)
-
-    @property
     def current_screen(self) -> BaseScreen:
         """The current screen, or the one below the open windows."""
         return next(screen for screen in reversed(self.screen_stack) if isinstance(screen, BaseScreen))
-
-    @property
-    def last_cluster(self) -> Cluster | None:
-        """The cluster whose screens were shown last, unless all clusters were shown since."""
-        if self._cluster_id:
-            return self.sessions.fleet.cluster(self._cluster_id)
-        return None
 
     def go(self, noun: str, cluster: Cluster | None, item: str = "") -> None:
         """Show a screen, with the row or HSM `item`."""
@@ -156,54 +118,6 @@ class HsmctlApp(BaseApp[None]):
         self._previous_location = None
         if isinstance(self.screen, FleetScreen):
             self.screen.move(self.sessions)
-
-    def start_timer(self) -> None:
-        """Start to refresh at the interval, or restart."""
-        if self._timer is not None:
-            self._timer.stop()
-        self._timer = None
-        if self.every:
-            self._timer = self.set_interval(self.every, self.look)
-
-    def refresh_every(self, seconds: float) -> None:
-        """Set the refresh interval."""
-        self.every = seconds
-        self.start_timer()
-        self.update_header()
-
-    def key_of(self, name: str, declared: str) -> str:
-        """Return the keys of a command: the configured ones, or its default."""
-        return self._keys.get(name, declared)
-
-    def look(self, *, afresh: bool = False) -> None:
-        """Ask AWS again in the background. `afresh` includes what is otherwise asked only now and then."""
-        self._start(partial(self._look, afresh=afresh), "look")
-
-    def look_anew(self) -> None:
-        """Read everything again, on all screens, because something was changed."""
-        for session in self.sessions.members:
-            session.outdate()
-        self.look()
-
-    def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
-        """Check a cluster in the background."""
-        session = self.sessions.of(cluster) or self.session
-        self._start(partial(session.check, cluster, options), "check")
-
-    def save_preferences(self, preferences: Preferences) -> None:
-        """Save these preferences."""
-        self.preferences = preferences
-        if not self._preferences_file.busy:
-            self._start(partial(self._preferences_file.follow, lambda: self.preferences), "memory")
-
-    def on_unmount(self) -> None:
-        """Save what is not saved yet, and the state of the clusters for the next start."""
-        self._preferences_file.keep(self.preferences)
-        for session in self.sessions.members:
-            if session.fleet.statuses and session.fleet.error is None:
-                from hsmctl.screens.state.cluster_verdict import last_known
-
-                keep_last_known(session.connection, last_known(session.fleet))
 
     def get_default_screen(self) -> Screen[None]:
         """Return the fleet screen, which is always at the bottom of the stack."""
@@ -235,48 +149,6 @@ class HsmctlApp(BaseApp[None]):
         self.look()
         self.start_timer()
 
-    def watch_theme(self, theme: str) -> None:
-        """Save the chosen theme."""
-        if self.is_running:
-            self.save_preferences(replace(self.preferences, theme=theme))
-
-    def action_every(self, typed: str = "") -> None:
-        """Set and save the refresh interval."""
-        try:
-            seconds = _interval_of(typed)
-        except ValueError:
-            why = f"{typed or 'empty text'} is not a number of seconds; use :every 30 or :every off"
-            self.notify(why, severity="warning", markup=False)
-            return
-        self.refresh_every(seconds)
-        context = self.sessions.members[0].connection.context.name
-        self.save_preferences(replace(self.preferences, every={**self.preferences.every, context: seconds}))
-
-    def action_pause(self) -> None:
-        """Pause or continue refreshing."""
-        if self.every:
-            self.refresh_every(0.0)
-        else:
-            self.refresh_every(self.usual_interval or self._default_interval)
-
-    def action_arm(self, reason: str = "") -> None:
-        """Allow changes for ten minutes."""
-        try:
-            self.session.arming.arm(reason)
-        except HsmctlError as error:
-            self.notify(f"{error}: {error.hint}", severity="error", markup=False)
-            return
-        where = ""
-        if self.sessions.many:
-            where = f" in {context_name(self.session)}"
-        self.notify(f"changes{where} are allowed for 10 minutes; :disarm ends this", markup=False)
-        self.update_header()
-
-    def action_disarm(self) -> None:
-        """Forbid changes again."""
-        self.session.arming.disarm()
-        self.update_header()
-
     def action_context(self, names: str = "") -> None:
         """Switch to these contexts; without a name, list them."""
         if names:
@@ -299,14 +171,7 @@ class HsmctlApp(BaseApp[None]):
     def action_new(self) -> None:
         """Open the wizard for a new cluster."""
         self.go(CEREMONY.name, None)
-        self.current_screen.call_later(self.current_screen.take_over, "begin", "")
-
-    def action_stop(self) -> None:
-        """Stop waiting for answers; running changes continue."""
-        for worker in list(self.workers):
-            if worker.group not in KEPT_BY_STOP:
-                worker.cancel()
-        self.notify("stopped waiting; press r to refresh")
+        self.current_screen.post_message(HandedOver("begin", ""))
 
     def action_last(self) -> None:
         """Return to the screen that was shown before this one."""
@@ -338,16 +203,6 @@ class HsmctlApp(BaseApp[None]):
         if quits:
             self.exit()
 
-    @property
-    def _default_interval(self) -> float:
-        if all(session.lab for session in self.sessions.members):
-            return LAB_EVERY
-        return AWS_EVERY
-
-    def _start(self, work: Callable[[], Any], group: str) -> None:
-        """Start a worker from a function: a coroutine would print a warning if the app ended before it began."""
-        self.run_worker(work, group=group)
-
     async def _switch(self, contexts: Sequence[str | None], regions: Sequence[str]) -> None:
         """Close all screens and show the fleet of other contexts or regions, where `:arm` allows changes."""
         if self.other_contexts is None:
@@ -373,15 +228,6 @@ class HsmctlApp(BaseApp[None]):
         self.show_fleet()
         self.refresh_every(self.usual_interval)
         self.look()
-
-    async def _look(self, *, afresh: bool) -> None:
-        await asyncio.gather(*(self._look_at(session, afresh=afresh) for session in self.sessions.members))
-
-    async def _look_at(self, session: ContextSession, *, afresh: bool) -> None:
-        await session.look()
-        for cluster in session.due_checks():
-            self.check(cluster)
-        await asyncio.gather(session.refresh_status(afresh=afresh), session.read_unfinished())
 
     def _load_screens(self) -> None:
         """Import all screens on a thread, so that the first `:` line need not wait for their commands."""
@@ -458,27 +304,18 @@ class HsmctlApp(BaseApp[None]):
         self._start_on = ""
         is_only_cluster = len(clusters) == 1 and not self.sessions.many
         screen = self.current_screen
-        going_elsewhere = len(self.screen_stack) > 1 or screen.query("CommandLine, FilterLine") or screen.leaves_later
+        going_elsewhere = (
+            len(self.screen_stack) > 1 or screen.query("CommandLine, FilterLine") or screen.navigation.leaves_later
+        )
         if is_only_cluster and not going_elsewhere:
             self.go(noun, clusters[0])
             self._previous_location = None
 
-    @on(BaseScreen.FormOpened)
-    def _form_opened(self, event: BaseScreen.FormOpened) -> None:
+    @on(FormOpened)
+    def _form_opened(self, event: FormOpened) -> None:
         from hsmctl.screens.views.command_form import open_form
 
-        open_form(event.screen, event.window, event.command, event.arguments)
-
-
-def _interval_of(typed: str) -> float:
-    """Return the seconds that were typed after `:every`; 0 means only by hand.
-
-    Raises:
-        ValueError: it is not a number.
-    """
-    if typed in ("off", "0"):
-        return 0.0
-    return max(FASTEST, float(typed.removesuffix("s").strip()))
+        open_form(cast("BaseScreen", event.screen), event.window, event.command, event.arguments)
 
 
 def _split(names: str) -> tuple[str, ...]:

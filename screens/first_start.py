@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
 
-from hsmctl.screens.base_app import BaseApp
 from hsmctl.screens.signals import handle_signals
 from hsmctl.screens.views.first_start_panels import AwsPanel, Chosen, LabPanel
+from hsmctl.screens.widgets.base_app import BaseApp
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content
 from hsmctl.screens.widgets.window import TextWindow
 from textual import on

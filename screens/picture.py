@@ -42,7 +42,7 @@ async def _open(app: HsmctlApp, line: str) -> None:
     name, _, argument = line.partition(" ")
     command = None
     if isinstance(screen, BaseScreen):
-        command = find_command(name, screen.available_commands())
+        command = find_command(name, screen.menu.available_commands())
     if command is None or not isinstance(screen, BaseScreen):
         raise UsageError(f"screen {name}", "it does not exist", "hsmctl ui, then ? lists the screens")
     await screen.perform(command, argument.strip())

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from hsmctl.screens.widgets.glyph import rank
+from hsmctl.screens.state.mark_rank import rank
 
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import CELLS

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.mark_rank import is_problem, rank
 from hsmctl.screens.state.short_names import state_word
 from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.screens.widgets.glyph import is_problem, rank
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.base.evidence import Failed

@@ -9,9 +9,9 @@ from typing import NamedTuple
 from hsmctl.screens.state.cluster_problems import check_mark, cluster_mark, hsm_marks, problems_of, waiting_mark
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import KnownCluster, LastKnown
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.problem_screens import screen_of
 from hsmctl.screens.state.short_names import cluster_name
-from hsmctl.screens.widgets.glyph import rank
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark, Tone

@@ -8,13 +8,27 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from enum import StrEnum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from hsmctl.screens.widgets.completion import paths
+from hsmctl.screens.state.completion import paths
 from textual.binding import Binding, BindingType
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.base_screen import BaseScreen
+    from hsmctl.screens.state.context_session import ContextSession
+
+    from hsmctl.aws.cluster import Cluster
+
+
+class CommandTarget(Protocol):
+    """A screen, as far as it decides whether a command can be used."""
+
+    @property
+    def session(self) -> ContextSession:
+        """Its context and region."""
+
+    @property
+    def cluster(self) -> Cluster | None:
+        """Its cluster, if it has one."""
 
 
 class ArgumentKind(StrEnum):
@@ -47,37 +61,37 @@ class ArgumentKind(StrEnum):
     CHECK = "options"
 
 
-def always(_: BaseScreen) -> bool:
+def always(_: CommandTarget) -> bool:
     """Return True."""
     return True
 
 
-def has_readable_keys(screen: BaseScreen) -> bool:
+def has_readable_keys(screen: CommandTarget) -> bool:
     """Whether the screen's cluster is in a state in which its keys can be checked."""
     return screen.cluster is not None and screen.cluster.state.in_service
 
 
-def about_cluster(screen: BaseScreen) -> bool:
+def about_cluster(screen: CommandTarget) -> bool:
     """Whether the screen is about a cluster."""
     return screen.cluster is not None
 
 
-def needs_initialization(screen: BaseScreen) -> bool:
+def needs_initialization(screen: CommandTarget) -> bool:
     """Whether the screen's cluster still has to be initialized or activated."""
     return screen.cluster is not None and screen.cluster.state.awaits_activation
 
 
-def in_lab(screen: BaseScreen) -> bool:
+def in_lab(screen: CommandTarget) -> bool:
     """Whether this is the lab."""
     return screen.session.lab
 
 
-def has_client_host(screen: BaseScreen) -> bool:
+def has_client_host(screen: CommandTarget) -> bool:
     """Whether the context has a client host that SSH reaches."""
     return any(entry.host for entry in screen.session.connection.context.clients)
 
 
-def accepts_hsm_changes(screen: BaseScreen) -> bool:
+def accepts_hsm_changes(screen: CommandTarget) -> bool:
     """Whether HSMs can be added to and deleted from the screen's cluster."""
     from hsmctl.aws.cluster import ClusterState
 
@@ -100,7 +114,7 @@ class UiCommand(NamedTuple):
     noun: bool = False
     """Whether the command opens the screen of that name."""
     takes: ArgumentKind = ArgumentKind.NOTHING
-    available: Callable[[BaseScreen], bool] = always
+    available: Callable[[CommandTarget], bool] = always
     of_app: bool = False
     """Whether the app carries it out, not the screen."""
     changes: bool = False
@@ -118,7 +132,7 @@ class UiCommand(NamedTuple):
         words = self.label or self.name.replace("_", " ")
         return words[:1].upper() + words[1:]
 
-    def runs(self, screen: BaseScreen) -> bool:
+    def runs(self, screen: CommandTarget) -> bool:
         """Return whether the command can be used on this screen now."""
         return self.available(screen) and not (self.changes and screen.session.connection.context.read_only)
 

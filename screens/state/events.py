@@ -9,7 +9,7 @@ from datetime import datetime
 from itertools import groupby
 from typing import Any
 
-from hsmctl.screens.widgets.capitals import capital
+from hsmctl.screens.state.capitals import capital
 
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.marks import Mark

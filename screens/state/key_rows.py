@@ -10,9 +10,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.screens.widgets.glyph import rank
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from hsmctl.screens.widgets.glyph import rank
+from hsmctl.screens.state.mark_rank import rank
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark

@@ -9,12 +9,12 @@ from hsmctl.screens.state.command import ArgumentKind
 from hsmctl.screens.state.session_group import ALL
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.base_screen import BaseScreen
+    from hsmctl.screens.views.data_screen import DataScreen
 
     from hsmctl.token.rules.key import Key
 
 
-def argument_values(screen: BaseScreen, takes: ArgumentKind) -> Sequence[str]:
+def argument_values(screen: DataScreen, takes: ArgumentKind) -> Sequence[str]:
     """Return all values that an argument of this kind can have on this screen."""
     other_contexts = screen.hsmctl_app.other_contexts
     match takes:
@@ -70,7 +70,7 @@ def argument_values(screen: BaseScreen, takes: ArgumentKind) -> Sequence[str]:
             return ()
 
 
-def _file_names(screen: BaseScreen) -> list[str]:
+def _file_names(screen: DataScreen) -> list[str]:
     """Suggest a name in each format, made of the cluster, the screen and the time."""
     from hsmctl.screens.views.export import FORMATS, file_name
 
@@ -78,7 +78,7 @@ def _file_names(screen: BaseScreen) -> list[str]:
     return [file_name((*clusters, screen.noun), _moment(screen), ending) for ending in FORMATS]
 
 
-def _keys(screen: BaseScreen) -> Iterable[Key]:
+def _keys(screen: DataScreen) -> Iterable[Key]:
     """The keys that the last check of this cluster found."""
     if screen.cluster is None:
         return ()
@@ -88,7 +88,7 @@ def _keys(screen: BaseScreen) -> Iterable[Key]:
     return (key for keys in judgement.listed.values() for key in keys)
 
 
-def _labels(screen: BaseScreen) -> set[str]:
+def _labels(screen: DataScreen) -> set[str]:
     """The labels of the keys that the cluster reported at the last check."""
     if screen.cluster is None:
         return set()
@@ -98,10 +98,10 @@ def _labels(screen: BaseScreen) -> set[str]:
     return set()
 
 
-def _moment(screen: BaseScreen) -> str:
+def _moment(screen: DataScreen) -> str:
     return f"{screen.session.connection.clock.now():%Y%m%dT%H%M%SZ}"
 
 
-def _clusters(screen: BaseScreen) -> Iterable[str]:
+def _clusters(screen: DataScreen) -> Iterable[str]:
     clusters = screen.hsmctl_app.sessions.fleet.clusters or ()
     return (name for cluster in clusters for name in (cluster.tags.get("Name"), cluster.cluster_id) if name)

@@ -8,8 +8,8 @@ from typing import ClassVar
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import CHECK, FILTER, FIX, OPEN
 from hsmctl.screens.state.session_group import SessionGroup
-from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.check_verdict import hsm_tiles
+from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.fleet_table import fleet_verdict
 from hsmctl.screens.views.overall_screen import OverallScreen
 from hsmctl.screens.views.problem_panel import problem_columns, problem_keys
@@ -71,7 +71,7 @@ class AttentionScreen(OverallScreen):
     def action_open(self) -> None:
         """Open the screen about the selected finding."""
         if self.problems.current:
-            self.open_problem(self.problems.current)
+            self.navigation.open_problem(self.problems.current)
 
     def _detail(self, room: Size) -> list[Spans]:
         problem = self.problems.current

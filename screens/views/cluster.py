@@ -22,11 +22,12 @@ from hsmctl.screens.state.command_list import (
     REPLACE,
 )
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.problem_screens import screen_of
 from hsmctl.screens.state.short_names import state_word, zone_names
-from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_details import certificate_lines, change_lines
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.hsm_details import count_text, hsm_description
 from hsmctl.screens.views.measure_panel import MeasurePanel
 from hsmctl.screens.views.problem_panel import sentence
@@ -39,7 +40,7 @@ from hsmctl.screens.widgets.facts import (
     cluster_title,
     section,
 )
-from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, role, sign
+from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
 from textual.app import ComposeResult
@@ -107,7 +108,7 @@ class ClusterScreen(ClusterBaseScreen):
     @property
     def problem(self) -> Problem | None:
         """The worst problem of the selected HSM, or else of the cluster."""
-        return next((each for each in self._problems() if self.selected_id in each.hsms), super().problem)
+        return next((each for each in self.cluster_problems() if self.selected_id in each.hsms), super().problem)
 
     def body(self) -> ComposeResult:
         """The verdict, the HSMs, the selected one beside the cluster, and the load."""

@@ -34,7 +34,7 @@ class ClusterBaseScreen(BaseScreen):
     def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
         """The cluster, and the screen if it has no tab."""
         cluster_crumb = (cluster_name(self.cluster), OVERVIEW)
-        visible_tabs = TABS[:]
+        visible_tabs: Sequence[UiCommand] = TABS
         if self.has_class("-narrow"):
             visible_tabs = TABS[: TABS.index(BACKUPS)]
         if self.opened_by in visible_tabs:

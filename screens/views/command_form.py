@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 import click
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
+from hsmctl.screens.state.completion import paths
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.views.plan_change import CANCELLED, PLAN_SECONDS, changes_allowed, confirm_and_apply, run_covered
 from hsmctl.screens.views.unavailable_command import is_undeclared
-from hsmctl.screens.widgets.completion import paths
 from hsmctl.screens.widgets.field_list import FieldList
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign

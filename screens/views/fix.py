@@ -8,15 +8,16 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.screens.state import command_list as commands
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.hints import ui_line
 from hsmctl.screens.views.unavailable_command import OWN_WAYS, read_line, why_refused
-from hsmctl.screens.widgets.capitals import capital
 
 from hsmctl.base.fix import Fix, leading_command
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.base_screen import BaseScreen
+    from hsmctl.screens.views.command_runner import CommandRunner
+    from hsmctl.screens.views.data_screen import DataScreen
 
 _TITLES: Mapping[str, str] = {
     "sync hold set": "Block deletions",
@@ -53,15 +54,17 @@ def fix_action(fix: Fix) -> FixAction | None:
     line = shell_line.removeprefix("hsmctl ").removeprefix("--lab ")
     for path, command in OWN_WAYS.items():
         if f"{line} ".startswith(f"{path} "):
-            title = fix.title if fix.title and command is commands.CHECK else _TITLES[path]
+            title = _TITLES[path]
+            if fix.title and command is commands.CHECK:
+                title = fix.title
             return FixAction(title, f"{command.name} {_argument(command, line.removeprefix(path))}".strip())
     return FixAction(fix.title or _title(line), line, fix.command or fix.says)
 
 
 def _of_hint(hint: str) -> FixAction | None:
     """Return the action for a hint that names a command of the UI, or is a command of the AWS CLI."""
-    if own := re.search(r"(?<!\S):([a-z_]+)", hint):
-        return FixAction(capital(own[1].replace("_", " ")), own[1])
+    if match := re.search(r"(?<!\S):([a-z_]+)", hint):
+        return FixAction(capital(match[1].replace("_", " ")), match[1])
     if hint.startswith("aws "):
         return FixAction("Copy the command", copied=hint)
     return None
@@ -72,24 +75,33 @@ def _title(line: str) -> str:
     from hsmctl.app.form_labels import form_title
 
     words = line.split()
-    return form_title(words[: 3 if " ".join(words[:2]) in _DEEPER else 2])
+    if " ".join(words[:2]) in _DEEPER:
+        return form_title(words[:3])
+    return form_title(words[:2])
 
 
 def _argument(command: UiCommand, rest: str) -> str:
     """Return the one argument that the UI's own command takes: a reason, or an operation."""
     if command is commands.RESUME:
         return next(iter(rest.split()), "")
-    words = shlex.split(rest) if "--reason " in rest else []
-    reason = words[words.index("--reason") + 1] if words else ""
+    if "--reason " not in rest:
+        return ""
+    words = shlex.split(rest)
+    reason = words[words.index("--reason") + 1]
     return "" if reason == "REASON" else reason
 
 
-async def open_fix(screen: BaseScreen, action: FixAction) -> None:
+async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction) -> None:
     """Run the fix, or copy it if only a shell can run it."""
-    command, arguments = read_line(action.line, screen.commands, screen) if action.line else (None, "")
-    refusal = why_refused(command, screen) if command else ""
+    command = None
+    arguments = ""
+    refusal = ""
+    if action.line:
+        command, arguments = read_line(action.line, screen.commands, screen)
+    if command:
+        refusal = why_refused(command, screen)
     if command and not refusal:
-        await screen.perform(command, arguments)
+        await runner.perform(command, arguments)
     elif action.copied:
         screen.app.copy_to_clipboard(action.copied)
         screen.notify(f"Copied: {action.copied}", title=refusal, markup=False)

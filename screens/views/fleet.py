@@ -11,7 +11,8 @@ from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import read_last_known
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.views import fleet_empty
-from hsmctl.screens.views.base_screen import BaseScreen, Description
+from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.overall_screen import OverallScreen
 from hsmctl.screens.views.problem_panel import ProblemPanel
 from hsmctl.screens.widgets.detail import Detail, fact_lines
@@ -54,7 +55,7 @@ class FleetScreen(OverallScreen):
     @property
     def problem(self) -> Problem | None:
         """The selected problem, or the worst of the selected cluster."""
-        return self._selected_problem or next(iter(self._problems()), None)
+        return self._selected_problem or next(iter(self.cluster_problems()), None)
 
     @property
     def _selected_problem(self) -> Problem | None:
@@ -145,7 +146,7 @@ class FleetScreen(OverallScreen):
     def action_open(self) -> None:
         """Open the screen about the selected problem, or the selected cluster."""
         if self._selected_problem:
-            self.open_problem(self._selected_problem)
+            self.navigation.open_problem(self._selected_problem)
         elif self.cluster is None:
             self.action_describe()
         else:

@@ -9,10 +9,11 @@ from typing import Any, NamedTuple
 
 from hsmctl.screens.state.cluster_problems import hsm_marks
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.column import merge_spans, share_room
 from hsmctl.screens.widgets.detail import in_columns
-from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, role, sign
+from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.plot import gauge
 from textual.geometry import Size
 

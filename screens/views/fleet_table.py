@@ -8,13 +8,14 @@ from datetime import datetime
 from hsmctl.screens.state.cluster_problems import cluster_mark, problems_of
 from hsmctl.screens.state.cluster_verdict import Verdict, problem_word
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.state.short_names import cluster_name, region_word, state_word
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.views.check_verdict import result_age, result_cell, result_words
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, role, sign
+from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark

@@ -30,7 +30,7 @@ async def _change(screen: BaseScreen, name: str, reason: str, change: Callable[[
     if cluster is None:
         return
     if not reason:
-        await screen.ask_line(f"{name} ")
+        await screen.prompt.open(f"{name} ")
         return
     try:
         held = await call(lambda: change()(cluster.cluster_id, reason))

@@ -8,6 +8,7 @@ from functools import partial
 from typing import ClassVar, NamedTuple
 
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of_hsm
 from hsmctl.screens.state.cluster_verdict import problem_word
 from hsmctl.screens.state.command import UiCommand
@@ -26,14 +27,13 @@ from hsmctl.screens.state.hsm_series import USUAL_SPAN, HsmHistory, read_history
 from hsmctl.screens.state.reachability import Reachability
 from hsmctl.screens.state.read_network import read_paths
 from hsmctl.screens.state.short_names import state_word
-from hsmctl.screens.views.base_screen import Description, Location
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.data_screen import Description, Location
 from hsmctl.screens.views.hsm_details import client_lines, health_lines, hsm_description, hsm_findings, peer_lines
 from hsmctl.screens.views.measure_panel import MeasurePanel
 from hsmctl.screens.views.timeline import EVENT_COLUMNS, TimelineRow, event_details, parse_time
 from hsmctl.screens.views.zone_cards import HsmFigures, figures_by_zone
 from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.detail import Detail, note_lines
 from hsmctl.screens.widgets.facts import hsm_facts, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
@@ -145,7 +145,7 @@ class HsmScreen(ClusterBaseScreen):
     @property
     def problem(self) -> Problem | None:
         """The HSM's worst problem."""
-        return next((each for each in self._problems() if self._hsm_id in each.hsms), None)
+        return next((each for each in self.cluster_problems() if self._hsm_id in each.hsms), None)
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:

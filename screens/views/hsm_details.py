@@ -4,18 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_problems import problems_of_hsm
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.hints import next_step_text
 from hsmctl.screens.state.hsm_series import HsmHistory, HsmSeries
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import Reachability
 from hsmctl.screens.views.fix import fix_action
 from hsmctl.screens.views.zone_cards import HsmFigures
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import apart
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.facts import finding_lines, hsm_facts, section
-from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, rank, sign
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
 from hsmctl.screens.widgets.plot import bar_line, over_time
 from textual.geometry import Size
 

@@ -12,6 +12,7 @@ from itertools import chain
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_progress import ClusterProgress, Stage, read_progress
 from hsmctl.screens.state.command import UiCommand, form_command
 from hsmctl.screens.state.command_list import BACK, DESCRIBE, KEY, NEW, OPERATION, OVERVIEW
@@ -20,12 +21,12 @@ from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.state.short_names import cluster_name
-from hsmctl.screens.views.base_screen import BaseScreen, Description
+from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.initialization_steps import TEXTS, TO_DO, exposure_lines, step_lines, summary
 from hsmctl.screens.views.plan_change import confirm_and_resume
 from hsmctl.screens.views.unavailable_command import why_unavailable
 from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn, apart, wrap_spans
 from hsmctl.screens.widgets.detail import Detail, heading
 from hsmctl.screens.widgets.facts import error_details

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_progress import ClusterProgress, Stage
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign

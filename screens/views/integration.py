@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import COPY, FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
@@ -13,7 +14,6 @@ from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.finding_fix import finding_fix, fix_title
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.facts import finding_lines, section

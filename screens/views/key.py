@@ -11,16 +11,17 @@ from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.command_list import CHECK, FILTER, SYNC
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.key_rows import REPORT_SECONDS, KeyRow, KeyRows, key_rows, list_keys, read_reports
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.sync_check import CheckOptions
-from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.key_details import key_lines, lint_fix
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.views.unavailable_command import read_line, why_refused
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, apart
 from hsmctl.screens.widgets.facts import marked, section
-from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, rank, role, sign
+from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, role, sign
 from hsmctl.screens.widgets.table import Table
 from textual import work
 from textual.geometry import Size
@@ -257,8 +258,6 @@ class KeyScreen(ClusterBaseScreen):
 
     def action_use(self) -> None:
         """Open the menu of what the selected key can do."""
-        from hsmctl.screens.widgets.actions_window import ActionsWindow
-
         row = self.keys_table.current
         if row is None:
             self.warn("no key is selected")
@@ -266,8 +265,8 @@ class KeyScreen(ClusterBaseScreen):
         others = ("csr", "selfsign", "issue", "sign", "verify") if row.kind == "secret" else ("mac",)
         allowed = [name for name, use in _NEEDS.items() if use in row.uses and name not in others]
         allowed += ["wrap"] if "extractable" in row.key.attributes else []
-        if offers := [offer for offer in self.offers() if offer.command.name in allowed]:
-            self.app.push_screen(ActionsWindow(f"Use {row.key.identity}", offers, self._chosen))
+        if offers := [offer for offer in self.menu.offers() if offer.command.name in allowed]:
+            self.menu.open(f"Use {row.key.identity}", offers)
         elif {"wrap", "unwrap"} & {*row.uses}:
             self.warn(f"{row.key.identity} only wraps other keys: select one and type :wrap, or type :unwrap")
         else:

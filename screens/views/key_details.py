@@ -6,8 +6,8 @@ import shlex
 from collections.abc import Iterator
 from textwrap import wrap
 
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.key_rows import KeyRow, lint_mark
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.facts import Fact, finding_lines, muted_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign

@@ -7,14 +7,15 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand, form_command
 from hsmctl.screens.state.command_list import COPY, FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.finding_fix import finding_fix, fix_title
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.facts import (
@@ -23,7 +24,7 @@ from hsmctl.screens.widgets.facts import (
     finding_lines,
     section,
 )
-from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, sign
+from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
 from textual.geometry import Size
 

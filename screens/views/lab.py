@@ -12,20 +12,22 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import ClassVar
 
-from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.state.background_threads import call, stream
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.command_list import CLEAR, FILTER, INJECT, PLAY
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.short_names import zone_names
-from hsmctl.screens.views.base_screen import BaseScreen, Description
+from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.own_data import OwnData
+from hsmctl.screens.views.session_app import SessionApp
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import Detail, fact_lines, heading
 from hsmctl.screens.widgets.facts import muted_lines
-from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, keycap, rank, role, sign
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, keycap, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
 from rich.cells import cell_len
@@ -266,7 +268,7 @@ class LabScreen(BaseScreen):
         name, *about = words.split()[:2] or [""]
         kind = next((kind for kind in self.own.value.kinds if kind.name == name), None)
         if kind is None:
-            await self.ask_line("inject ")
+            await self.prompt.open("inject ")
         else:
             fault = self._fault(kind, about[0] if about else None)
             self._run_in_lab(lambda: f"injected {self.session.connection.use(LabProgram).inject(fault, None).name}")
@@ -274,7 +276,7 @@ class LabScreen(BaseScreen):
     async def action_clear(self, fault_id: str = "") -> None:
         """Clear one fault, or all."""
         if not fault_id:
-            await self.ask_line("clear ")
+            await self.prompt.open("clear ")
             return
         wanted = None if fault_id == "all" else fault_id
         self._run_in_lab(
@@ -286,7 +288,7 @@ class LabScreen(BaseScreen):
         if name:
             self.app.run_worker(self._play(name, self.hsmctl_app), group="play", exclusive=True)
         else:
-            await self.ask_line("play ")
+            await self.prompt.open("play ")
 
     @work(group="lab change")
     async def _run_in_lab(self, change: Callable[[], str]) -> None:
@@ -297,7 +299,7 @@ class LabScreen(BaseScreen):
             self.warn(f"{error}; {error.hint}")
         self.hsmctl_app.look_anew()
 
-    async def _play(self, name: str, app: HsmctlApp) -> None:
+    async def _play(self, name: str, app: SessionApp) -> None:
         """Play a scenario and show its messages as they arrive. It continues when this screen is closed."""
         self._said = ()
         try:

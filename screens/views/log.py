@@ -9,13 +9,14 @@ from datetime import datetime
 from typing import Any, ClassVar
 
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import DESCRIBE, FILTER, OPEN, OPERATION
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.views.base_screen import BaseScreen, Description
+from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import fact_lines, heading
 from hsmctl.screens.widgets.facts import Fact, section

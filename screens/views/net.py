@@ -12,16 +12,17 @@ from hsmctl.screens.state.background_threads import stream
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import CLIENT, DESCRIBE, FIX, NEXT_HSM, PROBE, SHELL
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import ClientPaths, Reachability
 from hsmctl.screens.state.read_network import checked_client, read_paths
-from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.net_path import cause_lines, hop_lines, path_lines, probe_words
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, fit_spans, wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.facts import error_details, error_lines
-from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, rank, role, sign
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.tinted import TintedDetail

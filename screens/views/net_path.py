@@ -9,13 +9,14 @@ from functools import lru_cache
 from textwrap import wrap
 from typing import NamedTuple
 
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hints import ui_hint
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import ClientPaths, Reachability
 from hsmctl.screens.state.short_names import listed
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import fit_spans, share_room
 from hsmctl.screens.widgets.detail import heading
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, rank, role, sign
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
 from hsmctl.screens.widgets.tinted import tinted
 from textual.geometry import Size
 

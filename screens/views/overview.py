@@ -26,9 +26,10 @@ from hsmctl.screens.state.command_list import (
     REPLACE,
 )
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.mark_rank import is_problem
 from hsmctl.screens.views import recent_events
-from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.overview_panels import READING, CapacityPanel, backup_lines, client_lines
 from hsmctl.screens.views.problem_panel import ProblemPanel
 from hsmctl.screens.views.zone_cards import HsmTile, ZoneCards, figures_by_zone, show_series
@@ -36,7 +37,7 @@ from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import apart
 from hsmctl.screens.widgets.detail import Detail, fact_lines
 from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, problem_lines
-from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, is_problem, role, sign
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
 from textual import on, work
 from textual.app import ComposeResult
@@ -125,7 +126,7 @@ class OverviewScreen(ClusterBaseScreen):
         """Show the current data."""
         cluster, status, now = self.cluster, self._status, self.session.connection.clock.now
         self.verdict.draw(cache(self._verdict))  # it shows no age, so the same lines serve until there is new data
-        self._problems_panel.show(self._problems())
+        self._problems_panel.show(self.cluster_problems())
         if self.problem and self.focused is None:
             self.set_focus(self.table)
         self._show_zones()
@@ -156,13 +157,13 @@ class OverviewScreen(ClusterBaseScreen):
     def action_open(self) -> None:
         """Open the evidence of the selected problem, or the HSMs."""
         if self.problem:
-            self.open_problem(self.problem)
+            self.navigation.open_problem(self.problem)
         else:
             self.action_go("cluster")
 
     def action_evidence(self, name: str = "") -> None:
         """Save the evidence in the Sync tab, which shows what goes into the file."""
-        self.hand_over("sync", EVIDENCE, name)
+        self.runner.hand_over("sync", EVIDENCE, name)
 
     def describe(self, width: int) -> Description | None:
         """The selected problem in full, and the facts of the cluster."""

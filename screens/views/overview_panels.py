@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
-from hsmctl.screens.widgets.capitals import capital
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.widgets.column import apart, fit_spans, wrap_spans
 from hsmctl.screens.widgets.detail import Detail
-from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, rank, role, sign
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
 from textual.geometry import Size
 from textual.widgets import ProgressBar

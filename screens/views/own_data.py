@@ -16,7 +16,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.base_screen import BaseScreen
+    from hsmctl.screens.views.data_screen import DataScreen
 
 Data = TypeVar("Data")
 
@@ -26,7 +26,7 @@ class OwnData(Generic[Data]):
 
     def __init__(
         self,
-        screen: BaseScreen,
+        screen: DataScreen,
         what: str,
         ask: Callable[[], Awaitable[Data]],
         *,

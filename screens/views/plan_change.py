@@ -15,10 +15,10 @@ from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.plan import Plan
 
 if TYPE_CHECKING:
-    from hsmctl.screens.app import HsmctlApp
     from hsmctl.screens.state.context_session import ContextSession
     from hsmctl.screens.state.running_change import RunningChange
     from hsmctl.screens.views.base_screen import BaseScreen
+    from hsmctl.screens.views.session_app import SessionApp
     from hsmctl.screens.widgets.wait_window import WaitWindow
 
 PLAN_SECONDS = 300.0
@@ -120,13 +120,13 @@ async def changes_allowed(session: ContextSession, window: WaitWindow) -> bool:
     return session.arming.armed
 
 
-def _start(app: HsmctlApp, change: Coroutine[None, None, RunningChange]) -> None:
+def _start(app: SessionApp, change: Coroutine[None, None, RunningChange]) -> None:
     """Apply a change in the background, whatever screen is shown."""
     app.run_worker(_show_result(app, change), group="operation")
     app.notify("started; :operation shows the progress")
 
 
-async def _show_result(app: HsmctlApp, change: Coroutine[None, None, RunningChange]) -> None:
+async def _show_result(app: SessionApp, change: Coroutine[None, None, RunningChange]) -> None:
     run = await change
     if run.error is not None:
         app.notify(error_text(run.error), title=run.plan.title, severity="error", markup=False, timeout=15)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import timedelta
 
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import apart, fit_spans
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from textual.geometry import Size

@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import ClassVar, NamedTuple
 
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand, form_command
 from hsmctl.screens.state.command_list import FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
@@ -15,7 +16,6 @@ from hsmctl.screens.views.backups import DRILL
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.finding_fix import finding_fix, fix_title
 from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading
 from hsmctl.screens.widgets.facts import command_lines, finding_lines, marked, muted_lines

@@ -34,7 +34,7 @@ _SCREENS = {
 """Module and class. A command that several screens have leads to the first of them."""
 
 
-def screen_class(noun: str) -> Any:  # noqa: ANN401 - naming the base would be an import circle
+def screen_class(noun: str) -> Any:  # noqa: ANN401 - each screen has a constructor of its own
     """Return the class of a screen."""
     module, name = _SCREENS[noun].split(".")
     return getattr(import_module(f"{__package__}.{module}"), name)

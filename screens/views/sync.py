@@ -20,9 +20,9 @@ from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.views import sync_coverage, sync_evidence, sync_matrix
-from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.check_verdict import check_scope, check_verdict
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.fix import fix_action
 from hsmctl.screens.views.sync_coverage import Compared
 from hsmctl.screens.widgets.banner import verdict_lines
@@ -212,7 +212,7 @@ class SyncScreen(ClusterBaseScreen):
         if report is None:
             self.warn("There is no check to save yet. Press c to check.")
         elif not name:
-            await self.ask_line(f"evidence {self.arguments(ArgumentKind.BUNDLE)[0]}")
+            await self.prompt.open(f"evidence {self.arguments(ArgumentKind.BUNDLE)[0]}")
         else:
             try:
                 found = await call(partial(_write, self.session.connection, name, self.cluster, report))
@@ -227,7 +227,7 @@ class SyncScreen(ClusterBaseScreen):
 
     def _stored(self) -> tuple[CoverageFinding, ...]:
         """What earlier checks and the status found; it is shown until the cluster is checked here."""
-        return () if self.check.replicas else tuple(each.details for each in self._problems() if each.details)
+        return () if self.check.replicas else tuple(each.details for each in self.cluster_problems() if each.details)
 
     def _fill(self) -> None:
         check, unfolded, size = self.check, self._unfolded or self._searching, self.app.size

@@ -11,9 +11,10 @@ from datetime import timedelta
 from itertools import groupby
 from typing import NamedTuple
 
+from hsmctl.screens.state.mark_rank import is_problem, rank
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading
-from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, is_problem, rank, role, sign
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.plot import over_time
 from textual.geometry import Size
 

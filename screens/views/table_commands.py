@@ -11,11 +11,11 @@ from hsmctl.screens.widgets.table import SortOrder
 from hsmctl.base.errors import UsageError
 
 if TYPE_CHECKING:
-    from hsmctl.screens.app import HsmctlApp
+    from hsmctl.screens.views.session_app import SessionApp
     from hsmctl.screens.widgets.table import Table
 
 
-def restore(table: Table[Any], app: HsmctlApp) -> None:
+def restore(table: Table[Any], app: SessionApp) -> None:
     """Restore the saved sort order and hidden columns, and save them when they change."""
     name = str(table.id)
     table.rows.order = SortOrder.parse(app.preferences.orders.get(name, ""))
@@ -23,7 +23,7 @@ def restore(table: Table[Any], app: HsmctlApp) -> None:
     table.on_arranged = partial(_remember, app)
 
 
-def _remember(app: HsmctlApp, table: Table[Any]) -> None:
+def _remember(app: SessionApp, table: Table[Any]) -> None:
     name = str(table.id)
     preferences = app.preferences
     orders = {**preferences.orders, name: str(table.rows.order or "")}

@@ -11,6 +11,7 @@ from functools import partial
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import ALARMS, FILTER, OPEN, SESSIONS, SINCE, UNTIL
 from hsmctl.screens.state.context_session import ContextSession
@@ -19,7 +20,6 @@ from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.facts import finding_lines, section

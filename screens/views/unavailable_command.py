@@ -4,15 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from hsmctl.screens.state import command_list
-from hsmctl.screens.state.command import UiCommand, always, has_client_host, in_lab, needs_initialization
+from hsmctl.screens.state.command import CommandTarget, UiCommand, always, has_client_host, in_lab, needs_initialization
 from hsmctl.screens.views.registry import commands_by_screen
-
-if TYPE_CHECKING:
-    from hsmctl.screens.views.base_screen import BaseScreen
-
 
 OWN_WAYS: Mapping[str, UiCommand] = {
     "sync hold set": command_list.HOLD,
@@ -47,7 +42,7 @@ def _named(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
     return next((command for command in commands if name in (command.name, *command.aliases)), None)
 
 
-def reachable_commands(own_commands: Sequence[UiCommand], screen: BaseScreen) -> tuple[UiCommand, ...]:
+def reachable_commands(own_commands: Sequence[UiCommand], screen: CommandTarget) -> tuple[UiCommand, ...]:
     """Return a screen's commands, then those of other screens that have other names.
 
     `:sign`, `:verify` and `:csr` mean the steps of the initialization only while the cluster needs one.
@@ -72,7 +67,7 @@ def screen_of(name: str) -> str:
     return next(noun for noun, command in commands_by_screen() if command.name == name)
 
 
-def read_line(line: str, own_commands: Sequence[UiCommand], screen: BaseScreen) -> tuple[UiCommand | None, str]:
+def read_line(line: str, own_commands: Sequence[UiCommand], screen: CommandTarget) -> tuple[UiCommand | None, str]:
     """Return the command of a `:` line and its arguments. Every shell command counts too: `cluster scale --to 8`."""
     line = line.strip().removeprefix("hsmctl ").strip()
     context_options = ""
@@ -121,7 +116,7 @@ def _shell_command(words: Sequence[str], declared: Sequence[UiCommand]) -> UiCom
             return command
     form = forms.form(path)
     name = " ".join(path)
-    available: Callable[[BaseScreen], bool]
+    available: Callable[[CommandTarget], bool]
     if _SHELL_ONLY.fullmatch(name):
         available = _in_shell
     elif path[0] == "lab":
@@ -132,11 +127,11 @@ def _shell_command(words: Sequence[str], declared: Sequence[UiCommand]) -> UiCom
     return UiCommand(name=name, help=form.help, form=path, changes=changes, available=available)
 
 
-def _in_shell(_: BaseScreen) -> bool:
+def _in_shell(_: CommandTarget) -> bool:
     return False
 
 
-def why_unavailable(command: UiCommand, screen: BaseScreen) -> str:
+def why_unavailable(command: UiCommand, screen: CommandTarget) -> str:
     """Return why a command cannot be used now, in a few words; empty if it can."""
     if command.runs(screen):
         return ""
@@ -153,7 +148,7 @@ def why_unavailable(command: UiCommand, screen: BaseScreen) -> str:
     return "select a cluster first"
 
 
-def why_refused(command: UiCommand, screen: BaseScreen) -> str:
+def why_refused(command: UiCommand, screen: CommandTarget) -> str:
     """Return why a command cannot be used now, as a sentence; empty if it can."""
     why = why_unavailable(command, screen)
     if not why:

@@ -10,17 +10,17 @@ from itertools import groupby, islice
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
 from hsmctl.screens.state.command_list import DESCRIBE, FILTER, FIX
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.events import event_mark, event_title
-from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_details import change_lines
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.views.recent_events import read_recent_events
 from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans
 from hsmctl.screens.widgets.detail import Detail, heading, note_lines
 from hsmctl.screens.widgets.facts import Fact, finding_lines, section

@@ -8,9 +8,10 @@ from typing import NamedTuple
 
 from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.widgets.column import apart, fit_spans
 from hsmctl.screens.widgets.detail import Detail
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, rank, role, sign
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
 from textual.app import ComposeResult
 from textual.geometry import Size

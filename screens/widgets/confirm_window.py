@@ -14,8 +14,8 @@ from functools import partial
 from itertools import groupby
 from typing import ClassVar
 
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.widgets import plan_text
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from textwrap import wrap
 
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hints import next_step_text, ui_hint
 from hsmctl.screens.state.short_names import cluster_name
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Callable, Iterator, Sequence
 from typing import ClassVar
 
-from hsmctl.screens.widgets.completion import Completion
+from hsmctl.screens.state.completion import Completion
 from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, Option
 from hsmctl.screens.widgets.glyph import Spans, TextRole, content, sign
 from rich.text import Text

@@ -30,7 +30,7 @@ from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 
 if TYPE_CHECKING:
-    from hsmctl.screens.app import HsmctlApp
+    from hsmctl.screens.widgets.base_app import BaseApp
 
 FORM_SECONDS = 300.0
 """Time limit for the window, including the time to type a password. After it, the command continues in the background.
@@ -162,7 +162,7 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
         except TimeoutError:
             self.dismiss(self._pending_answer)
         except HsmctlError as error:
-            cast("HsmctlApp", self.app).key_queue.drop()
+            cast("BaseApp[None]", self.app).key_queue.drop()
             self._show_message(Mark.BAD, error_text(error))
             self._fields.focus_missing()
         finally:

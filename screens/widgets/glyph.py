@@ -68,7 +68,6 @@ _ROLES = {
     Tone.MUTED: TextRole.MUTED,
 }
 _CHIPS = {Tone.GOOD: TextRole.GOOD_CHIP, Tone.WARN: TextRole.WARN_CHIP, Tone.BAD: TextRole.LOUD}
-_RANKS = {mark: rank for rank, mark in enumerate(Mark)}
 
 
 def role(mark: Mark) -> TextRole:
@@ -91,16 +90,6 @@ def chip(mark: Mark, word: str) -> Span:
 def keycap(key: str, does: str) -> Spans:
     """Return a key and what it does."""
     return (f" {key} ", TextRole.KEYCAP), (f" {does}   ", TextRole.PLAIN)
-
-
-def rank(mark: Mark) -> int:
-    """Return the position of the symbol from worst to best; 0 is the worst."""
-    return _RANKS[mark]
-
-
-def is_problem(mark: Mark) -> bool:
-    """Return whether the symbol means that something is or may be wrong with keys."""
-    return rank(mark) <= rank(Mark.ATTRIBUTES)
 
 
 def content(lines: Iterable[Iterable[Span]]) -> Content:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from hsmctl.screens.widgets.capitals import capital
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window import Frame

@@ -8,8 +8,8 @@ from datetime import timedelta
 from itertools import groupby
 from textwrap import wrap
 
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hints import ui_hint
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import apart, wrap_spans
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 

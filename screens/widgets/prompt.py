@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from itertools import accumulate
 from typing import TYPE_CHECKING, ClassVar
 
-from hsmctl.screens.widgets.completion import Completion
+from hsmctl.screens.state.completion import Completion
 from hsmctl.screens.widgets.glyph import Span, TextRole, content
 from hsmctl.screens.widgets.table import Table
 from textual.app import ComposeResult

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import ClassVar
 
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.running_change import RunningChange
-from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window import Frame, answers

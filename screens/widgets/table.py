@@ -12,7 +12,7 @@ from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeVar
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.widgets.capitals import heading_text
+from hsmctl.screens.state.capitals import heading_text
 from hsmctl.screens.widgets.column import ColumnLayout, TableColumn, fit_spans, lay_out, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, needed_filters
 from hsmctl.screens.widgets.span_painter import SpanPainter

@@ -6,8 +6,9 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import NamedTuple
 
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.short_names import zone_names
-from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, rank, role, sign
+from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, role, sign
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark

@@ -22,7 +22,7 @@ from textual.widgets import Static
 from hsmctl.base.marks import Mark
 
 if TYPE_CHECKING:
-    from hsmctl.screens.app import HsmctlApp
+    from hsmctl.screens.widgets.base_app import BaseApp
 
 _QUIET = 0.2
 """Seconds after which the window becomes visible, so that it does not flash."""
@@ -51,7 +51,7 @@ class WaitWindow(ModalScreen[None]):
     def on_screen_resume(self) -> None:
         """Leave now if that was not possible earlier."""
         if self._leaving and self.is_active:
-            cast("HsmctlApp", self.app).key_queue.drop()
+            cast("BaseApp[None]", self.app).key_queue.drop()
             self.dismiss(None)
 
     def compose(self) -> ComposeResult:

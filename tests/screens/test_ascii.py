@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import pytest
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.short_names import listed, state_word, zone_names
-from hsmctl.screens.widgets.glyph import AsciiFilter, rank, role
+from hsmctl.screens.widgets.glyph import AsciiFilter, role
 from hsmctl.screens.widgets.theme import default_theme
 from rich.cells import cell_len
 from rich.segment import Segment

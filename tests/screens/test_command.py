@@ -13,6 +13,7 @@ from hsmctl.screens.state.command import ArgumentKind, UiCommand, completions
 from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, COMMON, COPY, DESCRIBE, NOUNS, SYNC
 from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.cluster import ClusterScreen
+from hsmctl.screens.views.command_palette import CommandProvider
 from hsmctl.screens.views.fleet import FleetScreen
 from hsmctl.screens.views.initialization import InitializationScreen
 from hsmctl.screens.views.key import KeyScreen
@@ -23,7 +24,6 @@ from hsmctl.screens.views.operation import OperationScreen
 from hsmctl.screens.views.sync import SyncScreen
 from hsmctl.screens.views.timeline import TimelineScreen
 from hsmctl.screens.views.user import UserScreen
-from hsmctl.screens.widgets.command_palette import CommandProvider
 from hsmctl.screens.widgets.prompt import CommandLine
 from support.screens.stage import Stage, opened
 from support.world import CLUSTER, World
@@ -54,11 +54,11 @@ async def test_each_command_of_each_screen_is_one_action_by_key_by_palette_and_b
             screen = await _arrive(stage, noun.name)
             active, palette = screen.active_bindings, dict(await _palette(screen))
             assert len(screen.main_commands) <= 7
-            for command in screen.available_commands():
+            for command in screen.menu.available_commands():
                 method = "action_go" if command.noun else f"action_{'form' if command.form else command.name}"
                 assert callable(getattr(stage.app if command.of_app else screen, method)), command.name
                 assert palette[command.name].args == (command,)
-                assert completions(command.name, screen.available_commands(), screen.arguments)[0] == command.name
+                assert completions(command.name, screen.menu.available_commands(), screen.arguments)[0] == command.name
                 for binding in Binding.make_bindings([command.binding()] if command.key else []):
                     older = (noun.name, binding.key) == ("sync", "a")
                     assert active[binding.key].binding.action == (ALL_KEYS if older else command).binding().action
@@ -89,7 +89,7 @@ async def test_the_help_names_every_command_of_the_screen_and_every_sign() -> No
         await stage.press("s", "question_mark")
         screen = stage.app.screen_stack[-2]
         assert isinstance(screen, BaseScreen)
-        await stage.sees("?  unknown", *(f":{command.name}" for command in screen.available_commands()))
+        await stage.sees("?  unknown", *(f":{command.name}" for command in screen.menu.available_commands()))
 
 
 async def test_the_help_stands_in_two_columns_once_there_is_room() -> None:

@@ -8,8 +8,8 @@ from pathlib import Path
 from threading import Event
 
 import pytest
+from hsmctl.screens.state.completion import Completion, paths
 from hsmctl.screens.widgets import form_window as windows
-from hsmctl.screens.widgets.completion import Completion, paths
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.quit_window import QuitWindow
 from support.screens.stage import Stage, opened

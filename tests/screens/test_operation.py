@@ -115,7 +115,7 @@ async def test_an_operation_on_no_listed_cluster_is_a_problem_and_abandoning_it_
     async with staged(with_operation(World()).hsmctl(folder=tmp_path), (80, 24)) as stage:
         await stage.sees("interrupted: add 1 HSM to")
         await stage.enter("arm")
-        stage.app.screen.open_problem(stage.app.sessions.problems[-1])
+        stage.app.screen.navigation.open_problem(stage.app.sessions.problems[-1])
         await stage.sees_line("Add 1 HSM to", "open")
         await stage.enter("abandon not needed")
         await stage.sees("Left behind:")

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.picture import draw_screen
+from hsmctl.screens.widgets.theme import SCREEN_CSS
 from support.command_run import hsmctl
 from support.world import World
 
@@ -69,6 +70,8 @@ def test_what_libraries_complain_of_goes_to_the_log(tmp_path: Path) -> None:
 
 class _AppWithCancelledRead(HsmctlApp):
     """Cancels a read while the picture waits for it, as a newer read of the same data does."""
+
+    CSS_PATH = SCREEN_CSS.with_name("hsmctl.tcss")
 
     def action_stop(self) -> None:
         self.cancelled_read = self.run_worker(asyncio.Event().wait)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from signal import SIGHUP
 from typing import TYPE_CHECKING, TypeVar
 
-from hsmctl.screens.key_queue import KeyQueue
 from hsmctl.screens.signals import terminal_is_gone
 from hsmctl.screens.widgets.glyph import AsciiFilter
+from hsmctl.screens.widgets.key_queue import KeyQueue
 from hsmctl.screens.widgets.theme import DARK, THEMES, mixed_colours
 from textual.app import App
 from textual.events import Event, Key, Paste

@@ -45,9 +45,9 @@ class CommandProvider(Provider):
         """Yield commands and how to run them, the screen's own first; none in a window, which has its own keys."""
         screen = self.screen
         if isinstance(screen, BaseScreen):
-            commands = screen.available_commands()
+            commands = screen.menu.available_commands()
             for command in sorted(commands, key=_palette_order):
-                yield " ".join(screen.keys_of(command)), command, partial(screen.perform, command)
+                yield " ".join(screen.menu.keys_of(command)), command, partial(screen.perform, command)
 
 
 def _palette_order(command: UiCommand) -> tuple[bool, bool, bool]:

@@ -1,0 +1,17 @@
+"""The order of the symbols, from worst to best."""
+
+from __future__ import annotations
+
+from hsmctl.base.marks import Mark
+
+_RANKS = {mark: rank for rank, mark in enumerate(Mark)}
+
+
+def rank(mark: Mark) -> int:
+    """Return the position of the symbol from worst to best; 0 is the worst."""
+    return _RANKS[mark]
+
+
+def is_problem(mark: Mark) -> bool:
+    """Return whether the symbol means that something is or may be wrong with keys."""
+    return rank(mark) <= rank(Mark.ATTRIBUTES)

@@ -1,0 +1,74 @@
+"""The commands of a screen with their keys, and the menus and the help that list them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from hsmctl.screens.state.command import Offer, UiCommand, keycaps
+from hsmctl.screens.state.command_list import BACKUPS, COMMON, OTHER_SCREENS, TIMELINE
+from hsmctl.screens.views.data_screen import DataScreen
+from hsmctl.screens.views.unavailable_command import why_unavailable
+from hsmctl.screens.widgets.header import KeyLine
+
+
+class CommandMenu:
+    """What can be done on one screen."""
+
+    def __init__(self, screen: DataScreen) -> None:
+        self._screen = screen
+
+    def named(self, name: str) -> UiCommand:
+        """Return a command by its name; the screen's own hides that of all screens."""
+        return next(command for command in reversed(self._screen.commands) if command.name == name)
+
+    def available_commands(self) -> tuple[UiCommand, ...]:
+        """Return the commands that can be used now."""
+        return tuple(command for command in self._screen.commands if command.runs(self._screen))
+
+    def keys_of(self, command: UiCommand) -> tuple[str, ...]:
+        """Return the keys of a command as shown to users, without those that this screen uses otherwise."""
+        own_commands = self._screen.commands[len(COMMON) :]
+        taken_keys = {key for other in own_commands if other.name != command.name for key in self._all_keys(other)}
+        return tuple(key for key in self._all_keys(command) if key not in taken_keys)
+
+    def shortcut(self, command: UiCommand) -> str:
+        """Return the first key of a command, or what to type if it has none."""
+        return next(iter(self.keys_of(command)), f":{command.name}")
+
+    def offers(self) -> list[Offer]:
+        """Return all commands with their keys, and why some cannot be used now."""
+        screen = self._screen
+        return [Offer(command, self.keys_of(command), why_unavailable(command, screen)) for command in screen.commands]
+
+    def open_help(self) -> None:
+        """Open the help."""
+        from hsmctl.screens.widgets.help_window import HelpWindow
+
+        self._screen.app.push_screen(HelpWindow(self._screen.opened_by.title, self.offers()))
+
+    def open_actions(self) -> None:
+        """Open the menu of everything that can be done here."""
+        from hsmctl.screens.widgets.actions_window import menu_of
+
+        screen = self._screen
+        screen.table.keep_selection()
+        self.open(f"Actions · {screen.selected_id or screen.opened_by.title}", menu_of(self.offers()))
+
+    def open_other_screens(self) -> None:
+        """Open the menu of the screens that have no tab."""
+        without_tab = list(OTHER_SCREENS)
+        if self._screen.has_class("-narrow"):
+            without_tab += [BACKUPS, TIMELINE]
+        self.open("More", [offer for offer in self.offers() if offer.command in without_tab])
+
+    def open(self, title: str, offers: Sequence[Offer]) -> None:
+        """Open a menu of these commands."""
+        from hsmctl.screens.widgets.actions_window import ActionsWindow
+
+        self._screen.app.push_screen(ActionsWindow(title, offers, self._choose))
+
+    def _choose(self, command: UiCommand) -> None:
+        self._screen.post_message(KeyLine.Chosen(command))
+
+    def _all_keys(self, command: UiCommand) -> tuple[str, ...]:
+        return keycaps(self._screen.hsmctl_app.key_of(command.name, command.key))

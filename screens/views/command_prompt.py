@@ -1,0 +1,73 @@
+"""The `:` line of a screen: open it, complete and explain what is typed, and run it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from hsmctl.screens.state.command import UiCommand, completions
+from hsmctl.screens.views.command_runner import CommandRunner
+from hsmctl.screens.views.data_screen import DataScreen
+from hsmctl.screens.views.unavailable_command import reachable_commands, read_line, why_refused
+from hsmctl.screens.widgets.prompt import CommandLine
+
+
+class CommandPrompt:
+    """The command line of one screen."""
+
+    def __init__(self, screen: DataScreen, runner: CommandRunner) -> None:
+        self._screen = screen
+        self._runner = runner
+
+    async def open(self, beginning: str = "") -> None:
+        """Open the command line with this text. It has the focus when this returns."""
+        screen = self._screen
+        if screen.query(CommandLine):
+            return
+        screen.table.keep_selection()
+        line = CommandLine(self._completions, screen.hsmctl_app.preferences.lines, beginning, self._meaning)
+        await screen.mount(line, before="KeyLine")
+        line.take_keyboard()
+
+    async def submit(self, event: CommandLine.Entered) -> None:
+        """Close the line and run its command; if that cannot be run, keep the line open and say why."""
+        screen = self._screen
+        command, arguments = read_line(event.line, screen.commands, screen)
+        if refusal := self._refusal(event.line, command, arguments):
+            event.asked.refuse(refusal)
+            return
+        screen.set_focus(event.asked.origin or screen.table)
+        await event.asked.remove()
+        if command:
+            preferences = screen.hsmctl_app.preferences
+            screen.hsmctl_app.save_preferences(replace(preferences, lines=preferences.with_line(event.line)))
+            await self._runner.perform(command, arguments)
+
+    def _refusal(self, line: str, command: UiCommand | None, arguments: str) -> str:
+        """Return why a line cannot be run; empty if it can, or if nothing was typed."""
+        if command is None:
+            if line:
+                return f"unknown command {line.split()[0]}; esc, then ? lists all commands"
+            return ""
+        if refusal := why_refused(command, self._screen):
+            return refusal
+        takes_arguments = command.takes or command.form or command.noun
+        if arguments and not takes_arguments:
+            return f"{command.name} takes no argument"
+        return ""
+
+    def _completions(self, line: str) -> Sequence[str]:
+        screen = self._screen
+        commands = screen.commands
+        if line:  # the commands of other screens need all screens imported, so not for the empty line
+            commands = reachable_commands(commands, screen)
+        return completions(line, [command for command in commands if command.runs(screen)], screen.arguments)
+
+    def _meaning(self, line: str) -> str:
+        """Return what a line would do, or why it cannot be run."""
+        if not line:
+            return ""
+        command, _ = read_line(line, self._screen.commands, self._screen)
+        if command is None:
+            return ""
+        return why_refused(command, self._screen) or command.help

@@ -1,0 +1,82 @@
+"""Run a command: as an action of the screen, through its form, or on the screen that has it."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING
+
+from hsmctl.screens.state.command import UiCommand
+from hsmctl.screens.state.session_group import context_name
+from hsmctl.screens.views.data_screen import DataScreen
+from hsmctl.screens.views.unavailable_command import screen_of
+from textual.message import Message
+
+if TYPE_CHECKING:
+    from hsmctl.screens.widgets.wait_window import WaitWindow
+
+
+class FormOpened(Message):
+    """The form of a shell command is wanted. `window` covers the screen, so that the next keys reach the form."""
+
+    def __init__(self, screen: DataScreen, command: UiCommand, arguments: str, window: WaitWindow) -> None:
+        super().__init__()
+        self.screen = screen
+        self.command = command
+        self.arguments = arguments
+        self.window = window
+
+
+class HandedOver(Message, bubble=False):
+    """A command of this screen was asked for on another one."""
+
+    def __init__(self, name: str, argument: str) -> None:
+        super().__init__()
+        self.name = name
+        self.argument = argument
+
+
+class CommandRunner:
+    """Runs the commands that are asked for on one screen."""
+
+    def __init__(self, screen: DataScreen) -> None:
+        self._screen = screen
+
+    async def perform(self, command: UiCommand, argument: str = "") -> None:
+        """Run a command; a change asks to allow changes first. One of another screen opens it, unless it is a form."""
+        screen = self._screen
+        if command.changes and not screen.session.arming.armed:
+            self.when_allowed(partial(self.perform, command, argument))
+        elif command.form:
+            self.open_form(command, argument)
+        elif any(own_command.name == command.name for own_command in screen.commands):
+            await screen.app.run_action(command.action(argument), screen)
+        else:
+            self.hand_over(screen_of(command.name), command, argument)
+
+    def hand_over(self, noun: str, command: UiCommand, argument: str) -> None:
+        """Open another screen, and run a command there."""
+        screen = self._screen
+        app = screen.hsmctl_app
+        app.go(noun, screen.cluster or app.last_cluster, screen.hsm_id)
+        if isinstance(app.screen, DataScreen) and app.screen is not screen:
+            app.screen.post_message(HandedOver(command.name, argument))
+
+    def when_allowed(self, change: Callable[[], Awaitable[object]]) -> None:
+        """Ask whether changes are allowed from now on; if so, go on."""
+        from hsmctl.screens.widgets.allow_window import AllowWindow
+
+        async def answered(allowed: bool | None) -> None:  # noqa: FBT001 - Textual's
+            if allowed:
+                await change()
+
+        session = self._screen.session
+        self._screen.app.push_screen(AllowWindow(session.arming, context_name(session)), answered)
+
+    def open_form(self, command: UiCommand, arguments: str) -> None:
+        """Cover the screen, and ask the app for the form of a shell command."""
+        from hsmctl.screens.widgets.wait_window import WaitWindow
+
+        window = WaitWindow()
+        self._screen.app.push_screen(window)
+        self._screen.post_message(FormOpened(self._screen, command, arguments, window))

@@ -1,0 +1,303 @@
+"""What a screen shows: its context, its cluster, a table, and the details of the selected row.
+
+The parts that carry out commands work on this class; `BaseScreen` puts them together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from datetime import datetime
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, cast
+
+from hsmctl.screens.state.command import ArgumentKind, UiCommand
+from hsmctl.screens.state.command_list import COMMON, FILTER, HELP, LINE, NOUNS, OPEN
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.views.session_app import SessionApp
+from hsmctl.screens.widgets.banner import Banner
+from hsmctl.screens.widgets.glyph import ROLES, Spans
+from hsmctl.screens.widgets.panel import Panel, Split
+from hsmctl.screens.widgets.table import Table
+from hsmctl.screens.widgets.theme import SCREEN_CSS
+from hsmctl.screens.widgets.tinted import TintedDetail
+from textual import on
+from textual.app import ComposeResult
+from textual.geometry import Size
+from textual.screen import Screen
+
+from hsmctl.base.fix import NO_FIX, Fix
+
+if TYPE_CHECKING:
+    from textual.types import CSSPathType
+
+    from hsmctl.aws.cluster import Cluster
+    from hsmctl.status.rules.problem import Problem
+
+Description = tuple[str, Sequence[Spans]]
+"""A title and lines with all details of something."""
+
+_WINDOW_WIDTH = 104
+"""Longest line in a window with details."""
+_WIDTHS = [(0, "-narrow"), (100, "-medium"), (160, "-wide")]
+_HEIGHTS = [(0, "-short"), (36, "-tall")]
+"""The CSS classes that a screen gets from a width or height on."""
+
+
+def _size_classes(size: Size) -> Iterator[str]:
+    """Yield the CSS classes for this size. Textual sets them too, but only after the first drawing."""
+    for length, steps in ((size.width, _WIDTHS), (size.height, _HEIGHTS)):
+        yield max((least, name) for least, name in steps if length >= least)[1]
+
+
+def screen_of_problem(problem: Problem) -> str:
+    """Return the name of the screen that shows a problem best."""
+    from hsmctl.screens.state.problem_screens import screen_of  # the first frame imports no rules
+
+    return screen_of(problem)
+
+
+class Location(NamedTuple):
+    """A screen by name, with its cluster and its selected row."""
+
+    noun: str
+    cluster: Cluster | None
+    item: Hashable
+
+
+class DataScreen(Screen[None]):
+    """A screen with one table. Most of its methods are defaults that a screen may replace."""
+
+    AUTO_FOCUS = ""  # the table gets the focus
+    CSS_PATH: ClassVar[CSSPathType | None] = SCREEN_CSS
+    COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
+    BLANK = True  # its widgets cover it, so Textual need not draw it at every key
+    HORIZONTAL_BREAKPOINTS = _WIDTHS
+    VERTICAL_BREAKPOINTS = _HEIGHTS
+    commands: ClassVar[tuple[UiCommand, ...]] = COMMON
+    """All commands of this screen."""
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, FILTER, LINE, HELP)
+    """The commands in the key line; the menu of actions is added."""
+    reload_seconds: ClassVar[float] = 300.0
+    """Time between two calls of `reload`, unless the refresh interval is longer."""
+    has_verdict: ClassVar[bool] = False
+    """Whether the screen draws a verdict in its banner."""
+    split: ClassVar[str] = "-fitted"
+    """How table and details share the room: a class of `Split`."""
+    noun = "fleet"
+    """The name it was opened by."""
+
+    def __init__(self, session: ContextSession, table: Table[Any]) -> None:
+        """`table` has the cursor and is filtered."""
+        super().__init__(classes=" ".join(_size_classes(self.app.size)))
+        self._session = session
+        self.table = table
+        self._detailed_row: Hashable = None
+        self.verdict = Banner(id="verdict")
+        self.detail = TintedDetail(id="detail")
+        self.detail_panel = Panel("Details", self.detail, id="details")
+
+    @property
+    def hsmctl_app(self) -> SessionApp:
+        """The app, with its own type."""
+        return cast("SessionApp", self.app)
+
+    @property
+    def session(self) -> ContextSession:
+        """The screen's context and region, with their data."""
+        return self._session
+
+    @property
+    def fleet(self) -> FleetState:
+        """What is known."""
+        return self.session.fleet
+
+    @property
+    def data_time(self) -> datetime | None:
+        """When the data was read."""
+        return self.session.fleet.read_at
+
+    @property
+    def cluster(self) -> Cluster | None:
+        """The screen's cluster, the selected one, or the only one."""
+        clusters = self.hsmctl_app.sessions.fleet.clusters or ()
+        if len(clusters) == 1:
+            return clusters[0]
+        return None
+
+    @property
+    def selected_id(self) -> str | None:
+        """The id of the selected item."""
+        return None
+
+    @property
+    def hsm_id(self) -> str:
+        """The id of the selected HSM; empty if the selection is no HSM."""
+        if self.cluster is None:
+            return ""
+        return next((hsm.hsm_id for hsm in self.cluster.hsms if hsm.hsm_id == self.selected_id), "")
+
+    @property
+    def location(self) -> Location:
+        """What leads back here."""
+        return Location(self.noun, self.cluster, self.table.current_identity)
+
+    @property
+    def opened_by(self) -> UiCommand:
+        """The command that opens this screen."""
+        return next(command for command in NOUNS if command.name == self.noun)
+
+    @property
+    def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
+        """The end of the path in the header, with the command that leads to each name."""
+        return ((self.opened_by.title, self.opened_by),)
+
+    @property
+    def current_commands(self) -> tuple[UiCommand, ...]:
+        """The commands for the key line. Those that cannot be used now are left out later."""
+        return self.main_commands
+
+    @property
+    def problem(self) -> Problem | None:
+        """The problem that `f` fixes: the selected one, or the worst that this screen is about."""
+        return next((problem for problem in self.cluster_problems() if screen_of_problem(problem) == self.noun), None)
+
+    @property
+    def selected_fix(self) -> Fix:
+        """What `f` opens."""
+        if self.problem:
+            return self.problem.next_step
+        return NO_FIX
+
+    def cluster_problems(self) -> Sequence[Problem]:
+        """Return the problems of the screen's cluster, and those that belong to none; worst first."""
+        cluster = self.cluster or self.hsmctl_app.last_cluster
+        problems = self.hsmctl_app.sessions.problems
+        if cluster is None:
+            return list(problems)
+        return [
+            problem
+            for problem in problems
+            if problem.cluster is None or problem.cluster.cluster_id == cluster.cluster_id
+        ]
+
+    @property
+    def on_top(self) -> bool:
+        """Whether only windows are above it. A covered screen must not redraw: Textual would repaint everything."""
+        return next((screen for screen in reversed(self.app.screen_stack) if not screen.is_modal), None) is self
+
+    @property
+    def busy(self) -> bool:
+        """Whether the screen is waiting for data of its own, or for a window of a change."""
+        return any(worker.node is self and not worker.is_finished for worker in self.workers)
+
+    @property
+    def reloads_by_itself(self) -> bool:
+        """Whether `reload` is called at the interval, and not only after a change."""
+        return True
+
+    def show(self) -> None:
+        """Show new data."""
+
+    def update_data(self, _: FleetState) -> None:
+        """React to new data."""
+        self.show()
+        self.update_header()
+
+    def update_header(self) -> None:
+        """Update the header and the key line."""
+
+    def reload(self) -> None:
+        """Read the screen's own data again, because it is old or something has changed."""
+
+    def arguments(self, takes: ArgumentKind) -> Sequence[str]:  # noqa: ARG002 - for the screens that have some
+        """Return the values that completion offers for an argument."""
+        return ()
+
+    def warn(self, why: str) -> None:
+        """Show why something cannot be done."""
+        self.notify(why, severity="warning", markup=False, timeout=max(5, len(why) / 10))
+
+    def body(self) -> ComposeResult:
+        """The widgets between the tabs and the key line: by default the verdict, the table and its details."""
+        self.list_panel.entitle(self.opened_by.title)
+        if self.has_verdict:
+            yield self.verdict
+        yield Split(self.list_panel, self.detail_panel, classes=self.split)
+
+    @cached_property
+    def list_panel(self) -> Panel:
+        """The panel around the table."""
+        return Panel("", self.table, id="list")
+
+    def list_note(self, shown: int, total: int) -> str:
+        """Return the note below the table."""
+        if shown < total:
+            return f"{shown:,} of {total:,}"
+        return f"{total:,}"
+
+    def filter_rows(self, query: str) -> None:
+        """Show only the items that match the query."""
+        self.table.filter_rows(query)
+
+    @property
+    def detail_title(self) -> str:
+        """The title of the details."""
+        return self.selected_id or "Details"
+
+    def describe(self, width: int) -> Description | None:
+        """Return all details of the selected item, wrapped to this width."""
+        if self.table.current is None:
+            return None
+        if lines := list(self._detail(Size(width, 0))):
+            return self.detail_title, lines
+        return None
+
+    def hide_empty_details(self) -> None:
+        """Give the table all the room while there are neither rows nor details."""
+        split = self.detail_panel.parent
+        if isinstance(split, Split):
+            has_details = self.table.rows.items or list(self._detail(self.size))
+            split.set_class(not has_details, "-alone")
+
+    def action_describe(self) -> None:
+        """Open a window with all details of the selected item."""
+        from hsmctl.screens.widgets.window import TextWindow
+
+        if description := self.describe(min(_WINDOW_WIDTH, self.size.width - 8)):
+            self.app.push_screen(TextWindow(*description, subject=self.selected_id))
+
+    def action_open(self) -> None:
+        """Open the selected item; by default show its details."""
+        self.action_describe()
+
+    def action_copy(self) -> None:
+        """Copy the id of the selected item."""
+        if self.selected_id:
+            self.app.copy_to_clipboard(self.selected_id)
+            self.notify(f"copied {self.selected_id}", markup=False)
+
+    def action_detail_down(self) -> None:
+        """Scroll the details down."""
+        self.detail.scroll_lines(max(1, self.detail.size.height - 2))
+
+    def action_detail_up(self) -> None:
+        """Scroll the details up."""
+        self.detail.scroll_lines(-max(1, self.detail.size.height - 2))
+
+    def _detail(self, room: Size) -> Iterable[Spans]:  # noqa: ARG002 - for screens with details
+        """Return the lines of the detail pane."""
+        return ()
+
+    @on(Table.Moved)
+    def _moved(self) -> None:
+        if self._detailed_row != self.table.current_identity:
+            self._detailed_row = self.table.current_identity
+            self.detail.top = 0
+        self.detail_panel.entitle(self.detail_title)
+        self.detail.draw(self._detail)
+        self.hide_empty_details()
+
+    @on(Table.Opened)
+    def _double_clicked(self) -> None:
+        self.action_open()

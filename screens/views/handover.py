@@ -1,0 +1,35 @@
+"""A command that was asked for on another screen waits here until its own screen has its data."""
+
+from __future__ import annotations
+
+from hsmctl.screens.state.command_list import ABANDON
+from hsmctl.screens.views.command_menu import CommandMenu
+from hsmctl.screens.views.command_prompt import CommandPrompt
+from hsmctl.screens.views.command_runner import CommandRunner, HandedOver
+from hsmctl.screens.views.data_screen import DataScreen
+from hsmctl.screens.views.unavailable_command import find_command
+
+
+class Handover:
+    """The command that waits on one screen."""
+
+    def __init__(self, screen: DataScreen, menu: CommandMenu, runner: CommandRunner, prompt: CommandPrompt) -> None:
+        self._screen = screen
+        self._menu = menu
+        self._runner = runner
+        self._prompt = prompt
+        self.waiting: HandedOver | None = None
+
+    async def run_when_ready(self) -> None:
+        """Run the waiting command, unless the screen is still reading."""
+        request = self.waiting
+        if request is None or self._screen.busy:
+            return
+        self.waiting = None
+        command = find_command(request.name, self._menu.available_commands())
+        if command is None or not self._screen.is_active:
+            self._screen.warn(f"{request.name} was not run: it is not possible on this screen")
+        elif command is ABANDON:  # it has no plan that would show which row it takes
+            await self._prompt.open(f"{request.name} {request.argument}")
+        else:
+            await self._runner.perform(command, request.argument)

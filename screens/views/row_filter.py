@@ -1,0 +1,53 @@
+"""The `/` line of a screen, and the count of the rows that it keeps."""
+
+from __future__ import annotations
+
+from hsmctl.screens.views.data_screen import DataScreen
+from hsmctl.screens.widgets.prompt import FilterLine
+
+
+class RowFilter:
+    """The filter of one screen."""
+
+    def __init__(self, screen: DataScreen) -> None:
+        self._screen = screen
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the line is shown."""
+        return bool(self._screen.query(FilterLine))
+
+    async def open(self) -> None:
+        """Show the line, and give it the focus for a new query."""
+        screen = self._screen
+        if not self.is_open:
+            await screen.mount(FilterLine(), before="KeyLine")
+            screen.run_worker(screen.table.prepare(), group="prepare", exclusive=True)
+        for line in screen.query(FilterLine):
+            line.begin()
+
+    def apply(self, query: str) -> None:
+        """Show only the rows that match."""
+        self._screen.filter_rows(query)
+        self.count_rows()
+
+    def leave(self, *, drop: bool) -> None:
+        """Give the focus back to the table; `drop` also removes the filter."""
+        screen = self._screen
+        screen.set_focus(screen.table)
+        if drop:
+            screen.query(FilterLine).remove()
+            screen.filter_rows("")
+
+    def count_rows(self) -> None:
+        """Show the number of rows below the table and in the line."""
+        screen = self._screen
+        shown, total = screen.table.counts
+        if screen.table.parent is screen.list_panel:
+            note = ""
+            if total:
+                note = screen.list_note(shown, total)
+            screen.list_panel.note(note)
+        screen.hide_empty_details()
+        for line in screen.query_children(FilterLine):  # every second, so it does not search all widgets
+            line.say(shown, total)

@@ -1,0 +1,143 @@
+"""What the header, the tabs and the key line of a screen say."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from hsmctl.screens.state.command_list import (
+    ACTIONS,
+    ARM,
+    ATTENTION,
+    CLUSTER,
+    DISARM,
+    FLEET,
+    HELP,
+    HSM,
+    LINE,
+    OPERATION,
+    PAUSE,
+    REFRESH,
+    TABS,
+)
+from hsmctl.screens.state.session_group import SessionGroup
+from hsmctl.screens.views.command_menu import CommandMenu
+from hsmctl.screens.views.data_screen import DataScreen, screen_of_problem
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
+from hsmctl.screens.widgets.header import Header, KeyLine, Part
+from textual.app import ComposeResult
+
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age, counted
+
+if TYPE_CHECKING:
+    from hsmctl.screens.widgets.tabs import ViewTabs
+
+_ROOMY = 100
+"""Width from which region and account are shown."""
+_ALWAYS_SHOWN = (ACTIONS, LINE, HELP)
+"""The end of every key line."""
+
+
+class ScreenBars:
+    """The lines above and below the body of one screen."""
+
+    def __init__(self, screen: DataScreen, menu: CommandMenu) -> None:
+        self._screen = screen
+        self._menu = menu
+        self._header = Header(screen.update_header)
+        self._tabs: ViewTabs | None = None
+        self.key_line = KeyLine()
+
+    def compose_top(self) -> ComposeResult:
+        """The header and the tabs. The list of all clusters has no tabs: they belong to one cluster."""
+        yield self._header
+        if self._screen.noun != FLEET.name:
+            from hsmctl.screens.widgets.tabs import ViewTabs
+
+            self._tabs = ViewTabs(_tab_of(self._screen.noun), {tab: self._menu.shortcut(tab) for tab in TABS})
+            yield self._tabs
+
+    def update(self) -> None:
+        """Show the screen's place and state, the worst problem of each tab, and the keys that can be used now."""
+        screen = self._screen
+        roomy = screen.app.size.width >= _ROOMY
+        self._header.set_class(screen.session.connection.context.protect, "-protected")
+        self._header.show(tuple(_path(screen, roomy=roomy)), tuple(_state(screen, roomy=roomy)))
+        if self._tabs:
+            worst_last = reversed(screen.cluster_problems())
+            self._tabs.mark({_tab_of(screen_of_problem(problem)): problem.mark for problem in worst_last})
+        usable = [
+            command for command in screen.current_commands if command.runs(screen) and command not in _ALWAYS_SHOWN
+        ]
+        self.key_line.show([(self._menu.shortcut(command), command) for command in (*usable, *_ALWAYS_SHOWN)])
+
+
+def _tab_of(noun: str) -> str:
+    """One HSM belongs to the tab of all HSMs."""
+    if noun == HSM.name:
+        return CLUSTER.name
+    return noun
+
+
+def _path(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
+    """Yield the left side of the header: context, account, region, cluster and screen."""
+    session = screen.session
+    lab_chip = " LAB " if session.lab else ""
+    yield Part(((" hsmctl ", TextRole.PRIMARY_CHIP), (lab_chip, TextRole.ACCENT_CHIP), SPACE))
+    crumbs = []
+    if not session.lab:
+        crumbs.append((session.connection.context.name, FLEET))
+    spans_regions = screen.hsmctl_app.sessions.many and screen.cluster is None
+    if roomy and not spans_regions:
+        if not session.lab:
+            crumbs.append((session.fleet.account, FLEET))
+        crumbs.append((session.fleet.region, FLEET))
+    crumbs += screen.crumbs
+    *parents, (last_name, last_command) = [(name, command) for name, command in crumbs if name]
+    for name, command in parents:
+        yield Part(((name, TextRole.MUTED), (" › ", TextRole.MUTED)), command)
+    yield Part(((last_name, TextRole.STRONG),), last_command)
+
+
+def _state(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
+    """Yield the right side of the header: problems, regions, operations, mode and the age of the data."""
+    app = screen.hsmctl_app
+    session = screen.session
+    sessions = app.sessions
+    yield Part(_problem_count(sessions), ATTENTION)
+    if sessions.many and sessions.read < sessions.total:
+        yield Part(((f"{sessions.read} of {sessions.total} regions read", TextRole.WARN),), FLEET)
+    elif sessions.many and roomy:
+        yield Part(((f"{sessions.total} regions", TextRole.PLAIN),), FLEET)
+    runs = sum(run.running for member in sessions.members for run in member.fleet.runs)
+    if operations := runs + len(app.background_commands.titles):
+        count = str(operations)
+        if roomy:
+            count = counted(operations, "operation")
+        yield Part((sign(Mark.PENDING), (f" {count}", TextRole.PLAIN)), OPERATION)
+    if minutes := session.arming.minutes:
+        yield Part(((f" WRITE {minutes} min ", TextRole.WARN_CHIP),), DISARM)
+    else:
+        yield Part((("read-only", TextRole.PLAIN),), ARM)
+    data_age = ""
+    if screen.data_time:
+        data_age = f"{age(session.connection.clock.now(), screen.data_time)} ago"
+    if not app.every:
+        yield Part(((f"paused {data_age}".strip(), TextRole.WARN),), PAUSE)
+    elif data_age and roomy:
+        yield Part(((f"updated {data_age}", TextRole.MUTED),), REFRESH)
+    elif data_age:
+        yield Part(((data_age, TextRole.MUTED),), REFRESH)
+
+
+def _problem_count(sessions: SessionGroup) -> Spans:
+    """Count the problems; there are none only when every source has answered."""
+    if problems := sessions.problems:
+        worst = problems[0].mark
+        return sign(worst), (f" {counted(len(problems), 'problem')}", role(worst))
+    if sessions.fleet.complete:
+        return sign(Mark.REPORTED), (" no problems", TextRole.PLAIN)
+    if sessions.fleet.loading:
+        return sign(Mark.PENDING), (" checking", TextRole.MUTED)
+    return sign(Mark.UNPROVEN), (" keys not checked", TextRole.MUTED)

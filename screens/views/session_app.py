@@ -1,0 +1,230 @@
+"""The app as its screens know it: the sessions, how they are refreshed, and the preferences."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import abstractmethod
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from hsmctl.screens.state.background_commands import BackgroundCommands
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.last_known import keep_last_known
+from hsmctl.screens.state.other_contexts import OtherContexts
+from hsmctl.screens.state.preferences import Preferences, PreferencesFile
+from hsmctl.screens.state.session_group import (
+    SessionGroup,
+    UnopenedContext,
+    context_name,
+)
+from hsmctl.screens.widgets.base_app import BaseApp
+from textual.signal import Signal
+
+from hsmctl.base.errors import HsmctlError
+from hsmctl.connection import Connection
+
+if TYPE_CHECKING:
+    from hsmctl.screens.state.sync_check import CheckOptions
+    from textual.timer import Timer
+
+    from hsmctl.aws.cluster import Cluster
+
+LAB_EVERY = 15.0
+AWS_EVERY = 30.0
+"""Seconds between two refreshes; CloudHSM throttles DescribeClusters like any API."""
+FASTEST = 2.0
+"""The shortest refresh interval, in seconds."""
+KEPT_BY_STOP = frozenset({"operation", "memory"})
+"""Groups of workers that `:stop` does not cancel."""
+
+
+class SessionApp(BaseApp[None]):
+    """The part of the app that knows no screen. `HsmctlApp` adds the screens."""
+
+    def __init__(
+        self,
+        connections: Sequence[Connection],
+        closed: Sequence[UnopenedContext],
+        *,
+        theme: str,
+        ascii_only: bool,
+        every: float | None,
+        other_contexts: OtherContexts | None,
+        keymap: Mapping[str, str] | None,
+    ) -> None:
+        self._preferences_file = PreferencesFile(connections[0].settings.state_folder / "ui.json")
+        self.preferences = self._preferences_file.load()
+        super().__init__(theme or self.preferences.theme, ascii_only=ascii_only)
+        self.changed: Signal[FleetState] = Signal(self, "fleet")
+        self.other_contexts = other_contexts
+        """None where the context cannot be changed, as in a screenshot."""
+        self.sessions = SessionGroup(
+            [ContextSession(connection, self.changed.publish) for connection in connections], closed
+        )
+        self._keys = dict(keymap or {})
+        self.approval_file = ""
+        """The file of the last quorum approval that was requested or signed here."""
+        self._timer: Timer | None = None
+        self.every = self.usual_interval if every is None else every
+        """Refresh interval in seconds; 0 means only by hand."""
+        self.background_commands = BackgroundCommands(self, self.update_header, self.look_anew)
+        self._cluster_id = ""
+
+    @property
+    @abstractmethod
+    def session(self) -> ContextSession:
+        """The context and region of the current screen."""
+
+    @abstractmethod
+    def go(self, noun: str, cluster: Cluster | None, item: str = "") -> None:
+        """Show a screen, with the row or HSM `item`."""
+
+    @abstractmethod
+    def update_header(self) -> None:
+        """Redraw the header and the key line of the current screen."""
+
+    @abstractmethod
+    def action_new(self) -> None:
+        """Open the wizard for a new cluster."""
+
+    @property
+    def usual_interval(self) -> float:
+        """The saved refresh interval of the context, or the default."""
+        return self.preferences.every.get(self.sessions.members[0].connection.context.name, self._default_interval)
+
+    @property
+    def last_cluster(self) -> Cluster | None:
+        """The cluster whose screens were shown last, unless all clusters were shown since."""
+        if self._cluster_id:
+            return self.sessions.fleet.cluster(self._cluster_id)
+        return None
+
+    def key_of(self, name: str, declared: str) -> str:
+        """Return the keys of a command: the configured ones, or its default."""
+        return self._keys.get(name, declared)
+
+    def start_timer(self) -> None:
+        """Start to refresh at the interval, or restart."""
+        if self._timer is not None:
+            self._timer.stop()
+        self._timer = None
+        if self.every:
+            self._timer = self.set_interval(self.every, self.look)
+
+    def refresh_every(self, seconds: float) -> None:
+        """Set the refresh interval."""
+        self.every = seconds
+        self.start_timer()
+        self.update_header()
+
+    def look(self, *, afresh: bool = False) -> None:
+        """Ask AWS again in the background. `afresh` includes what is otherwise asked only now and then."""
+        self._start(partial(self._look, afresh=afresh), "look")
+
+    def look_anew(self) -> None:
+        """Read everything again, on all screens, because something was changed."""
+        for session in self.sessions.members:
+            session.outdate()
+        self.look()
+
+    def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
+        """Check a cluster in the background."""
+        session = self.sessions.of(cluster) or self.session
+        self._start(partial(session.check, cluster, options), "check")
+
+    def save_preferences(self, preferences: Preferences) -> None:
+        """Save these preferences."""
+        self.preferences = preferences
+        if not self._preferences_file.busy:
+            self._start(partial(self._preferences_file.follow, lambda: self.preferences), "memory")
+
+    def on_unmount(self) -> None:
+        """Save what is not saved yet, and the state of the clusters for the next start."""
+        self._preferences_file.keep(self.preferences)
+        for session in self.sessions.members:
+            if session.fleet.statuses and session.fleet.error is None:
+                from hsmctl.screens.state.cluster_verdict import last_known
+
+                keep_last_known(session.connection, last_known(session.fleet))
+
+    def watch_theme(self, theme: str) -> None:
+        """Save the chosen theme."""
+        if self.is_running:
+            self.save_preferences(replace(self.preferences, theme=theme))
+
+    def action_every(self, typed: str = "") -> None:
+        """Set and save the refresh interval."""
+        try:
+            seconds = _interval_of(typed)
+        except ValueError:
+            why = f"{typed or 'empty text'} is not a number of seconds; use :every 30 or :every off"
+            self.notify(why, severity="warning", markup=False)
+            return
+        self.refresh_every(seconds)
+        context = self.sessions.members[0].connection.context.name
+        self.save_preferences(replace(self.preferences, every={**self.preferences.every, context: seconds}))
+
+    def action_pause(self) -> None:
+        """Pause or continue refreshing."""
+        if self.every:
+            self.refresh_every(0.0)
+        else:
+            self.refresh_every(self.usual_interval or self._default_interval)
+
+    def action_arm(self, reason: str = "") -> None:
+        """Allow changes for ten minutes."""
+        try:
+            self.session.arming.arm(reason)
+        except HsmctlError as error:
+            self.notify(f"{error}: {error.hint}", severity="error", markup=False)
+            return
+        where = ""
+        if self.sessions.many:
+            where = f" in {context_name(self.session)}"
+        self.notify(f"changes{where} are allowed for 10 minutes; :disarm ends this", markup=False)
+        self.update_header()
+
+    def action_disarm(self) -> None:
+        """Forbid changes again."""
+        self.session.arming.disarm()
+        self.update_header()
+
+    def action_stop(self) -> None:
+        """Stop waiting for answers; running changes continue."""
+        for worker in list(self.workers):
+            if worker.group not in KEPT_BY_STOP:
+                worker.cancel()
+        self.notify("stopped waiting; press r to refresh")
+
+    @property
+    def _default_interval(self) -> float:
+        if all(session.lab for session in self.sessions.members):
+            return LAB_EVERY
+        return AWS_EVERY
+
+    def _start(self, work: Callable[[], Any], group: str) -> None:
+        """Start a worker from a function: a coroutine would print a warning if the app ended before it began."""
+        self.run_worker(work, group=group)
+
+    async def _look(self, *, afresh: bool) -> None:
+        await asyncio.gather(*(self._look_at(session, afresh=afresh) for session in self.sessions.members))
+
+    async def _look_at(self, session: ContextSession, *, afresh: bool) -> None:
+        await session.look()
+        for cluster in session.due_checks():
+            self.check(cluster)
+        await asyncio.gather(session.refresh_status(afresh=afresh), session.read_unfinished())
+
+
+def _interval_of(typed: str) -> float:
+    """Return the seconds that were typed after `:every`; 0 means only by hand.
+
+    Raises:
+        ValueError: it is not a number.
+    """
+    if typed in ("off", "0"):
+        return 0.0
+    return max(FASTEST, float(typed.removesuffix("s").strip()))
