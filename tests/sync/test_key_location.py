@@ -172,6 +172,54 @@ def test_a_key_is_one_problem_with_its_cause_and_time() -> None:
     assert [each.kind for each in judge(evidence([9, 6, 9])).findings] == [EvidenceKind.KEY, EvidenceKind.COUNT]
 
 
+def failed(opcode: str, age: int) -> list[AuditEntry]:
+    return [replace(entry, code=1) for entry in log((opcode, age))]
+
+
+@pytest.mark.parametrize(
+    ("logs", "candidates"),
+    [
+        ({"b": failed(INSERT, 30)}, ("b",)),
+        ({"b": failed(DELETE, 30)}, ()),
+        ({"b": failed(INSERT, 30), "a": log((GENERATE, 20))}, ()),
+        ({"b": [*failed(INSERT, 30), replace(log((INSERT, 20))[0], sequence=1)]}, ()),
+    ],
+    ids=["a copy failed", "a deletion failed", "the handle was used again", "the copy was repeated"],
+)
+def test_an_hsm_is_a_candidate_while_its_copy_has_failed(logs: dict, candidates: tuple[str, ...]) -> None:
+    assert found(replace(EQUAL, logs=logs)).candidates == candidates
+    assert found(replace(EQUAL, logs=logs, connected=2)).candidates == candidates
+
+
+def test_gaps_that_appeared_one_after_the_other_name_hsms_only_if_every_key_was_listed() -> None:
+    at_once = evidence([9, 8, 8])
+    series = {**at_once.series[KEY_METRIC], "c": evidence([9, 8, 8], minutes=40).series[KEY_METRIC]["c"]}
+    in_turn = replace(at_once, series={KEY_METRIC: series})
+    assert found(in_turn).hsms == ("b", "c")
+    assert found(replace(at_once, users=(OPS, OTHER))).hsms == ("b", "c")
+    assert found(replace(in_turn, users=(OPS, OTHER))).hsms == ()
+
+
+@pytest.mark.parametrize(("age", "hsms"), [(15, ("b",)), (14, ())])
+def test_a_gap_counts_for_a_key_that_was_created_at_most_five_minutes_later(age: int, hsms: tuple[str, ...]) -> None:
+    assert found(replace(ONE_FEWER, logs={"a": log((GENERATE, age))})).hsms == hsms
+
+
+@pytest.mark.parametrize(("minutes", "hsms"), [(14, ("b",)), (15, ())])
+def test_counts_are_used_for_fifteen_minutes(minutes: int, hsms: tuple[str, ...]) -> None:
+    assert found(replace(ONE_FEWER, at=NOW + minutes * MINUTE)).hsms == hsms
+
+
+@pytest.mark.parametrize(("ages", "copying"), [((), True), ((14,), True), ((15,), False), ((15, 1), False)])
+def test_without_counts_only_an_old_listing_rules_out_a_copy_in_progress(ages: tuple[int, ...], copying: bool) -> None:
+    finding = found(replace(EQUAL, listed_at=tuple(NOW - age * MINUTE for age in ages)))
+    assert ("may still be copying" in finding.says) is copying
+
+
+def test_the_logs_name_no_hsm_if_several_have_no_entry() -> None:
+    assert found(replace(EQUAL, logs={"a": log((GENERATE, 300)), "b": [], "c": []})).hsms == ()
+
+
 @dataclass
 class History:
     """A cluster minute by minute. `held` is the oracle: the keys that each HSM really has."""
