@@ -53,16 +53,18 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
 
 _logger = logging.getLogger(__name__)
-_TRACE = timedelta(hours=24)
+_LOG_PERIOD = timedelta(hours=24)
 """The period in which audit logs are searched for changes that an HSM missed."""
-_TRACE_SECONDS = 20.0
+_LOG_SECONDS = 20.0
 """The time limit for the audit logs; the check does without those that are later."""
 _METRICS = (KEY_METRIC, USER_METRIC)
-_FIRST_TYPE = "hsm1.medium"
+_TYPE_WITHOUT_MTLS = "hsm1.medium"
 _SOURCES = {EvidenceLevel.CONTROL: "CloudWatch", EvidenceLevel.HOST: "the client host"}
 """What answers for each level."""
-_LAST_SECONDS, _LAST_PART = 2.0, 0.15
-"""The seconds before the time limit in which AWS is asked why a client host is late, and their largest part of it."""
+_LAST_SECONDS = 2.0
+"""The seconds before the time limit in which AWS is asked why a client host is late."""
+_LAST_PART = 0.15
+"""The largest part of the time limit that those seconds take."""
 _MOVING = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS)
 
 
@@ -78,12 +80,18 @@ class ClusterChecks(Service):
     ) -> CoverageReport:
         """Check a cluster as `check` does, and record the verdict for `status` and `sync history`."""
         report = self.check(cluster, levels, host, deadline, every_user=True)
-        now, seen = self.clock.now(), {**seen_in(report), CHECK: (), GAP: ()}
-        notes = [listing_note(report.evidence, now)] if report.evidence.missing_keys else []
+        now = self.clock.now()
+        problems_by_subject = dict(seen_in(report))
+        # This check replaces the notes of the last one.
+        problems_by_subject[CHECK] = ()
+        problems_by_subject[GAP] = ()
         if report.evidence.keys is not None:
-            seen[LISTING] = ()
+            problems_by_subject[LISTING] = ()
+        notes = []
+        if report.evidence.missing_keys:
+            notes.append(listing_note(report.evidence, now))
         notes += check_notes(report, now)
-        remember(self.connection.history, cluster.cluster_id, seen, now, notes)
+        remember(self.connection.history, cluster.cluster_id, problems_by_subject, now, notes)
         try:
             self.connection.history.record(_past(report, now), frozenset())
         except (Unreachable, Conflict) as error:
@@ -119,25 +127,27 @@ class ClusterChecks(Service):
             degraded=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED),
         )
         metrics = metrics or RecentMetrics(self.connection, [cluster])
-        anchors = cluster.hsm_type != _FIRST_TYPE
+        has_anchors = cluster.hsm_type != _TYPE_WITHOUT_MTLS
         parts: dict[EvidenceLevel, Callable[[], ClusterEvidence]] = {}
         if EvidenceLevel.CONTROL in levels:
             parts[EvidenceLevel.CONTROL] = lambda: _with_counts(evidence, metrics, self.clock.now())
         if levels & {EvidenceLevel.HOST, EvidenceLevel.LOGIN}:
             parts[EvidenceLevel.HOST] = lambda: self._host(
-                evidence, levels, host, has_anchors=anchors, every_user=every_user
+                evidence, levels, host, has_anchors=has_anchors, every_user=every_user
             )
-        found = _joined(evidence, self._read(parts, deadline and self._earlier(deadline)))
-        if EvidenceLevel.CONTROL in levels and _seems_silent(found):
-            found = self._more(lambda known: _with_health(known, metrics), found, deadline)
-        report = judge(replace(found, at=self.clock.now()))
+        joined = _joined(evidence, self._read(parts, deadline and self._host_deadline(deadline)))
+        if EvidenceLevel.CONTROL in levels and _seems_silent(joined):
+            joined = self._with_more(lambda earlier: _with_health(earlier, metrics), joined, deadline)
+        report = judge(replace(joined, at=self.clock.now()))
         if not report.problems:
             return report
-        known = recall(self.connection.history, cluster.cluster_id)
-        found = replace(report.evidence, listed_at=listed_at(found, known), on_hold=self._is_on_hold(found))
-        if EvidenceLevel.CONTROL in levels and any(map(_traceable, report.findings)):
-            found = self._traced(found, deadline)
-        return dated(judge(found), known, self.clock.now())
+        stored_problems = recall(self.connection.history, cluster.cluster_id)
+        joined = replace(
+            report.evidence, listed_at=listed_at(joined, stored_problems), on_hold=self._is_on_hold(joined)
+        )
+        if EvidenceLevel.CONTROL in levels and any(map(_logs_can_locate, report.findings)):
+            joined = self._with_logs(joined, deadline)
+        return dated(judge(joined), stored_problems, self.clock.now())
 
     def _is_on_hold(self, evidence: ClusterEvidence) -> bool:
         """Whether the step that blocks deletions is done; only findings about keys have it."""
@@ -147,11 +157,11 @@ class ClusterChecks(Service):
             _logger.info("holds were not read: %s", error)
             return False
 
-    def _earlier(self, deadline: float) -> float:
+    def _host_deadline(self, deadline: float) -> float:
         """A time before the deadline that leaves AWS time to report why a client host is late."""
         return deadline - min(_LAST_SECONDS, _LAST_PART * max(0.0, deadline - self.clock.monotonic()))
 
-    def _more(
+    def _with_more(
         self, read: Callable[[ClusterEvidence], ClusterEvidence], evidence: ClusterEvidence, deadline: float | None
     ) -> ClusterEvidence:
         """The evidence with what this adds, if it arrives in time."""
@@ -164,18 +174,21 @@ class ClusterChecks(Service):
         """The evidence of each part, read one after the other without a deadline, else at the same time."""
         if deadline is None:
             return {level: Ok(read()) for level, read in parts.items()}
-        named = {_SOURCES[level]: level for level in parts}
-        outcomes = each(tuple(named), lambda name: parts[named[name]](), clock=self.clock, deadline=deadline)
-        found = {named[name]: outcome for name, outcome in outcomes}
-        return {level: found[level] for level in parts}
+        levels_by_source = {_SOURCES[level]: level for level in parts}
+        outcomes = each(
+            tuple(levels_by_source), lambda name: parts[levels_by_source[name]](), clock=self.clock, deadline=deadline
+        )
+        outcomes_by_level = {levels_by_source[name]: outcome for name, outcome in outcomes}
+        return {level: outcomes_by_level[level] for level in parts}
 
-    def _traced(self, evidence: ClusterEvidence, deadline: float | None) -> ClusterEvidence:
+    def _with_logs(self, evidence: ClusterEvidence, deadline: float | None) -> ClusterEvidence:
         """Add the audit logs that can be read in time."""
-        now, audit = self.clock.now(), self.use(AwsAuditLog)
-        until = self.clock.monotonic() + _TRACE_SECONDS
+        now = self.clock.now()
+        audit = self.use(AwsAuditLog)
+        until = self.clock.monotonic() + _LOG_SECONDS
 
         def read(hsm_id: str) -> Sequence[AuditEntry]:
-            return audit.entries(evidence.cluster_id, hsm_id, now - _TRACE, now).entries
+            return audit.entries(evidence.cluster_id, hsm_id, now - _LOG_PERIOD, now).entries
 
         logs = {}
         for hsm_id, outcome in each(evidence.active, read, clock=self.clock, deadline=min(until, deadline or until)):
@@ -187,7 +200,8 @@ class ClusterChecks(Service):
 
     def check_policies(self, cluster: Cluster) -> CoverageReport:
         """Judge users and policies without asking for a password, and store their problems for the other commands."""
-        history, report = self.connection.history, judge(self.policies(cluster, may_prompt=False))
+        history = self.connection.history
+        report = judge(self.policies(cluster, may_prompt=False))
         report = dated(report, recall(history, cluster.cluster_id), self.clock.now())
         remember(history, cluster.cluster_id, seen_in(report), self.clock.now())
         return report
@@ -201,7 +215,7 @@ class ClusterChecks(Service):
         evidence = ClusterEvidence(
             cluster_id=cluster.cluster_id, active=tuple(hsm.hsm_id for hsm in cluster.active_hsms), hsms=cluster.hsms
         )
-        has_anchors = cluster.hsm_type != _FIRST_TYPE
+        has_anchors = cluster.hsm_type != _TYPE_WITHOUT_MTLS
         try:
             with self.connection.console.open(cluster.cluster_id, None) as console:
                 evidence = _reported(evidence, console, anchors=has_anchors)
@@ -250,8 +264,10 @@ class ClusterChecks(Service):
         """Add the keys that the context's crypto users can see, and whether mTLS is enforced."""
         try:
             first = self.connection.checking_login(evidence.cluster_id)
-            further = self.connection.further_logins(evidence.cluster_id) if every_user else ()
-            for login in filter(None, (first, *further)):
+            logins = [first]
+            if every_user:
+                logins += self.connection.further_logins(evidence.cluster_id)
+            for login in filter(None, logins):
                 try:
                     with console.login(login, Role.CRYPTO_USER) as session:
                         evidence = _with_keys(evidence, login.user, *session.keys())
@@ -271,9 +287,9 @@ def _with_counts(evidence: ClusterEvidence, metrics: RecentMetrics, now: datetim
         samples = {name: metrics.samples(name, evidence.active) for name in _METRICS}
     except HsmctlError as error:
         return _failed(evidence, EvidenceLevel.CONTROL, error)
-    fresh = {name: recent(found, now) for name, found in samples.items()}
-    lasting = frozenset(name for name, found in fresh.items() if differs_throughout(found))
-    counts = {name: latest(found) for name, found in fresh.items()}
+    recent_samples = {name: recent(values, now) for name, values in samples.items()}
+    lasting = frozenset(name for name, values in recent_samples.items() if differs_throughout(values))
+    counts = {name: latest(values) for name, values in recent_samples.items()}
     return replace(evidence, counts=counts, series=samples, lasting=lasting)
 
 
@@ -319,7 +335,7 @@ def _past(report: CoverageReport, at: datetime) -> PastCheck:
         at=at,
         scope=report.evidence.cluster_id,
         verdict=report.verdict,
-        says=f"{report.verdict}: {report.headline}" if report.problems else report.headline,
+        says=report.summary,
         exit=report.exit_code,
         keys=len(report.evidence.keys or ()),
         replicas=(),
@@ -328,13 +344,14 @@ def _past(report: CoverageReport, at: datetime) -> PastCheck:
 
 def _seems_silent(evidence: ClusterEvidence) -> bool:
     """Whether a client host or a count is missing, which an HSM that does not answer may cause."""
-    hidden = evidence.failures.keys() - {EvidenceLevel.CONTROL}
-    counted = evidence.counts.get(KEY_METRIC, {})
-    lost = evidence.connected is not None and evidence.connected < len(evidence.active)
-    return bool(hidden or lost or (evidence.counts and {*evidence.active} - {*counted}))
+    host_failed = bool(evidence.failures.keys() - {EvidenceLevel.CONTROL})
+    hsm_unconnected = evidence.connected is not None and evidence.connected < len(evidence.active)
+    counted_hsms = evidence.counts.get(KEY_METRIC, {}).keys()
+    count_missing = bool(evidence.counts) and not counted_hsms >= {*evidence.active}
+    return host_failed or hsm_unconnected or count_missing
 
 
-def _traceable(finding: CoverageFinding) -> bool:
+def _logs_can_locate(finding: CoverageFinding) -> bool:
     """Whether audit logs can show which HSM causes the finding."""
     of_users = finding.kind in (EvidenceKind.USER, EvidenceKind.QUORUM)
     return finding.severity is EvidenceSeverity.DRIFT and (of_users or finding.cause == MISSING)
@@ -347,7 +364,8 @@ def _reported(evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) 
         evidence = replace(evidence, configured=entry.addresses)
     try:
         values, tokens = console.quorum()
-        return replace(evidence, values=values, tokens=tokens or (), anchors=console.anchors() if anchors else ())
+        trust_anchors = console.anchors() if anchors else ()
+        return replace(evidence, values=values, tokens=tokens or (), anchors=trust_anchors)
     except HsmctlError as error:
         return _failed(evidence, EvidenceLevel.HOST, error)
 
@@ -362,14 +380,15 @@ def _with_keys(evidence: ClusterEvidence, user: str, keys: Sequence[ReportedKey]
     """Add the keys that one crypto user lists; several users see a public or shared key."""
     if evidence.keys is None:
         return replace(evidence, as_user=user, keys=tuple(keys), total=total)
-    known = {key.reference for key in evidence.keys}
-    new = tuple(key for key in keys if key.reference not in known)
+    references = {key.reference for key in evidence.keys}
+    new_keys = tuple(key for key in keys if key.reference not in references)
+    listed_twice = len(keys) - len(new_keys)
     return replace(
         evidence,
         other_users=(*evidence.other_users, user),
-        listed_by={**evidence.listed_by, **{key.reference: user for key in new}},
-        keys=(*evidence.keys, *new),
-        total=(evidence.total or len(known)) + (total or len(keys)) - (len(keys) - len(new)),
+        listed_by={**evidence.listed_by, **{key.reference: user for key in new_keys}},
+        keys=(*evidence.keys, *new_keys),
+        total=(evidence.total or len(references)) + (total or len(keys)) - listed_twice,
     )
 
 

@@ -16,5 +16,5 @@ if TYPE_CHECKING:
 
 def remember(history: History, cluster_id: str, seen: Seen, now: datetime, notes: Sequence[KnownProblem] = ()) -> None:
     """Store the problems and notes, and forget the problems of subjects that are fine."""
-    known = recall(history, cluster_id) if seen else ()
-    keep(history, cluster_id, tuple(seen), [*to_store(seen, known, now), *notes])
+    stored = recall(history, cluster_id) if seen else ()
+    keep(history, cluster_id, tuple(seen), [*to_store(seen, stored, now), *notes])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sized
 from dataclasses import dataclass, replace
 from datetime import datetime
 
@@ -25,7 +25,7 @@ from hsmctl.sync.rules.comparison import SyncVerdict
 LAB_NODE = "lab-node"
 MOST_SECONDS = 180.0
 """The time limit if none is typed."""
-_EXPLAINED = 3
+_MOST_EXPLAINED = 3
 """How many findings are shown with their evidence and steps, unless the output is wide."""
 
 
@@ -111,7 +111,7 @@ class EvidenceOptions:
     """Whether an option was given that needs replicas."""
 
 
-def levels(context: Context, wanted: EvidenceOptions, cluster: str | None) -> frozenset[EvidenceLevel]:
+def levels(context: Context, options: EvidenceOptions, cluster: str | None) -> frozenset[EvidenceLevel]:
     """The levels of evidence to use; none if replicas are compared one by one.
 
     To its clients a cluster is one replica, so it is checked by these levels unless there are several tokens to
@@ -121,47 +121,57 @@ def levels(context: Context, wanted: EvidenceOptions, cluster: str | None) -> fr
     Raises:
         UsageError: the options do not fit together.
     """
-    if wanted.via == LAB_NODE and context.kind is not ContextKind.LAB:
+    if options.via == LAB_NODE and context.kind is not ContextKind.LAB:
         raise UsageError("--via lab-node", "only the lab's HSMs can be read individually", "--via login")
-    if wanted.via in tuple(EvidenceLevel):
-        if wanted.replicas:
+    if options.via in tuple(EvidenceLevel):
+        if options.replicas:
             why = "the HSMs of a real cluster cannot be read individually"
             raise UsageError(
-                f"--via {wanted.via}",
+                f"--via {options.via}",
                 why,
                 "leave out --replica, --deep, --require, --min-copies and the baseline options",
             )
-        return frozenset(list(EvidenceLevel)[: list(EvidenceLevel).index(EvidenceLevel(str(wanted.via))) + 1])
-    if wants_evidence(context, wanted) and not compares_tokens(context, cluster):
+        all_levels = list(EvidenceLevel)
+        highest = all_levels.index(EvidenceLevel(str(options.via)))
+        return frozenset(all_levels[: highest + 1])
+    if wants_evidence(context, options) and not compares_tokens(context, cluster):
         return frozenset(EvidenceLevel)
     return frozenset()
 
 
-def wants_evidence(context: Context, wanted: EvidenceOptions) -> bool:
+def wants_evidence(context: Context, options: EvidenceOptions) -> bool:
     """Whether the cluster's own evidence is read because no option chooses anything else."""
-    return wanted.via is None and not wanted.replicas and has_evidence(context)
+    return options.via is None and not options.replicas and has_evidence(context)
 
 
 def check_evidence(
     session: Session,
     cluster: str | None,
-    asked: frozenset[EvidenceLevel],
-    wanted: EvidenceOptions,
+    evidence_levels: frozenset[EvidenceLevel],
+    options: EvidenceOptions,
     seconds: float | None,
     warnings: tuple[str, ...] = (),
 ) -> int:
     """Check a real cluster, print the result and return the exit code."""
-    found, report = checked_cluster(session, cluster, asked, wanted.client, seconds)
+    described_cluster, report = checked_cluster(session, cluster, evidence_levels, options.client, seconds)
     code = report.exit_code
-    if wanted.full_scope and not report.full_scope and code is ExitCode.OK:
+    if options.full_scope and not report.full_scope and code is ExitCode.OK:
         code = ExitCode.PARTIAL
     return session.show(
-        COVERAGE, coverage_document(report, asked, session), region=found.region, warnings=warnings, code=code
+        COVERAGE,
+        coverage_document(report, evidence_levels, session),
+        region=described_cluster.region,
+        warnings=warnings,
+        code=code,
     )
 
 
 def checked_cluster(
-    session: Session, cluster: str | None, asked: frozenset[EvidenceLevel], client: str | None, seconds: float | None
+    session: Session,
+    cluster: str | None,
+    evidence_levels: frozenset[EvidenceLevel],
+    client: str | None,
+    seconds: float | None,
 ) -> tuple[Cluster, CoverageReport]:
     """Check a real cluster and record the result.
 
@@ -173,11 +183,17 @@ def checked_cluster(
     connection = session.connection
     if seconds is None:
         with ended_after(MOST_SECONDS):
-            found = find_cluster(session, cluster)
-            return found, connection.use(ClusterChecks).check_and_record(found, asked, client)
+            described_cluster = find_cluster(session, cluster)
+            return described_cluster, connection.use(ClusterChecks).check_and_record(
+                described_cluster, evidence_levels, client
+            )
     until = connection.clock.monotonic() + seconds - session.age()
-    found = within(lambda: find_cluster(session, cluster), "the cluster", clock=connection.clock, deadline=until)
-    return found, connection.use(ClusterChecks).check_and_record(found, asked, client, until)
+    described_cluster = within(
+        lambda: find_cluster(session, cluster), "the cluster", clock=connection.clock, deadline=until
+    )
+    return described_cluster, connection.use(ClusterChecks).check_and_record(
+        described_cluster, evidence_levels, client, until
+    )
 
 
 def find_cluster(session: Session, cluster: str | None) -> Cluster:
@@ -201,11 +217,11 @@ def coverage_document(report: CoverageReport, levels: frozenset[EvidenceLevel], 
         host=evidence.host or None,
         active=len(evidence.active),
         connected=evidence.connected,
-        users=None if evidence.users is None else len(evidence.users),
-        keys=None if evidence.keys is None else len(evidence.keys),
+        users=_length(evidence.users),
+        keys=_length(evidence.keys),
         counts=evidence.counts,
         aws_requests=session.connection.aws.requests,
-        findings=tuple(_row(each, session.context_options()) for each in report.findings),
+        findings=tuple(_row(finding, session.context_options()) for finding in report.findings),
         says=report.headline,
         checked=report.checked,
         not_checked=report.not_checked or None,
@@ -213,6 +229,12 @@ def coverage_document(report: CoverageReport, levels: frozenset[EvidenceLevel], 
         compared=report.compared,
         hsms=report.hsms,
     )
+
+
+def _length(listing: Sized | None) -> int | None:
+    if listing is None:
+        return None
+    return len(listing)
 
 
 def _row(finding: CoverageFinding, options: str) -> EvidenceRow:
@@ -236,62 +258,88 @@ def _row(finding: CoverageFinding, options: str) -> EvidenceRow:
         effect=finding.effect or None,
         references=finding.references,
         evidence=finding.clues,
-        next_steps=tuple(replace(each, command=in_context(each.command)) for each in finding.steps),
+        next_steps=tuple(replace(step, command=in_context(step.command)) for step in finding.steps),
         caution=finding.caution or None,
     )
 
 
-def coverage_lines(found: Coverage, page: Page) -> Iterator[str]:
+def coverage_lines(coverage: Coverage, page: Page) -> Iterator[str]:
     """The result as text."""
-    if found.verdict == SyncVerdict.NO_DIFFERENCE_SEEN:
-        yield f"{SyncVerdict(found.verdict).mark.glyph} {found.says}. {found.not_checked or ''}".strip()
-    for number, row in enumerate(found.findings):
+    if coverage.verdict == SyncVerdict.NO_DIFFERENCE_SEEN:
+        yield f"{SyncVerdict(coverage.verdict).mark.glyph} {coverage.says}. {coverage.not_checked or ''}".strip()
+    for number, row in enumerate(coverage.findings):
         yield f"{EvidenceSeverity(row.severity).mark.glyph} {row.headline}"
-        if page.wide or (number < _EXPLAINED and row.severity != EvidenceSeverity.NOTE):
+        if page.wide or (number < _MOST_EXPLAINED and row.severity != EvidenceSeverity.NOTE):
             yield from _explanation(row)
-    if found.verdict != SyncVerdict.NO_DIFFERENCE_SEEN:
+    if coverage.verdict != SyncVerdict.NO_DIFFERENCE_SEEN:
         yield ""
-        more = " -o wide explains every problem." if found.findings[_EXPLAINED:] and not page.wide else ""
-        yield f"{found.verdict.capitalize()}. {found.checked}{more}"
+        conclusion = f"{coverage.verdict.capitalize()}. {coverage.checked}"
+        if len(coverage.findings) > _MOST_EXPLAINED and not page.wide:
+            conclusion += " -o wide explains every problem."
+        yield conclusion
     if page.wide:
         columns: tuple[Column[HsmCounts], ...] = (
             Column(title="HSM", cell=lambda row: row.hsm_id),
             Column(title="AZ", cell=lambda row: row.zone),
-            Column(title="KEYS", cell=lambda row: "–" if row.keys is None else f"{row.keys:,}", right=True),
-            Column(title="USERS", cell=lambda row: "–" if row.users is None else f"{row.users:,}", right=True),
+            Column(title="KEYS", cell=lambda row: count_cell(row.keys), right=True),
+            Column(title="USERS", cell=lambda row: count_cell(row.users), right=True),
         )
         yield ""
-        yield from table(columns, found.hsms, wide=True, width=page.width)
-        yield f"{found.scope}; {counted(found.aws_requests, 'AWS request')}; as reported by AWS and cloudhsm-cli"
+        yield from table(columns, coverage.hsms, wide=True, width=page.width)
+        yield f"{coverage.scope}; {counted(coverage.aws_requests, 'AWS request')}; as reported by AWS and cloudhsm-cli"
+
+
+def count_cell(count: int | None) -> str:
+    """A number in a table; a dash if it is unknown."""
+    if count is None:
+        return "–"
+    return f"{count:,}"
 
 
 def _explanation(row: EvidenceRow) -> Iterator[str]:
     """Since when, the effect, the evidence and the next steps."""
-    steps = [
-        f"{each.title}{' (done)' if each.done else ''}{':' if each.command else '.'} {each.command or each.says}"
-        for each in row.next_steps
-    ]
-    parts = {
-        "Since": [f"{minute(row.since)} or earlier"] if row.since else [],
-        "Effect": [row.effect] if row.effect else [],
-        "Evidence": [f"{each.says} ({each.source})" for each in row.evidence],
-        "Next": steps or ([row.repair] if row.repair else []),
-        "Caution": [row.caution] if row.caution else [],
-    }
-    for title, lines in parts.items():
-        yield from (f"  {'' if number else title:<10}{line}" for number, line in enumerate(lines))
+    if row.since:
+        yield from _section("Since", [f"{minute(row.since)} or earlier"])
+    if row.effect:
+        yield from _section("Effect", [row.effect])
+    yield from _section("Evidence", [f"{clue.says} ({clue.source})" for clue in row.evidence])
+    if row.next_steps:
+        yield from _section("Next", [_step_line(step) for step in row.next_steps])
+    elif row.repair:
+        yield from _section("Next", [row.repair])
+    if row.caution:
+        yield from _section("Caution", [row.caution])
+
+
+def _section(title: str, lines: list[str]) -> Iterator[str]:
+    """The lines, with the title beside the first."""
+    for line in lines:
+        yield f"  {title:<10}{line}"
+        title = ""
+
+
+def _step_line(step: NextStep) -> str:
+    title = step.title
+    if step.done:
+        title += " (done)"
+    if step.command:
+        return f"{title}: {step.command}"
+    return f"{title}. {step.says}"
 
 
 def _one_line(row: EvidenceRow) -> str:
-    command = next((each.command for each in row.next_steps if each.command and not each.done), row.repair)
-    return (
-        row.headline + (f", since {minute(row.since)}" if row.since else "") + (f", next: {command}" if command else "")
-    )
+    line = row.headline
+    if row.since:
+        line += f", since {minute(row.since)}"
+    command = next((step.command for step in row.next_steps if step.command and not step.done), row.repair)
+    if command:
+        line += f", next: {command}"
+    return line
 
 
-def coverage_check(found: Coverage) -> Check:
+def coverage_check(coverage: Coverage) -> Check:
     """The result for a monitoring system."""
-    named = "; ".join(map(_one_line, found.findings[:5]))
+    first_findings = "; ".join(map(_one_line, coverage.findings[:5]))
     severities = {"drift": Level.CRITICAL, "attributes": Level.WARNING, "unseen": Level.UNKNOWN, "note": Level.OK}
     cases = [
         Case(
@@ -299,19 +347,22 @@ def coverage_check(found: Coverage) -> Check:
             level=severities[row.severity],
             says=_one_line(row),
         )
-        for row in found.findings
+        for row in coverage.findings
     ]
-    figures = {"active": found.active, "findings": len(found.findings)}
-    figures |= {} if found.keys is None else {"keys": found.keys}
-    says = f"{found.verdict}: {named}" if named else f"{found.says}. {found.checked}"
-    return Check(level=SyncVerdict(found.verdict).level, says=says, figures=figures, cases=cases)
+    figures = {"active": coverage.active, "findings": len(coverage.findings)}
+    if coverage.keys is not None:
+        figures["keys"] = coverage.keys
+    says = f"{coverage.says}. {coverage.checked}"
+    if first_findings:
+        says = f"{coverage.verdict}: {first_findings}"
+    return Check(level=SyncVerdict(coverage.verdict).level, says=says, figures=figures, cases=cases)
 
 
 COVERAGE: View[Coverage] = View(
     schema="sync.coverage@1",
     document=Coverage,
     lines=coverage_lines,
-    names=lambda found: dict.fromkeys(row.name for row in found.findings),
-    items=lambda found: found.findings,
+    names=lambda coverage: dict.fromkeys(row.name for row in coverage.findings),
+    items=lambda coverage: coverage.findings,
     check=coverage_check,
 )

@@ -13,7 +13,7 @@ from hsmctl.base.text_format import brief, counted, counted_of, instant, user_na
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.commands.check_cluster import Coverage, coverage_check, coverage_lines
+from hsmctl.sync.commands.check_cluster import Coverage, count_cell, coverage_check, coverage_lines
 from hsmctl.sync.replica_check import MAX_READS
 from hsmctl.sync.rules.baseline import BaselineChanges
 from hsmctl.sync.rules.compared_key import ComparedKey
@@ -22,7 +22,7 @@ from hsmctl.sync.rules.remarks import remarks, scarce
 from hsmctl.token.rules.key import Identity, text
 from hsmctl.token.rules.replica import Reading
 
-_NAMED = 3
+_MOST_NAMED = 3
 """How many keys a warning names."""
 
 
@@ -157,20 +157,24 @@ class SyncReport:
     @property
     def warnings(self) -> tuple[str, ...]:
         """Facts that the verdict does not cover."""
-        return (*_hidden(self.scope), *map(_remark, self.remarks))
+        return (*_hidden_warning(self.scope), *map(_remark, self.remarks))
 
 
 def document(
-    report: Report, demand: CheckRequirements | None = None, drift: BaselineChanges | None = None, aws_requests: int = 0
+    report: Report,
+    requirements: CheckRequirements | None = None,
+    changes: BaselineChanges | None = None,
+    aws_requests: int = 0,
 ) -> SyncReport:
-    """The document of a report, with the exit code that the demands lead to."""
-    wanted = demand or CheckRequirements()
+    """The document of a report, with the exit code that the requirements lead to."""
+    requirements = requirements or CheckRequirements()
     names = [reading.replica.name for reading in report.readings]
-    rare = scarce(report, wanted.copies)
+    scarce_keys = scarce(report, requirements.copies)
+    baseline = _baseline(changes) if changes else None
     return SyncReport(
         verdict=report.verdict,
-        says=_says(report, rare, wanted, drift),
-        exit=_exit(report, rare, wanted, drift),
+        says=_says(report, scarce_keys, requirements, changes),
+        exit=_exit(report, scarce_keys, requirements, changes),
         scope=report.scope,
         keys=len(report.rows),
         proved=report.proved,
@@ -180,10 +184,11 @@ def document(
         reasons=report.reasons,
         unproven_keys=tuple(_unproven(row) for row in report.rows if row.reasons),
         unsettled=tuple(_difference(row, names) for row in report.unsettled),
-        scarce=tuple(map(_scarce, rare)),
-        baseline=_baseline(drift) if drift else None,
+        scarce=tuple(map(_scarce, scarce_keys)),
+        baseline=baseline,
         remarks=tuple(
-            RemarkRow(kind=each.kind, says=each.says, keys=tuple(map(str, each.keys))) for each in remarks(report)
+            RemarkRow(kind=remark.kind, says=remark.says, keys=tuple(map(str, remark.keys)))
+            for remark in remarks(report)
         ),
         reads=report.reads,
         reads_limit=MAX_READS * sum(not reading.replica.absent for reading in report.readings),
@@ -193,24 +198,30 @@ def document(
 
 
 def _exit(
-    report: Report, rare: Sequence[ComparedKey], wanted: CheckRequirements, drift: BaselineChanges | None
+    report: Report, scarce_keys: Sequence[ComparedKey], requirements: CheckRequirements, changes: BaselineChanges | None
 ) -> ExitCode:
-    """The exit code of the verdict, unless a demand that was not met is worse."""
-    failed = bool(rare) or bool(drift and not drift.kept)
+    """The exit code of the verdict, unless a requirement that was not met is worse."""
+    baseline_broken = changes is not None and not changes.kept
+    failed = bool(scarce_keys) or baseline_broken
     if failed and report.exit_code in (ExitCode.OK, ExitCode.PARTIAL):
         # The missing copy may be on a replica that could not be read.
         return ExitCode.PARTIAL if report.unreadable else ExitCode.NO
-    lacking = (wanted.proved and report.unproven) or (wanted.full_scope and not report.scope.full)
-    return ExitCode.PARTIAL if lacking and report.exit_code is ExitCode.OK else report.exit_code
+    lacks_proof = requirements.proved and report.unproven > 0
+    lacks_scope = requirements.full_scope and not report.scope.full
+    if (lacks_proof or lacks_scope) and report.exit_code is ExitCode.OK:
+        return ExitCode.PARTIAL
+    return report.exit_code
 
 
-def _says(report: Report, rare: Sequence[ComparedKey], wanted: CheckRequirements, drift: BaselineChanges | None) -> str:
+def _says(
+    report: Report, scarce_keys: Sequence[ComparedKey], requirements: CheckRequirements, changes: BaselineChanges | None
+) -> str:
     """The verdict in one line, after the requirements that were not met."""
     says = []
-    if rare:
-        says.append(f"{counted(len(rare), 'key')} with fewer than {wanted.copies} copies")
-    if drift and not drift.kept:
-        says.append(f"{len(drift.gone):,} missing and {len(drift.changed):,} changed since the baseline")
+    if scarce_keys:
+        says.append(f"{counted(len(scarce_keys), 'key')} with fewer than {requirements.copies} copies")
+    if changes and not changes.kept:
+        says.append(f"{len(changes.gone):,} missing and {len(changes.changed):,} changed since the baseline")
     return ". ".join([*says, report.words])
 
 
@@ -225,10 +236,11 @@ def _scarce(row: ComparedKey) -> ScarceRow:
     )
 
 
-def _baseline(drift: BaselineChanges) -> BaselineRow:
-    gone, changed = (tuple(map(_titled, names)) for names in (drift.gone, drift.changed))
+def _baseline(changes: BaselineChanges) -> BaselineRow:
+    gone = tuple(map(_titled, changes.gone))
+    changed = tuple(map(_titled, changes.changed))
     return BaselineRow(
-        taken_at=drift.taken_at, gone=gone, changed=changed, new=drift.new, not_compared=drift.not_compared
+        taken_at=changes.taken_at, gone=gone, changed=changed, new=changes.new, not_compared=changes.not_compared
     )
 
 
@@ -236,7 +248,7 @@ def _titled(name: Identity) -> str:
     return f"{name} ({name.object_class})"
 
 
-def _hidden(scope: VisibleScope) -> tuple[str, ...]:
+def _hidden_warning(scope: VisibleScope) -> tuple[str, ...]:
     """A warning about objects that the user cannot see."""
     if scope.total is None or scope.total <= scope.visible:
         return ()
@@ -247,15 +259,20 @@ def _hidden(scope: VisibleScope) -> tuple[str, ...]:
 
 def _remark(row: RemarkRow) -> str:
     """A remark in one line, with the names of its first keys."""
-    more = f" and {len(row.keys) - _NAMED} more" if len(row.keys) > _NAMED else ""
-    named = f"{', '.join(row.keys[:_NAMED])}{more}: " if row.keys else ""
-    return f"{named}{row.says}"
+    if not row.keys:
+        return row.says
+    names = ", ".join(row.keys[:_MOST_NAMED])
+    if len(row.keys) > _MOST_NAMED:
+        names += f" and {len(row.keys) - _MOST_NAMED} more"
+    return f"{names}: {row.says}"
 
 
 def replica_row(reading: Reading) -> ReplicaRow:
     """The row of one replica."""
-    replica, outcome = reading.replica, reading.outcome
-    keys, error = None, None
+    replica = reading.replica
+    outcome = reading.outcome
+    keys = None
+    error = None
     if isinstance(outcome, Failed):
         error = str(outcome.error).removeprefix(f"{replica.name}: ")
     else:
@@ -266,6 +283,7 @@ def replica_row(reading: Reading) -> ReplicaRow:
 
 
 def _difference(row: ComparedKey, names: Sequence[str]) -> DifferenceRow:
+    renamed = str(row.renamed) if row.renamed else None
     return DifferenceRow(
         object_class=row.identity.object_class,
         label=text(row.identity.label),
@@ -275,7 +293,7 @@ def _difference(row: ComparedKey, names: Sequence[str]) -> DifferenceRow:
         worst=row.worst,
         cells=dict(zip(names, row.cells, strict=True)),
         drift=row.drift,
-        renamed=str(row.renamed) if row.renamed else None,
+        renamed=renamed,
     )
 
 
@@ -319,9 +337,9 @@ def _comparison_lines(report: SyncReport, page: Page) -> Iterator[str]:
     yield from _replica_table(report.replicas, page)
     if page.wide:
         yield f"  {_cost(report)}"
-    if found := (*report.differences, *report.unsettled):
+    if wrong_keys := (*report.differences, *report.unsettled):
         yield ""
-        yield from _difference_table(found, page)
+        yield from _difference_table(wrong_keys, page)
     if report.scarce:
         yield ""
         yield from _scarce_table(report.scarce, page)
@@ -336,19 +354,24 @@ def _comparison_lines(report: SyncReport, page: Page) -> Iterator[str]:
 def _scope(report: SyncReport) -> str:
     """How much the check could see, in words."""
     scope = report.scope
-    whole = scope.visible == scope.total
-    seen = f"all {counted(scope.visible, 'object')}" if whole else counted_of(scope.visible, scope.total, "object")
-    how = f"{report.proved:,} verified cryptographically, {report.unproven:,} compared by metadata"
-    read = sum(row.error is None for row in report.replicas)
-    where = f" on the {read} that answered" if read < len(report.replicas) else ""
-    return f"Checked {seen} as {user_names(scope.users)}{where}: {how}"
+    if scope.visible == scope.total:
+        objects = f"all {counted(scope.visible, 'object')}"
+    else:
+        objects = counted_of(scope.visible, scope.total, "object")
+    says = f"Checked {objects} as {user_names(scope.users)}"
+    answered = sum(row.error is None for row in report.replicas)
+    if answered < len(report.replicas):
+        says += f" on the {answered} that answered"
+    return f"{says}: {report.proved:,} verified cryptographically, {report.unproven:,} compared by metadata"
 
 
 def _cost(report: SyncReport) -> str:
     """How many logins, key uses and AWS requests the check made."""
-    used = [f"{counted(report.uses, 'key')} used"] if report.uses else []
-    logins = f"{counted(report.reads, 'login')} (at most {report.reads_limit:,})"
-    return ", ".join([logins, *used, counted(report.aws_requests, "AWS request")])
+    parts = [f"{counted(report.reads, 'login')} (at most {report.reads_limit:,})"]
+    if report.uses:
+        parts.append(f"{counted(report.uses, 'key')} used")
+    parts.append(counted(report.aws_requests, "AWS request"))
+    return ", ".join(parts)
 
 
 def _replica_table(replicas: Sequence[ReplicaRow], page: Page) -> list[str]:
@@ -356,7 +379,7 @@ def _replica_table(replicas: Sequence[ReplicaRow], page: Page) -> list[str]:
         Column(title="", cell=lambda row: _replica_mark(row).glyph),
         Column(title="HSM/TOKEN", cell=lambda row: row.name, shrinks=True),
         Column(title="AZ", cell=lambda row: row.group or "–"),
-        Column(title="KEYS", cell=lambda row: "–" if row.keys is None else f"{row.keys:,}", right=True),
+        Column(title="KEYS", cell=lambda row: count_cell(row.keys), right=True),
         Column(title="ADDRESS", cell=lambda row: row.address or "–", wide=True),
         Column(title="DETAILS", cell=lambda row: row.error or ""),
     )
@@ -374,7 +397,7 @@ def _difference_table(differences: Sequence[DifferenceRow], page: Page) -> list[
         Column(title="TYPE", cell=lambda row: row.algorithm or "–"),
         Column(title="CLASS", cell=lambda row: row.object_class),
         Column(title="ID", cell=lambda row: row.key_id.hex() or "–", wide=True),
-        Column(title="FOUND", cell=lambda row: "; ".join(_found(row))),
+        Column(title="FOUND", cell=lambda row: "; ".join(_differences_in_words(row))),
     )
     return table(columns, differences, wide=page.wide, width=page.width)
 
@@ -390,13 +413,14 @@ def _scarce_table(scarce: Sequence[ScarceRow], page: Page) -> list[str]:
     return table(columns, scarce, wide=page.wide, width=page.width)
 
 
-def _baseline_lines(found: BaselineRow) -> Iterator[str]:
+def _baseline_lines(baseline: BaselineRow) -> Iterator[str]:
     """The changes since a baseline."""
-    counts = f"{len(found.gone):,} missing, {len(found.changed):,} changed, {found.new:,} new"
-    counts += f", {found.not_compared:,} compared by name only" if found.not_compared else ""
-    yield f"since the baseline of {instant(found.taken_at)}: {counts}"
-    yield from (f"{Mark.BAD.glyph} {brief(name)} is missing" for name in found.gone)
-    yield from (f"{Mark.DIFFERENT.glyph} {brief(name)} has a different key value" for name in found.changed)
+    counts = f"{len(baseline.gone):,} missing, {len(baseline.changed):,} changed, {baseline.new:,} new"
+    if baseline.not_compared:
+        counts += f", {baseline.not_compared:,} compared by name only"
+    yield f"since the baseline of {instant(baseline.taken_at)}: {counts}"
+    yield from (f"{Mark.BAD.glyph} {brief(name)} is missing" for name in baseline.gone)
+    yield from (f"{Mark.DIFFERENT.glyph} {brief(name)} has a different key value" for name in baseline.changed)
 
 
 def _unproven_table(unproven: Sequence[UnprovenRow], page: Page) -> list[str]:
@@ -415,36 +439,42 @@ def _name(row: DifferenceRow | UnprovenRow | ScarceRow) -> str:
     return brief(row.label) or f"id:{row.key_id.hex()}"
 
 
-def _found(row: DifferenceRow) -> Iterator[str]:
+def _differences_in_words(row: DifferenceRow) -> Iterator[str]:
     """The differences and their replicas, worst first: `missing on hsm-a, hsm-b`."""
     wrong = (Cell.MISSING, Cell.DIFFERENT, Cell.ATTRIBUTES, Cell.CHANGING, Cell.HEALING, Cell.UNREADABLE)
     for cell in wrong:
-        names = [name for name, found in row.cells.items() if found == cell]
-        if names:
-            yield f"{_word(cell, row)} on {', '.join(names)}{_instead(cell, row)}"
-
-
-def _word(cell: Cell, row: DifferenceRow) -> str:
-    return f"different {', '.join(row.drift) or 'attributes'}" if cell is Cell.ATTRIBUTES else cell
-
-
-def _instead(cell: Cell, row: DifferenceRow) -> str:
-    """The other name of the key on the replicas that lack this one."""
-    return f", where it is named {brief(row.renamed)}" if cell is Cell.MISSING and row.renamed else ""
+        names = [name for name, state in row.cells.items() if state == cell]
+        if not names:
+            continue
+        where = ", ".join(names)
+        if cell is Cell.ATTRIBUTES:
+            yield f"different {', '.join(row.drift) or 'attributes'} on {where}"
+        elif cell is Cell.MISSING and row.renamed:
+            yield f"{cell} on {where}, where it is named {brief(row.renamed)}"
+        else:
+            yield f"{cell} on {where}"
 
 
 def _check(report: SyncReport) -> Check:
-    demanded = {1: Level.CRITICAL, 6: Level.WARNING}.get(report.exit, Level.OK)
-    failed = report.scarce or (report.baseline and (report.baseline.gone or report.baseline.changed))
-    level = (
-        max(SyncVerdict(report.verdict).level, demanded) if failed else SyncVerdict(report.verdict).level or demanded
-    )
-    named = [f"{_name(row)} {'; '.join(_found(row))}" for row in report.differences[:_NAMED]]
-    more = [f"{len(report.differences) - _NAMED} more"] if len(report.differences) > _NAMED else []
+    differences = [f"{_name(row)} {'; '.join(_differences_in_words(row))}" for row in report.differences[:_MOST_NAMED]]
+    if len(report.differences) > _MOST_NAMED:
+        differences.append(f"{len(report.differences) - _MOST_NAMED} more")
     unreadable = sum(row.keys is None for row in report.replicas)
     figures = {"keys": report.keys, "replicas": len(report.replicas), "unreadable": unreadable}
-    says = ": ".join([report.says, ", ".join([*named, *more])]).rstrip(": ")
-    return Check(level=level, says=says, figures=figures, cases=[*_cases(report)])
+    says = f"{report.says}: {', '.join(differences)}".rstrip(": ")
+    return Check(level=_level(report), says=says, figures=figures, cases=[*_cases(report)])
+
+
+def _level(report: SyncReport) -> Level:
+    """The level of the verdict, or that of the exit code if a requirement was not met."""
+    verdict_level = SyncVerdict(report.verdict).level
+    exit_level = {ExitCode.NO: Level.CRITICAL, ExitCode.PARTIAL: Level.WARNING}.get(ExitCode(report.exit), Level.OK)
+    baseline_broken = report.baseline is not None and bool(report.baseline.gone or report.baseline.changed)
+    if report.scarce or baseline_broken:
+        return max(verdict_level, exit_level)
+    if verdict_level is Level.OK:
+        return exit_level
+    return verdict_level
 
 
 def _cases(report: SyncReport) -> Iterator[Case]:
@@ -453,9 +483,9 @@ def _cases(report: SyncReport) -> Iterator[Case]:
         level = Level.UNKNOWN if replica.keys is None else Level.OK
         yield Case(labels={"replica": replica.name}, level=level, says=replica.error or "")
     for row in report.differences:
-        only = row.worst == Cell.ATTRIBUTES
+        level = Level.WARNING if row.worst == Cell.ATTRIBUTES else Level.CRITICAL
         labels = {"key": _name(row), "class": row.object_class, "id": row.key_id.hex()}
-        yield Case(labels=labels, level=Level.WARNING if only else Level.CRITICAL, says="; ".join(_found(row)))
+        yield Case(labels=labels, level=level, says="; ".join(_differences_in_words(row)))
     for cluster in report.clusters:
         for case in coverage_check(cluster).cases:
             yield replace(case, labels={"cluster": cluster.cluster_id, **case.labels})

@@ -21,8 +21,8 @@ from hsmctl.cli.view import Page, View
 from hsmctl.sync.commands.check_cluster import LAB_NODE, EvidenceOptions, checked_cluster, levels
 from hsmctl.sync.commands.run_check import checked
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import CoverageReport, CoverageVerdict
-from hsmctl.sync.rules.comparison import Report
+from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.comparison import Report, SyncVerdict
 from hsmctl.sync.support_evidence import EVIDENCE_FILE, HISTORY, EvidenceFacts, write
 
 
@@ -114,7 +114,7 @@ def _clusters(session: Session, seconds: float) -> Sequence[Cluster]:
 
 def _lines(written: SyncEvidence, _: Page) -> Iterator[str]:
     names = "with labels and IDs" if written.names else "names redacted"
-    if written.verdict == CoverageVerdict.UNKNOWN:
+    if written.verdict == SyncVerdict.UNKNOWN:
         yield f"{Mark.UNREADABLE.glyph} Wrote {written.file}: the keys could not be read, {names}"
     else:
         yield f"{Mark.REPORTED.glyph} Wrote {written.file}: {counted(written.keys, 'differing key')}, {names}"

@@ -21,7 +21,7 @@ from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.rules.comparison import SyncVerdict
 from hsmctl.sync.rules.history import Summary, sparks, summary
 
-_NAMED = 10
+_MOST_NAMED = 10
 """How many flapping keys are named."""
 
 
@@ -99,8 +99,8 @@ def report_history(session: Session, scope: str | None, since: str) -> int:
     """
     checks = _checks(session, scope, since)
     scopes = dict.fromkeys(check.scope for check in checks)
-    found = tuple(_report([check for check in checks if check.scope == name]) for name in scopes)
-    return session.show_local(REPORT, found)
+    rows = tuple(_report([check for check in checks if check.scope == name]) for name in scopes)
+    return session.show_local(REPORT, rows)
 
 
 def _checks(session: Session, scope: str | None, since: str) -> tuple[PastCheck, ...]:
@@ -109,14 +109,16 @@ def _checks(session: Session, scope: str | None, since: str) -> tuple[PastCheck,
     Raises:
         Conflict: there are checks, but none of this scope.
     """
-    history, begin = session.stored.history, session.without_context.clock.now() - _age(since)
-    found = history.checks(scope, begin)
-    if scope and not found and (others := history.checks(None, begin)):
-        known = ", ".join(dict.fromkeys(check.scope for check in others))
-        raise Conflict(
-            f"no check of {scope} since {instant(begin)}", f"there are checks of {known}", "hsmctl sync history"
-        )
-    return found
+    history = session.stored.history
+    begin = session.without_context.clock.now() - _age(since)
+    checks = history.checks(scope, begin)
+    if scope and not checks:
+        other_checks = history.checks(None, begin)
+        if other_checks:
+            scopes = ", ".join(dict.fromkeys(check.scope for check in other_checks))
+            why = f"there are checks of {scopes}"
+            raise Conflict(f"no check of {scope} since {instant(begin)}", why, "hsmctl sync history")
+    return checks
 
 
 def _age(text: str) -> timedelta:
@@ -140,20 +142,23 @@ def _check(check: PastCheck) -> CheckRow:
 
 
 def _report(checks: Sequence[PastCheck]) -> ReportRow:
-    found: Summary = summary(checks)
-    seconds = [each.total_seconds() for each in found.healed]
+    totals: Summary = summary(checks)
+    seconds = [duration.total_seconds() for duration in totals.healed]
+    median_seconds = median(seconds) if seconds else None
     return ReportRow(
         scope=checks[0].scope,
         first=checks[0].at,
         last=checks[-1].at,
-        checks=found.checks,
-        well=found.well,
-        open_since=found.open_since,
+        checks=totals.checks,
+        well=totals.well,
+        open_since=totals.open_since,
         healed=len(seconds),
-        median_seconds=median(seconds) if seconds else None,
-        longest_seconds=seconds[-1] if seconds else None,
-        flapping=dict(found.flapping),
-        replicas=tuple(SparkRow(replica=each.replica, spark=each.marks, wrong=each.wrong) for each in sparks(checks)),
+        median_seconds=median_seconds,
+        longest_seconds=max(seconds, default=None),
+        flapping=dict(totals.flapping),
+        replicas=tuple(
+            SparkRow(replica=spark.replica, spark=spark.marks, wrong=spark.wrong) for spark in sparks(checks)
+        ),
     )
 
 
@@ -161,29 +166,34 @@ _PLAIN = {"no difference seen": "no differences"}
 
 
 def _history_lines(rows: Sequence[CheckRow], page: Page) -> list[str]:
+    def verdict(row: CheckRow) -> str:
+        if page.wide:
+            return row.says
+        return _PLAIN.get(row.verdict, row.verdict)
+
     columns: tuple[Column[CheckRow], ...] = (
         Column(title="", cell=lambda row: SyncVerdict(row.verdict).mark.glyph),
         Column(title="TIME", cell=lambda row: instant(row.at)),
         Column(title="SCOPE", cell=lambda row: row.scope, shrinks=True),
         Column(title="KEYS", cell=lambda row: f"{row.keys:,}", right=True),
-        Column(title="VERDICT", cell=lambda row: row.says if page.wide else _PLAIN.get(row.verdict, row.verdict)),
+        Column(title="VERDICT", cell=verdict),
     )
     return table(columns, rows, wide=page.wide, width=page.width)
 
 
 def _report_lines(rows: Sequence[ReportRow], page: Page) -> Iterator[str]:
-    for place, row in enumerate(rows):
-        if place:
+    for index, row in enumerate(rows):
+        if index:
             yield ""
         mark = Mark.BAD if row.open_since else Mark.REPORTED
-        well = f"{row.well:,} of {counted(row.checks, 'check')} passed"
-        yield f"{mark.glyph} {row.scope}: {well} since {instant(row.first)}"
+        passed = f"{row.well:,} of {counted(row.checks, 'check')} passed"
+        yield f"{mark.glyph} {row.scope}: {passed} since {instant(row.first)}"
         if row.open_since:
             yield f"  failing for {age(page.now, row.open_since)}"
         if row.median_seconds is not None and row.longest_seconds is not None:
             lasted = f"median {_lasted(row.median_seconds)}, longest {_lasted(row.longest_seconds)}"
             yield f"  {counted(row.healed, 'earlier problem')}: {lasted}"
-        for key, times in list(row.flapping.items())[:_NAMED]:
+        for key, times in list(row.flapping.items())[:_MOST_NAMED]:
             yield f"  {Mark.ATTENTION.glyph} {key} went out of sync {times:,} times"
         yield ""
         yield from _spark_table(row.replicas, page)
@@ -199,10 +209,10 @@ def _spark_table(rows: Sequence[SparkRow], page: Page) -> list[str]:
 
 def _lasted(seconds: float) -> str:
     """A length of time in its largest unit, such as `5 min`."""
-    size, unit = next(
-        ((size, unit) for size, unit in ((86400, "d"), (3600, "h"), (60, "min")) if seconds >= size), (1, "s")
-    )
-    return f"{seconds / size:.0f} {unit}"
+    for unit_seconds, unit in ((86400, "d"), (3600, "h"), (60, "min")):
+        if seconds >= unit_seconds:
+            return f"{seconds / unit_seconds:.0f} {unit}"
+    return f"{seconds:.0f} s"
 
 
 HISTORY: View[tuple[CheckRow, ...]] = View(

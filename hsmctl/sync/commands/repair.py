@@ -61,11 +61,11 @@ def repair_key(
 
     def plan() -> Plan:
         admin = AdminOptions(cluster=cluster, client=client, admin="", admin_key="", bundle="")
-        found, access = admin.resolve(session)
+        described_cluster, access = admin.resolve(session)
         repair = session.connection.use(KeyRepair)
         if setting is not None:
-            return repair.plan_attribute(found, access, key, name, value)
-        return repair.plan_sharing(found, access, key, share or unshare or "", shared=share is not None)
+            return repair.plan_attribute(described_cluster, access, key, name, value)
+        return repair.plan_sharing(described_cluster, access, key, share or unshare or "", shared=share is not None)
 
     return run_change(session, options, plan)
 

@@ -68,7 +68,7 @@ from hsmctl.sync.rules.comparison import Report, SyncVerdict
 )
 @click.option(
     "--baseline",
-    "then",
+    "baseline_file",
     cls=Rare,
     metavar="FILE",
     type=click.Path(path_type=Path),
@@ -76,7 +76,7 @@ from hsmctl.sync.rules.comparison import Report, SyncVerdict
 )
 @click.option(
     "--save-baseline",
-    "keep",
+    "save_to",
     cls=Rare,
     metavar="FILE",
     type=OutputPath(BASELINE_FILE),
@@ -90,8 +90,8 @@ def check_sync(
     require: str | None,
     require_scope: str | None,
     min_copies: int | None,
-    then: Path | None,
-    keep: Path | None,
+    baseline_file: Path | None,
+    save_to: Path | None,
     via: str | None,
     client: str | None,
     *,
@@ -110,7 +110,7 @@ def check_sync(
 
     To compare two clusters or tokens use `sync diff`, to check continuously `sync watch`.
     """
-    needs_replicas = any((names, deep, require, min_copies, then, keep))
+    needs_replicas = any((names, deep, require, min_copies, baseline_file, save_to))
     options = EvidenceOptions(via=via, client=client, full_scope=bool(require_scope), replicas=needs_replicas)
     typed_seconds = deadline if typed("deadline") else None
     if via == "each-hsm":
@@ -123,17 +123,18 @@ def check_sync(
             return None
         return deep_nonce(session.connection, "sync check", yes=yes)
 
-    earlier = load(then) if then else None
+    earlier = load(baseline_file) if baseline_file else None
     report = checked(session, cluster, names, deadline, nonce, spent=session.age())
     baseline_changes = _since(earlier, report)
-    if keep:
+    if save_to:
         keys_changed = baseline_changes is not None and not baseline_changes.kept
-        if keys_changed and then and keep.exists() and keep.samefile(then):
+        if keys_changed and baseline_file and save_to.exists() and save_to.samefile(baseline_file):
             session.out.say(
-                f"warning: {keep} was not updated, because keys are missing or changed; to accept that, omit --baseline"
+                f"warning: {save_to} was not updated, because keys are missing or changed; "
+                "to accept that, omit --baseline"
             )
         else:
-            _save(keep, report, session)
+            _save(save_to, report, session)
     requirements = CheckRequirements(proved=bool(require), full_scope=bool(require_scope), copies=min_copies or 0)
     answer = document(report, requirements, baseline_changes, session.connection.aws.requests)
     if wants_evidence(session.connection.context, options):

@@ -44,8 +44,8 @@ def check_token_clusters(
     aws_deadline = deadline or connection.clock.monotonic() + MOST_SECONDS
     try:
         clusters = within(lambda: _clusters(session, cluster), "AWS", clock=connection.clock, deadline=aws_deadline)
-        for described in clusters:
-            reports.append(connection.use(ClusterChecks).check_and_record(described, _LEVELS, client, deadline))  # noqa: PERF401 - an error keeps the earlier ones
+        for described_cluster in clusters:
+            reports.append(connection.use(ClusterChecks).check_and_record(described_cluster, _LEVELS, client, deadline))  # noqa: PERF401 - an error keeps the earlier ones
     except HsmctlError as error:
         return TokenClusters(reports=tuple(reports), error=error)
     return TokenClusters(reports=tuple(reports))

@@ -22,6 +22,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.commands.check_cluster import (
     LAB_NODE,
@@ -39,15 +40,17 @@ from hsmctl.sync.rules.comparison import Report, SyncVerdict
 
 
 def cluster_checks(
-    session: Session, cluster: str | None, asked: frozenset[EvidenceLevel], seconds: float
+    session: Session, cluster: str | None, evidence_levels: frozenset[EvidenceLevel], seconds: float
 ) -> Callable[[], CoverageReport]:
     """Checks a cluster at each call, each time within this limit."""
     connection = session.connection
 
     def check() -> CoverageReport:
         until = connection.clock.monotonic() + seconds
-        found = within(lambda: find_cluster(session, cluster), "AWS", clock=connection.clock, deadline=until)
-        return connection.use(ClusterChecks).check_and_record(found, asked, deadline=until)
+        described_cluster = within(
+            lambda: find_cluster(session, cluster), "AWS", clock=connection.clock, deadline=until
+        )
+        return connection.use(ClusterChecks).check_and_record(described_cluster, evidence_levels, deadline=until)
 
     return check
 
@@ -58,25 +61,44 @@ def evidence_changes(before: CoverageReport | None, after: CoverageReport) -> tu
 
 
 def _changes(before: CoverageReport | None, after: CoverageReport) -> Iterator[SyncChange]:
-    was = None if before is None else str(before.verdict)
-    if was != after.verdict:
-        says = f"{after.verdict}: {after.headline}" if after.problems else after.headline
-        yield SyncChange(kind=SyncChangeKind.VERDICT, subject="", before=was, after=after.verdict, says=says)
-    old, new = _by_subject(before), _by_subject(after)
-    for place in {**old, **new}:
-        gone, found = old.get(place), new.get(place)
-        if not (gone and found) or (gone.severity, gone.sentence) != (found.severity, found.sentence):
-            yield SyncChange(
-                kind=SyncChangeKind.FINDING,
-                subject=" ".join(place[:2]),
-                before=gone.severity if gone else FINE,
-                after=found.severity if found else FINE,
-                says=", next: ".join(filter(None, (found.sentence, str(found.fix)))) if found else "",
-            )
+    old_verdict = None if before is None else str(before.verdict)
+    if old_verdict != after.verdict:
+        yield SyncChange(
+            kind=SyncChangeKind.VERDICT, subject="", before=old_verdict, after=after.verdict, says=after.summary
+        )
+    old_findings = _by_identity(before)
+    new_findings = _by_identity(after)
+    for identity in {**old_findings, **new_findings}:
+        old = old_findings.get(identity)
+        new = new_findings.get(identity)
+        if old and new and (old.severity, old.sentence) == (new.severity, new.sentence):
+            continue
+        kind, name, _ = identity
+        yield SyncChange(
+            kind=SyncChangeKind.FINDING,
+            subject=f"{kind} {name}",
+            before=_state(old),
+            after=_state(new),
+            says=_says(new),
+        )
 
 
-def _by_subject(report: CoverageReport | None) -> dict[tuple[str, str, str], CoverageFinding]:
-    return {each.identity: each for each in (report.findings if report else ())}
+def _by_identity(report: CoverageReport | None) -> dict[tuple[str, str, str], CoverageFinding]:
+    if report is None:
+        return {}
+    return {finding.identity: finding for finding in report.findings}
+
+
+def _state(finding: CoverageFinding | None) -> str:
+    return finding.severity if finding else FINE
+
+
+def _says(finding: CoverageFinding | None) -> str:
+    if finding is None:
+        return ""
+    if fix := str(finding.fix):
+        return f"{finding.sentence}, next: {fix}"
+    return finding.sentence
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,19 +123,22 @@ def _token_round(session: Session, cluster: str | None, seconds: float) -> Token
 
 def _round_changes(before: TokenRound | None, after: TokenRound) -> tuple[SyncChange, ...]:
     """The changes of the comparison, then those of each cluster, whose id begins their subjects."""
-    news = list(changes(before.comparison if before else None, after.comparison))
+    earlier_comparison = before.comparison if before else None
+    all_changes = list(changes(earlier_comparison, after.comparison))
     earlier = before.clusters if before else TokenClusters()
     earlier_reports = {report.evidence.cluster_id: report for report in earlier.reports}
     for report in after.clusters.reports:
         cluster_id = report.evidence.cluster_id
-        cluster_news = evidence_changes(earlier_reports.get(cluster_id), report)
-        news += [replace(change, subject=f"{cluster_id} {change.subject}".strip()) for change in cluster_news]
+        cluster_changes = evidence_changes(earlier_reports.get(cluster_id), report)
+        all_changes += [replace(change, subject=f"{cluster_id} {change.subject}".strip()) for change in cluster_changes]
     error = after.clusters.error
     if error and str(error) != str(earlier.error):
         says = f"unknown: the cluster's own evidence was not read: {error}"
         unknown = SyncVerdict.UNKNOWN
-        news.append(SyncChange(kind=SyncChangeKind.VERDICT, subject="clusters", before=None, after=unknown, says=says))
-    return tuple(news)
+        all_changes.append(
+            SyncChange(kind=SyncChangeKind.VERDICT, subject="clusters", before=None, after=unknown, says=says)
+        )
+    return tuple(all_changes)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -174,25 +199,29 @@ def watch_sync(
 
     clock = session.connection.clock
     context = session.connection.context
-    news_of: Iterator[tuple[Report | CoverageReport | TokenRound | HsmctlError, tuple[SyncChange, ...]]]
-    wanted = EvidenceOptions(via=via, replicas=bool(names))
-    adds_evidence = bool(context.tokens) and wants_evidence(context, wanted)
+    rounds: Iterator[tuple[Report | CoverageReport | TokenRound | HsmctlError, tuple[SyncChange, ...]]]
+    options = EvidenceOptions(via=via, replicas=bool(names))
+    adds_evidence = bool(context.tokens) and wants_evidence(context, options)
     if via is None and context.kind is ContextKind.LAB:
-        wanted = replace(wanted, via=LAB_NODE)
-    if asked := levels(context, wanted, cluster):
-        checks = cluster_checks(session, cluster, asked, deadline)
-        news_of = watched(checks, evidence_changes, clock, every=every, count=count)
+        options = replace(options, via=LAB_NODE)
+    if evidence_levels := levels(context, options, cluster):
+        checks = cluster_checks(session, cluster, evidence_levels, deadline)
+        rounds = watched(checks, evidence_changes, clock, every=every, count=count)
     elif adds_evidence:
-        news_of = watched(
+        rounds = watched(
             lambda: _token_round(session, cluster, deadline), _round_changes, clock, every=every, count=count
         )
     else:
-        news_of = watched(lambda: checked(session, cluster, names, deadline), changes, clock, every=every, count=count)
-    for found, news in news_of:
+        rounds = watched(lambda: checked(session, cluster, names, deadline), changes, clock, every=every, count=count)
+    for outcome, round_changes in rounds:
         now = session.connection.clock.now()
-        code = found.exit_code
-        rows = (_failed(found, now),) if isinstance(found, HsmctlError) else tuple(_row(each, now) for each in news)
-        if isinstance(found, Report) and context.clients:
+        code = outcome.exit_code
+        rows: tuple[ChangeRow, ...]
+        if isinstance(outcome, HsmctlError):
+            rows = (_failed(outcome, now),)
+        else:
+            rows = tuple(_row(change, now) for change in round_changes)
+        if isinstance(outcome, Report) and context.clients:
             rows = tuple(map(_keys_only, rows))
         session.show(WATCH, rows)
         session.out.flush()
@@ -228,7 +257,8 @@ def watched(
             failure = ""
             yield report, compare(before, report)
             before = report
-        count = None if count is None else count - 1
+        if count is not None:
+            count -= 1
         if count != 0:
             clock.sleep(max(0.0, began + every - clock.monotonic()))
 
@@ -247,8 +277,9 @@ def _row(change: SyncChange, now: datetime) -> ChangeRow:
 
 def _keys_only(row: ChangeRow) -> ChangeRow:
     """A verdict on replicas says what a check through a client host would add."""
-    says = f"{row.says}; skipped users and policies (run hsmctl sync check --via host)"
-    return replace(row, says=says) if row.kind == SyncChangeKind.VERDICT else row
+    if row.kind != SyncChangeKind.VERDICT:
+        return row
+    return replace(row, says=f"{row.says}; skipped users and policies (run hsmctl sync check --via host)")
 
 
 def _failed(error: HsmctlError, now: datetime) -> ChangeRow:
@@ -256,15 +287,32 @@ def _failed(error: HsmctlError, now: datetime) -> ChangeRow:
 
 
 def _lines(rows: Sequence[ChangeRow], page: Page) -> list[str]:
+    if not rows:
+        return []
     columns: tuple[Column[ChangeRow], ...] = (
         Column(title="", cell=lambda row: _mark(row).glyph),
         Column(title="TIME", cell=lambda row: instant(row.at)),
-        Column(title="WHAT", cell=lambda row: " on ".join(filter(None, (row.subject or row.kind, row.replica)))),
+        Column(title="WHAT", cell=_what),
         Column(title="BEFORE", cell=lambda row: row.before or "–"),
-        Column(title="AFTER", cell=lambda row: row.says if row.kind == SyncChangeKind.VERDICT else row.after),
-        Column(title="DETAILS", cell=lambda row: "" if row.kind == SyncChangeKind.VERDICT else row.says, shrinks=True),
+        Column(title="AFTER", cell=_after),
+        Column(title="DETAILS", cell=_details, shrinks=True),
     )
-    return table(columns, rows, wide=page.wide, width=page.width) if rows else []
+    return table(columns, rows, wide=page.wide, width=page.width)
+
+
+def _what(row: ChangeRow) -> str:
+    subject = row.subject or row.kind
+    if row.replica:
+        return f"{subject} on {row.replica}"
+    return subject
+
+
+def _after(row: ChangeRow) -> str:
+    return row.says if row.kind == SyncChangeKind.VERDICT else row.after
+
+
+def _details(row: ChangeRow) -> str:
+    return "" if row.kind == SyncChangeKind.VERDICT else row.says
 
 
 def _mark(row: ChangeRow) -> Mark:
@@ -272,7 +320,11 @@ def _mark(row: ChangeRow) -> Mark:
         return SyncVerdict(row.after).mark
     if row.kind == SyncChangeKind.FINDING and row.after in tuple(EvidenceSeverity):
         return EvidenceSeverity(row.after).mark
-    return CELLS.get(row.after, Mark.ATTENTION if row.after in ("absent", "not seen", "not checked") else Mark.REPORTED)
+    if row.after in CELLS:
+        return CELLS[Cell(row.after)]
+    if row.after in ("absent", "not seen", "not checked"):
+        return Mark.ATTENTION
+    return Mark.REPORTED
 
 
 WATCH: View[tuple[ChangeRow, ...]] = View(

@@ -28,7 +28,7 @@ from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser, Role
 KEY_METRIC = "HsmKeysTokenOccupied"
 USER_METRIC = "HsmUsersAvailable"
 """CloudWatch's metrics per HSM (user guide, hsm-metrics-cw). For users, it is how many more an HSM can take."""
-_NAMED = 3
+_MOST_NAMED = 3
 """The most HSMs that a sentence names."""
 
 SESSION = "session"
@@ -156,18 +156,25 @@ class CoverageFinding:
     @property
     def sentence(self) -> str:
         """The finding in one line."""
-        named = self.name if self.kind is EvidenceKind.HSM else f"{self.kind} {self.name}"
-        return self.headline or f"{named}: {self.says}"
+        if self.headline:
+            return self.headline
+        if self.kind is EvidenceKind.HSM:
+            return f"{self.name}: {self.says}"
+        return f"{self.kind} {self.name}: {self.says}"
 
     @property
     def identity(self) -> tuple[str, str, str]:
         """What stays the same from one check to the next."""
-        return self.kind, self.name, self.references[0] if self.references else self.listed_by
+        if self.references:
+            return self.kind, self.name, self.references[0]
+        return self.kind, self.name, self.listed_by
 
     @property
     def troubles(self) -> tuple[str, ...]:
         """For a user, the words of `Trouble` that apply."""
-        return tuple(self.says.split(", ")) if self.kind is EvidenceKind.USER else ()
+        if self.kind is EvidenceKind.USER:
+            return tuple(self.says.split(", "))
+        return ()
 
     @property
     def fix(self) -> Fix:
@@ -176,7 +183,10 @@ class CoverageFinding:
 
     def with_hold(self, *, held: bool) -> CoverageFinding:
         """The finding with its step that sets a hold marked as done or not."""
-        steps = (replace(each, done=held) if each.action is StepAction.HOLD else each for each in self.steps)
+        steps = list(self.steps)
+        for index, step in enumerate(steps):
+            if step.action is StepAction.HOLD:
+                steps[index] = replace(step, done=held)
         return replace(self, steps=tuple(steps))
 
 
@@ -190,8 +200,10 @@ def first_open_step(steps: Sequence[NextStep]) -> Fix:
 
 def some_hsms(hsm_ids: Sequence[str]) -> str:
     """The first HSMs, and the number of the others."""
-    more = f" and {len(hsm_ids) - _NAMED} more" if hsm_ids[_NAMED:] else ""
-    return ", ".join(hsm_ids[:_NAMED]) + more
+    names = ", ".join(hsm_ids[:_MOST_NAMED])
+    if len(hsm_ids) > _MOST_NAMED:
+        names += f" and {len(hsm_ids) - _MOST_NAMED} more"
+    return names
 
 
 def minute(moment: datetime) -> str:
@@ -257,7 +269,9 @@ class ClusterEvidence:
     @property
     def as_users(self) -> tuple[str, ...]:
         """The crypto users that logged in."""
-        return (self.as_user, *self.other_users) if self.as_user else ()
+        if self.as_user:
+            return (self.as_user, *self.other_users)
+        return ()
 
     @property
     def missing_keys(self) -> tuple[ReportedKey, ...]:

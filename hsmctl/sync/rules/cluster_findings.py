@@ -57,12 +57,13 @@ def cluster_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
 def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     """Crypto users who could not log in, unless the finding about the user says why."""
     troubled = {user.name for user in evidence.users or () if user.troubles}
-    level, cluster = EvidenceLevel.LOGIN, evidence.cluster_id
+    level = EvidenceLevel.LOGIN
+    cluster = evidence.cluster_id
     for user, error in evidence.failed_logins.items():
         if user in troubled:
             continue
         name = shell_word(user)
-        found = CoverageFinding(
+        finding = CoverageFinding(
             EvidenceKind.CONNECTION,
             level,
             str(error),
@@ -80,15 +81,17 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
                 NextStep(StepAction.CHECK, "Check again", "", f"hsmctl sync check {cluster}"),
             )
             headline = f"The password of {user} was refused; hsmctl will not retry it"
-            found = replace(found, headline=headline, steps=steps, listed_by=user)
+            finding = replace(finding, headline=headline, steps=steps, listed_by=user)
         elif error.hint:
-            found = replace(found, effect=f"{found.effect} Next: {error.hint}")
-        yield found
+            finding = replace(finding, effect=f"{finding.effect} Next: {error.hint}")
+        yield finding
 
 
 def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     """Levels of evidence that failed, and HSMs that the client host does not see."""
-    kind, connected, active = EvidenceKind.CONNECTION, evidence.connected, len(evidence.active)
+    kind = EvidenceKind.CONNECTION
+    connected = evidence.connected
+    active = len(evidence.active)
     if not active:
         says = "it has no ACTIVE HSM"
         yield CoverageFinding(
@@ -115,7 +118,8 @@ def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
 
 def _sick_hsms(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     """HSMs that AWS reports as unhealthy or DEGRADED. No client is the cause of what they do not answer."""
-    kind, level = EvidenceKind.HSM, EvidenceLevel.CONTROL
+    kind = EvidenceKind.HSM
+    level = EvidenceLevel.CONTROL
     for hsm_id in evidence.unhealthy:
         says = "Unhealthy, so its keys were not checked; AWS should replace it automatically"
         yield CoverageFinding(kind, hsm_id, says, EvidenceSeverity.UNSEEN, level)
@@ -132,61 +136,81 @@ def _silent_counts(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
         if silent and not (connected and reported.get(metric)):
             says = f"{', '.join(silent)} did not publish the metric recently"
             headline = f"CloudWatch has no recent count of {_COUNTED[metric]} for {', '.join(silent)}"
-            severity, level = EvidenceSeverity.UNSEEN, EvidenceLevel.CONTROL
+            severity = EvidenceSeverity.UNSEEN
+            level = EvidenceLevel.CONTROL
             yield CoverageFinding(EvidenceKind.COUNT, metric, says, severity, level, headline=headline)
 
 
 def _counts(evidence: ClusterEvidence, metric: str) -> CoverageFinding:
     """Counts that differ between HSMs. They are minutes old, so they are a hint and not a proof."""
-    counts, lasts = evidence.counts[metric], metric in evidence.lasting
-    fullest = max(counts.values()) if metric == KEY_METRIC else min(counts.values())
-    gaps = count_gaps(evidence.series.get(metric, {}), evidence.active)
-    listed = (evidence.keys if metric == KEY_METRIC else evidence.users) is not None
-    effect = "A key or user is not on every HSM; removing an HSM can destroy its last copy."
-    if listed:
+    counts = evidence.counts[metric]
+    if metric == KEY_METRIC:
+        fullest = max(counts.values())
+        were_listed = evidence.keys is not None
+    else:
+        fullest = min(counts.values())  # the metric counts free slots
+        were_listed = evidence.users is not None
+    if were_listed:
         effect = "The listed keys do not explain this: the metrics lag, or keys of other crypto users differ."
-    says = "After adding the other crypto users to crypto_users." if listed else "It shows which key or user differs."
-    copying = "" if lasts else "; a copy may be in progress"
+        advice = "After adding the other crypto users to crypto_users."
+    else:
+        effect = "A key or user is not on every HSM; removing an HSM can destroy its last copy."
+        advice = "It shows which key or user differs."
+    severity = EvidenceSeverity.DRIFT
+    headline = f"The HSMs have different numbers of {_COUNTED[metric]}: {odd_ones(counts)}"
+    if metric not in evidence.lasting:
+        severity = EvidenceSeverity.NOTE
+        headline += "; a copy may be in progress"
+    since = None
+    gaps = count_gaps(evidence.series.get(metric, {}), evidence.active)
+    if gaps and any(gaps.gaps.values()):
+        since = gaps.since
     return CoverageFinding(
         EvidenceKind.COUNT,
         metric,
         odd_ones(counts),
-        EvidenceSeverity.DRIFT if lasts else EvidenceSeverity.NOTE,
+        severity,
         EvidenceLevel.CONTROL,
         Grade.INFERRED,
-        headline=f"The HSMs have different numbers of {_COUNTED[metric]}: {odd_ones(counts)}{copying}",
+        headline=headline,
         hsms=tuple(sorted(hsm_id for hsm_id, count in counts.items() if count != fullest)),
         certainty=Certainty.PROBABLE,
-        since=gaps.since if gaps and any(gaps.gaps.values()) else None,
+        since=since,
         effect=effect,
-        steps=(NextStep(StepAction.CHECK, "Run a sync check", says, f"hsmctl sync check {evidence.cluster_id}"),),
+        steps=(NextStep(StepAction.CHECK, "Run a sync check", advice, f"hsmctl sync check {evidence.cluster_id}"),),
     )
 
 
 def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumValues) -> Iterator[CoverageFinding]:
     """Quorum values that differ between HSMs, and fewer approvers than the largest value plus one."""
-    kind, level = EvidenceKind.QUORUM, EvidenceLevel.HOST
+    kind = EvidenceKind.QUORUM
+    level = EvidenceLevel.HOST
     for service in disputed(values):
-        says, repair = "the HSMs require different numbers of approvals", f"hsmctl quorum set {service} NUMBER"
-        clues = tuple(missed_clue(each) for each in missed(evidence.logs) if not each.user)
+        says = "the HSMs require different numbers of approvals"
+        repair = f"hsmctl quorum set {service} NUMBER"
+        clues = tuple(missed_clue(change) for change in missed(evidence.logs) if not change.user)
         yield CoverageFinding(kind, service, says, EvidenceSeverity.DRIFT, level, repair=repair, clues=clues)
-    needed, able = largest(values), len(approvers(users))
-    if needed and able <= needed:
+    largest_value = largest(values)
+    approver_count = len(approvers(users))
+    if largest_value and approver_count <= largest_value:
         admins = sum(user.role == Role.ADMIN for user in users)
-        says = f"{able} of {admins} admins can approve; {needed + 1} needed (one spare)"
-        severity = EvidenceSeverity.NOTE if able == needed else EvidenceSeverity.DRIFT
-        yield CoverageFinding(kind, f"M={needed}", says, severity, level, repair="hsmctl quorum register NAME")
+        says = f"{approver_count} of {admins} admins can approve; {largest_value + 1} needed (one spare)"
+        severity = EvidenceSeverity.NOTE if approver_count == largest_value else EvidenceSeverity.DRIFT
+        yield CoverageFinding(kind, f"M={largest_value}", says, severity, level, repair="hsmctl quorum register NAME")
 
 
 def _mtls(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     """MTLS enforcement that differs between HSMs, and trust anchors that an HSM lacks."""
-    kind, enforcement = EvidenceKind.ANCHOR, evidence.enforcement
+    kind = EvidenceKind.ANCHOR
+    enforcement = evidence.enforcement
     if enforcement not in ("", *MtlsEnforcement):
-        says, repair = f"mTLS enforcement is {enforcement}", "hsmctl mtls enforce or hsmctl mtls release"
+        says = f"mTLS enforcement is {enforcement}"
+        repair = "hsmctl mtls enforce or hsmctl mtls release"
         yield CoverageFinding(kind, "enforcement", says, EvidenceSeverity.DRIFT, EvidenceLevel.LOGIN, repair=repair)
     for anchor in evidence.anchors or ():
         if anchor.coverage != FULL:
-            says, severity = f"coverage {anchor.coverage}", _severity(anchor.coverage)
+            says = f"coverage {anchor.coverage}"
+            severity = _severity(anchor.coverage)
             repair = "hsmctl mtls register FILE"
             yield CoverageFinding(kind, anchor.reference, says, severity, EvidenceLevel.HOST, repair=repair)
 

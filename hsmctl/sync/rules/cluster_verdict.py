@@ -25,8 +25,6 @@ from hsmctl.sync.rules.comparison import SyncVerdict
 from hsmctl.sync.rules.count_gaps import gap_series
 from hsmctl.token.rules.hsm_limits import limits
 
-CoverageVerdict = SyncVerdict
-
 
 @dataclass(frozen=True, slots=True)
 class ComparedItem:
@@ -72,24 +70,33 @@ class CoverageReport:
     @property
     def problems(self) -> tuple[CoverageFinding, ...]:
         """The findings that decide the verdict, worst first."""
-        return tuple(each for each in self.findings if each.severity is not EvidenceSeverity.NOTE)
+        return tuple(finding for finding in self.findings if finding.severity is not EvidenceSeverity.NOTE)
 
     @property
     def headline(self) -> str:
         """The result in one sentence: the worst problem, or what agrees."""
         if problems := self.problems:
-            more = f" (and {counted(len(problems) - 1, 'more problem')})" if problems[1:] else ""
-            return problems[0].sentence + more
+            sentence = problems[0].sentence
+            if len(problems) > 1:
+                sentence += f" (and {counted(len(problems) - 1, 'more problem')})"
+            return sentence
         evidence = self.evidence
-        things = [
+        listed = [
             counted(len(part), noun)
             for noun, part in (("key", evidence.keys), ("user", evidence.users))
             if part is not None
         ]
-        what = " and ".join(things) or "the counts of keys and users"
-        if not things and self.findings:
+        what = " and ".join(listed) or "the counts of keys and users"
+        if not listed and self.findings:
             return f"No lasting differences found in {what}"
         return f"No differences found in {what} on {counted(len(evidence.active), 'HSM')}"
+
+    @property
+    def summary(self) -> str:
+        """The headline, after the verdict if there are problems."""
+        if self.problems:
+            return f"{self.verdict}: {self.headline}"
+        return self.headline
 
     @property
     def checked(self) -> str:
@@ -97,10 +104,10 @@ class CoverageReport:
         evidence = self.evidence
         if evidence.keys is None:
             return self.not_checked
-        did = (
+        sentence = (
             f"Checked {counted(len(evidence.keys), 'key')} as {user_names(evidence.as_users)} through {evidence.host}."
         )
-        return f"{did} {self.not_checked}".strip()
+        return f"{sentence} {self.not_checked}".strip()
 
     @property
     def not_checked(self) -> str:
@@ -108,9 +115,12 @@ class CoverageReport:
         evidence = self.evidence
         if evidence.keys is None:
             what = "Keys" if evidence.users is not None else "Keys, users and policies"
-            return f"{what} were not listed{', only counted' if evidence.counts.get(KEY_METRIC) else ''}."
-        if hidden := _hidden(evidence):
-            return f"{counted(hidden, 'key')} of other users {'was' if hidden == 1 else 'were'} compared by count only."
+            if evidence.counts.get(KEY_METRIC):
+                return f"{what} were not listed, only counted."
+            return f"{what} were not listed."
+        if hidden := _hidden_keys(evidence):
+            verb = "was" if hidden == 1 else "were"
+            return f"{counted(hidden, 'key')} of other users {verb} compared by count only."
         return ""
 
     @property
@@ -122,42 +132,50 @@ class CoverageReport:
     def hsms(self) -> tuple[HsmCounts, ...]:
         """The counts of each ACTIVE HSM."""
         evidence = self.evidence
-        keys, free = (evidence.counts.get(metric, {}) for metric in (KEY_METRIC, USER_METRIC))
+        keys = evidence.counts.get(KEY_METRIC, {})
+        free_slots = evidence.counts.get(USER_METRIC, {})
+        users = {name: limits(evidence.hsm_type).users - slots for name, slots in free_slots.items()}
         series = evidence.series.get(KEY_METRIC, {})
+        counted_at = {name: samples[-1].at for name, samples in series.items() if samples}
         gaps = gap_series(series, [name for name in evidence.active if name in keys])
-        named = {name for each in self.problems for name in each.hsms}
+        suspects = {name for problem in self.problems for name in problem.hsms}
         return tuple(
             HsmCounts(
                 hsm_id=name,
                 zone=evidence.zones.get(name, ""),
                 keys=keys.get(name),
-                users=limits(evidence.hsm_type).users - free[name] if name in free else None,
-                at=series[name][-1].at if series.get(name) else None,
+                users=users.get(name),
+                at=counted_at.get(name),
                 gaps=gaps.get(name, ()),
-                suspected=name in named,
+                suspected=name in suspects,
             )
             for name in evidence.active
         )
 
 
-def _hidden(evidence: ClusterEvidence) -> int:
+def _hidden_keys(evidence: ClusterEvidence) -> int:
     """How many keys the HSMs count beyond those that were listed."""
     return max(0, max(evidence.counts.get(KEY_METRIC, {}).values(), default=0) - len(evidence.keys or ()))
 
 
 def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) -> Iterator[ComparedItem]:
-    everywhere = "on every HSM" if (evidence.connected or 0) >= len(evidence.active) else "on every connected HSM"
+    everywhere = "on every connected HSM"
+    if (evidence.connected or 0) >= len(evidence.active):
+        everywhere = "on every HSM"
     parts = {EvidenceKind.KEY: evidence.keys, EvidenceKind.USER: evidence.users, EvidenceKind.ANCHOR: evidence.anchors}
     for kind, part in parts.items():
-        wrong = sum(len(each.references) or 1 for each in problems if each.kind is kind)
+        wrong = sum(len(problem.references) or 1 for problem in problems if problem.kind is kind)
         if part is None:
             yield ComparedItem(f"{kind.capitalize()}s", "not checked", checked=False)
         elif len(part) > wrong:
-            yield ComparedItem(counted(len(part) - wrong, f"other {kind}" if wrong else kind), everywhere, checked=True)
-    if not any(each.kind is EvidenceKind.QUORUM for each in problems):
-        read = evidence.values is not None
-        yield ComparedItem("Quorum settings", "match" if read else "not checked", checked=read)
-    if evidence.keys is not None and (hidden := _hidden(evidence)):
+            noun = f"other {kind}" if wrong else kind
+            yield ComparedItem(counted(len(part) - wrong, noun), everywhere, checked=True)
+    if not any(problem.kind is EvidenceKind.QUORUM for problem in problems):
+        if evidence.values is None:
+            yield ComparedItem("Quorum settings", "not checked", checked=False)
+        else:
+            yield ComparedItem("Quorum settings", "match", checked=True)
+    if evidence.keys is not None and (hidden := _hidden_keys(evidence)):
         yield ComparedItem(counted(hidden, "key"), f"not visible to {user_names(evidence.as_users)}", checked=False)
 
 
@@ -165,9 +183,9 @@ def judge(evidence: ClusterEvidence) -> CoverageReport:
     """The findings and the verdict that the evidence leads to."""
     order = list(EvidenceSeverity)
     ranked = tuple(sorted(cluster_findings(evidence), key=lambda finding: order.index(finding.severity)))
-    said, full = _scope(evidence)
+    scope, full = _scope(evidence)
     return CoverageReport(
-        evidence=evidence, findings=ranked, verdict=_verdict(evidence, ranked), scope=said, full_scope=full
+        evidence=evidence, findings=ranked, verdict=_verdict(evidence, ranked), scope=scope, full_scope=full
     )
 
 
@@ -180,24 +198,24 @@ def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
         parts.append(counted(len(evidence.users), "user"))
     if evidence.keys is None:
         return f"{'; '.join(parts)}; keys not read", False
-    seen = len(evidence.keys)
-    parts.append(f"{counted(seen, 'key')} checked as {user_names(evidence.as_users)}")
+    listed = len(evidence.keys)
+    parts.append(f"{counted(listed, 'key')} checked as {user_names(evidence.as_users)}")
     on_hsms = max(evidence.counts.get(KEY_METRIC, {}).values(), default=None)
-    if on_hsms is not None and on_hsms > seen:
-        parts.append(f"the HSMs report {on_hsms:,} token keys; {on_hsms - seen:,} were only counted")
-    complete = evidence.total in (None, seen) and on_hsms is not None and on_hsms <= seen
+    if on_hsms is not None and on_hsms > listed:
+        parts.append(f"the HSMs report {on_hsms:,} token keys; {on_hsms - listed:,} were only counted")
+    complete = evidence.total in (None, listed) and on_hsms is not None and on_hsms <= listed
     return "; ".join(parts), complete and (evidence.connected or 0) >= len(evidence.active)
 
 
 def _verdict(evidence: ClusterEvidence, findings: Sequence[CoverageFinding]) -> SyncVerdict:
     """The verdict word. A known error counts more than missing evidence."""
-    worst = {finding.severity for finding in findings}
-    if EvidenceSeverity.DRIFT in worst:
+    severities = {finding.severity for finding in findings}
+    if EvidenceSeverity.DRIFT in severities:
         return SyncVerdict.NOT_IN_SYNC
-    if EvidenceSeverity.ATTRIBUTES in worst:
+    if EvidenceSeverity.ATTRIBUTES in severities:
         return SyncVerdict.ATTRIBUTES_DIFFER
     if evidence.users is None and evidence.keys is None and (evidence.failures or not evidence.active):
         return SyncVerdict.UNKNOWN
-    if EvidenceSeverity.UNSEEN in worst:
+    if EvidenceSeverity.UNSEEN in severities:
         return SyncVerdict.INCOMPLETE
     return SyncVerdict.NO_DIFFERENCE_SEEN

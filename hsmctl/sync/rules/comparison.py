@@ -1,6 +1,6 @@
 """The comparison of replicas: which keys differ, how that is known, and the verdict.
 
-A *replica* is a place that should hold a set of keys and that can be read by itself: a lab HSM, an on-premises HSM, any
+A *replica* is anything that should hold a set of keys and can be read by itself: a lab HSM, an on-premises HSM, any
 PKCS#11 token, a cluster seen through its client library. `compare` takes one reading per replica. A replica that could
 not be read never counts as equal, a key without a fingerprint is unproven, and fingerprints of different kinds are
 never called different.
@@ -38,19 +38,26 @@ def split_equal(inventories: Sequence[Inventory]) -> tuple[list[Key], set[Identi
     others: set[Identity] = set()
     first = _by_identity(inventories[0], others)
     for before, inventory in pairwise(inventories):
-        if inventory.keys != before.keys and (keys := _by_identity(inventory, others)) != first:
+        if inventory.keys == before.keys:
+            continue
+        keys = _by_identity(inventory, others)
+        if keys != first:
             others.update(_unequal(first, keys))
     return [key for identity, key in first.items() if identity not in others], others
 
 
 def holdings_of(identities: Set[Identity], readings: Sequence[Reading]) -> Mapping[Identity, list[Holding | None]]:
     """What each replica holds under these identities; None for a replica that could not be read."""
-    nothing: list[Holding | None] = [() if isinstance(reading.outcome, Ok) else None for reading in readings]
-    table = {identity: nothing.copy() for identity in identities}
-    for place, reading in enumerate(readings):
-        for key in _token_keys(reading.outcome.value) if table and isinstance(reading.outcome, Ok) else ():
+    if not identities:
+        return {}
+    no_holdings: list[Holding | None] = [() if isinstance(reading.outcome, Ok) else None for reading in readings]
+    table = {identity: no_holdings.copy() for identity in identities}
+    for index, reading in enumerate(readings):
+        if isinstance(reading.outcome, Failed):
+            continue
+        for key in _token_keys(reading.outcome.value):
             if holdings := table.get(key.identity):
-                holdings[place] = (*(holdings[place] or ()), key)
+                holdings[index] = (*(holdings[index] or ()), key)
     return table
 
 
@@ -71,8 +78,8 @@ def _repeated(inventory: Inventory) -> Iterator[Identity]:
     return (identity for identity, count in counts.items() if count > 1)
 
 
-def _unequal(one: Mapping[Identity, Key], other: Mapping[Identity, Key]) -> set[Identity]:
-    return {identity for identity, _ in one.items() ^ other.items()}
+def _unequal(first: Mapping[Identity, Key], second: Mapping[Identity, Key]) -> set[Identity]:
+    return {identity for identity, _ in first.items() ^ second.items()}
 
 
 class SyncVerdict(OpenScale):
@@ -148,20 +155,22 @@ class Report:
     @property
     def words(self) -> str:
         """The verdict in one line, with the numbers behind it."""
-        verdict, count = self.verdict.capitalize(), len(self.rows)
+        verdict = self.verdict.capitalize()
+        count = len(self.rows)
         match self.verdict:
             case SyncVerdict.NO_DIFFERENCE_SEEN if len(self.readings) == 1:
                 return f"Nothing to compare: only {self.readings[0].replica.name} was read ({_keys(count)})"
             case SyncVerdict.NO_DIFFERENCE_SEEN:
-                keys = counted(count, "key" if self.scope.full else "visible key")
-                return f"No differences found in {keys} on {self._replicas}"
+                noun = "key" if self.scope.full else "visible key"
+                return f"No differences found in {counted(count, noun)} on {self._replicas}"
             case SyncVerdict.IN_SYNC:
                 return f"In sync: verified {_keys(count)} on {self._replicas}"
             case SyncVerdict.ATTRIBUTES_DIFFER:
                 return f"Attributes differ in {_keys(len(self.differences))}"
             case SyncVerdict.NOT_IN_SYNC:
                 count = len(self.differences)
-                return f"{verdict}: {_keys(count)} {'differs' if count == 1 else 'differ'}"
+                verb = "differs" if count == 1 else "differ"
+                return f"{verdict}: {_keys(count)} {verb}"
             case SyncVerdict.INCOMPLETE | SyncVerdict.UNKNOWN if why := "; ".join(self._gaps()):
                 return f"{verdict}: {why}"
         return verdict
@@ -169,22 +178,27 @@ class Report:
     @property
     def _replicas(self) -> str:
         """`3 HSMs`, or `2 tokens` unless all are HSMs of a cluster."""
-        hsms = all(reading.replica.name.startswith("hsm-") for reading in self.readings)
-        return counted(len(self.readings), "HSM" if hsms else "token")
+        if all(reading.replica.name.startswith("hsm-") for reading in self.readings):
+            return counted(len(self.readings), "HSM")
+        return counted(len(self.readings), "token")
 
     def _gaps(self) -> list[str]:
         """Why the verdict is only incomplete or unknown."""
         joining = sum(bool(reading.replica.absent) for reading in self.unreadable)
-        silent, of = len(self.unreadable) - joining, f"of {self._replicas}"
+        silent = len(self.unreadable) - joining
         by_cell = Counter(row.worst for row in self.unsettled)
-        found = {
-            f"could not read {silent} {of}": silent,
-            f"{joining} {of} not ready": joining,
-            f"{_keys(by_cell[Cell.CHANGING])} changing": by_cell[Cell.CHANGING],
-            f"{_keys(by_cell[Cell.HEALING])} still being copied": by_cell[Cell.HEALING],
-            "the visible keys match, but the numbers of hidden objects differ": self.scope.uneven,
-        }
-        return [words for words, holds in found.items() if holds]
+        gaps = []
+        if silent:
+            gaps.append(f"could not read {silent} of {self._replicas}")
+        if joining:
+            gaps.append(f"{joining} of {self._replicas} not ready")
+        if by_cell[Cell.CHANGING]:
+            gaps.append(f"{_keys(by_cell[Cell.CHANGING])} changing")
+        if by_cell[Cell.HEALING]:
+            gaps.append(f"{_keys(by_cell[Cell.HEALING])} still being copied")
+        if self.scope.uneven:
+            gaps.append("the visible keys match, but the numbers of hidden objects differ")
+        return gaps
 
 
 def _keys(count: int) -> str:
@@ -206,10 +220,11 @@ def judged(readings: Sequence[Reading], rows: Sequence[ComparedKey]) -> Report:
     proved = sum(row.proved for row in rows)
     sessions = [_sessions(inventory) for inventory in _inventories(readings)]
     scope = _scope(readings, sessions)
+    all_proved = 0 < proved == len(rows) and scope.full
     return Report(
         readings=tuple(readings),
         rows=tuple(sorted(rows, key=order)),
-        verdict=_verdict(rows, readings, scope, sure=0 < proved == len(rows) and scope.full),
+        verdict=_verdict(rows, readings, scope, all_proved=all_proved),
         scope=scope,
         proved=proved,
         unproven=len(rows) - proved,
@@ -219,26 +234,31 @@ def judged(readings: Sequence[Reading], rows: Sequence[ComparedKey]) -> Report:
 
 def _of_one_origin(readings: Sequence[Reading]) -> bool:
     """Whether all replicas belong to one cluster, or are tokens of one vendor."""
-    read = [
+    origins = [
         (reading.replica.cluster_id, reading.outcome.value.vendor)
         for reading in readings
         if isinstance(reading.outcome, Ok)
     ]
-    return len({cluster_id or vendor for cluster_id, vendor in read}) <= 1
+    return len({cluster_id or vendor for cluster_id, vendor in origins}) <= 1
 
 
 def _scope(readings: Sequence[Reading], sessions: Sequence[int]) -> VisibleScope:
     """The scope of all readable replicas together, which have these numbers of session keys."""
-    read = _inventories(readings)
-    shown = [len(inventory.keys) - count for inventory, count in zip(read, sessions, strict=True)]
-    totals = [inventory.total for inventory in read]
-    hidden = {total - seen for total, seen in zip(totals, shown, strict=True) if total is not None}
+    inventories = _inventories(readings)
+    visible_counts = [len(inventory.keys) - count for inventory, count in zip(inventories, sessions, strict=True)]
+    totals = [inventory.total for inventory in inventories]
+    hidden_counts = {
+        total - visible for total, visible in zip(totals, visible_counts, strict=True) if total is not None
+    }
+    largest_total = None
+    if None not in totals:
+        largest_total = max((total for total in totals if total is not None), default=None)
     return VisibleScope(
-        users=tuple(sorted({inventory.user for inventory in read})),
-        visible=max(shown, default=0),
-        total=None if None in totals else max((total for total in totals if total is not None), default=None),
-        full=bool(read) and totals == shown,
-        uneven=len(hidden) > 1 and len({reading.replica.cluster_id for reading in readings}) == 1,
+        users=tuple(sorted({inventory.user for inventory in inventories})),
+        visible=max(visible_counts, default=0),
+        total=largest_total,
+        full=bool(inventories) and totals == visible_counts,
+        uneven=len(hidden_counts) > 1 and len({reading.replica.cluster_id for reading in readings}) == 1,
     )
 
 
@@ -253,7 +273,7 @@ def _inventories(readings: Sequence[Reading]) -> list[Inventory]:
 
 
 def _verdict(
-    rows: Sequence[ComparedKey], readings: Sequence[Reading], scope: VisibleScope, *, sure: bool
+    rows: Sequence[ComparedKey], readings: Sequence[Reading], scope: VisibleScope, *, all_proved: bool
 ) -> SyncVerdict:
     """The verdict word. A known error counts more than missing evidence."""
     worst = {row.worst for row in rows}
@@ -266,7 +286,9 @@ def _verdict(
         return SyncVerdict.UNKNOWN
     if unreadable or scope.uneven or worst.intersection(UNSETTLED):
         return SyncVerdict.INCOMPLETE
-    return SyncVerdict.IN_SYNC if sure and len(readings) > 1 else SyncVerdict.NO_DIFFERENCE_SEEN
+    if all_proved and len(readings) > 1:
+        return SyncVerdict.IN_SYNC
+    return SyncVerdict.NO_DIFFERENCE_SEEN
 
 
 def _refused(reading: Reading) -> bool:

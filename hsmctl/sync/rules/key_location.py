@@ -67,11 +67,10 @@ class KeyLocator:
     def __init__(self, evidence: ClusterEvidence) -> None:
         self._evidence = evidence
         self._missing = len(evidence.missing_keys)
-        found = count_gaps(evidence.series.get(KEY_METRIC, {}), evidence.active)
-        self._counts = found if found and evidence.at and evidence.at - found.at <= SETTLED else None
+        self._counts = _recent_counts(evidence)
         self._whole_logs = {name: log for name, log in evidence.logs.items() if not any(gaps(log))}
         events = _events(self._whole_logs)
-        self._logged = {key.reference: _read(events.get(_handle(key), ())) for key in evidence.missing_keys}
+        self._logged = {key.reference: _replayed(events.get(_handle(key), ())) for key in evidence.missing_keys}
         deletions = Counter(hsm_id for logged in self._logged.values() for hsm_id in logged.deleted)
         self._deletions_fit = (
             self._counts is not None
@@ -90,17 +89,27 @@ class KeyLocator:
         logged = self._logged[key.reference]
         counts = self._counts_about(logged)
         hsms, candidates, certain = self._suspects(logged, counts)
-        lost = bool(hsms) and all(self._has_lost(hsm_id, logged, counts) for hsm_id in hsms)
-        since = min(logged.deleted.values(), default=counts.since if counts else None)
-        named = Certainty.CERTAIN if certain else Certainty.PROBABLE
+        cause = MISSING
+        losers: set[str] = set()
+        if logged.deleted:
+            cause = HALF_DELETED
+        elif hsms and all(self._has_lost(hsm_id, logged, counts) for hsm_id in hsms):
+            cause = LOST
+            losers = hsms
+        if counts:
+            gap_since = counts.since
+            settled = not self._is_new(counts.since)
+        else:
+            gap_since = None
+            settled = self._listed_long_ago()
         return KeyLocation(
             hsms=tuple(sorted(hsms)),
             candidates=tuple(sorted(candidates - hsms)),
-            certainty=named if hsms else Certainty.CANDIDATES if candidates else Certainty.UNKNOWN,
-            cause=HALF_DELETED if logged.deleted else LOST if lost else MISSING,
-            since=since,
-            settled=not self._is_new(counts.since) if counts else self._listed_long_ago(),
-            clues=(self._count_clue(counts), *self._log_clues(logged, hsms if lost else set())),
+            certainty=_certainty(hsms, candidates, certain=certain),
+            cause=cause,
+            since=min(logged.deleted.values(), default=gap_since),
+            settled=settled,
+            clues=(self._count_clue(counts), *self._log_clues(logged, losers)),
         )
 
     def _counts_about(self, logged: _Logged) -> CountGaps | None:
@@ -108,28 +117,38 @@ class KeyLocator:
         counts = self._counts
         if counts is None or not 0 < max(counts.gaps.values()) <= self._missing:
             return None
-        return None if logged.created and logged.created[1].at > counts.since + _SAME_TIME else counts
+        if logged.created:
+            _, creation = logged.created
+            if creation.at > counts.since + _SAME_TIME:
+                return None
+        return counts
 
     def _suspects(self, logged: _Logged, counts: CountGaps | None) -> tuple[set[str], set[str], bool]:
         """The HSMs that lack the key, the candidates, and whether the first are certain."""
         evidence = self._evidence
         deleted = set(logged.deleted)
-        behind = {hsm_id for hsm_id, gap in counts.gaps.items() if gap} if counts else set()
+        key_gaps = counts.gaps if counts else {}
+        behind = {hsm_id for hsm_id, gap in key_gaps.items() if gap}
         if not evidence.sees_every_hsm:
             return deleted, behind | logged.failed, False
-        by_counts = {hsm_id for hsm_id in behind if counts and counts.gaps[hsm_id] == self._missing}
+        # An HSM that is behind by the number of missing keys lacks each of them.
+        by_counts = {hsm_id for hsm_id in behind if key_gaps[hsm_id] == self._missing}
         if counts and len(by_counts) > 1 and not (evidence.sees_every_key or counts.at_once):
             by_counts = set()  # gaps that appeared one after the other are likely to be those of several keys
-        follows = evidence.sees_every_key and self._is_steady()
+        counts_are_certain = evidence.sees_every_key and self._is_steady()
         if deleted:
+            deletions_are_certain = self._deletions_fit and self._is_steady()
             if deleted <= by_counts:
-                return by_counts, behind, follows or (self._deletions_fit and self._is_steady())
-            return deleted, behind, self._deletions_fit and self._is_steady()
-        unlogged = {*evidence.active} - logged.holders
-        by_logs = unlogged if len(unlogged) == 1 and logged.holders else set()
+                return by_counts, behind, counts_are_certain or deletions_are_certain
+            return deleted, behind, deletions_are_certain
+        without_entry = {*evidence.active} - logged.holders
+        by_logs = set()
+        if logged.holders and len(without_entry) == 1:
+            by_logs = without_entry
         if by_counts and (evidence.sees_every_key or by_logs <= by_counts):
-            return by_counts, behind, follows
-        if by_logs and (not behind or (by_logs <= behind and not by_counts)):
+            return by_counts, behind, counts_are_certain
+        counts_agree = not behind or (by_logs <= behind and not by_counts)
+        if by_logs and counts_agree:
             return by_logs, behind, False
         return set(), behind | by_logs | logged.failed, False
 
@@ -152,7 +171,7 @@ class KeyLocator:
             return False
         return any(counts.steady_since < at and not self._is_new(at) for at in self._evidence.listed_at)
 
-    def _count_clue(self, used: CountGaps | None) -> Clue:
+    def _count_clue(self, key_counts: CountGaps | None) -> Clue:
         counts = self._counts
         source = "CloudWatch"
         if counts is None:
@@ -169,9 +188,10 @@ class KeyLocator:
         if counts.before is not None:
             were = "were equal" if counts.at_once else "differed in another way"
             says += f" They {were} before {minute(counts.since)}."
-        if used is None:
+        if key_counts is None:
             return Clue("The counts point to other keys", f"{says} This key does not explain that.", source)
-        return Clue(f"{counted(len(behind), 'HSM')} {'has' if len(behind) == 1 else 'have'} fewer keys", says, source)
+        verb = "has" if len(behind) == 1 else "have"
+        return Clue(f"{counted(len(behind), 'HSM')} {verb} fewer keys", says, source)
 
     def _log_clues(self, logged: _Logged, losers: set[str]) -> Iterator[Clue]:
         source = "audit log"
@@ -183,18 +203,33 @@ class KeyLocator:
             says = f"{', '.join(sorted(losers))} had the key and has logged no deletion."
             yield Clue("The key was lost", says, source)
         elif logged.holders or logged.failed:
-            told = [f"Logged on {len(logged.holders)} of {len(self._evidence.active)} HSMs."]
+            sentences = []
             if logged.created:
                 hsm_id, entry = logged.created
-                told.insert(
-                    0, f"{OPCODES[entry.opcode].partition(':')[0].capitalize()} on {hsm_id} at {minute(entry.at)}."
-                )
-            told += [f"The copy failed on {', '.join(sorted(logged.failed))}."] if logged.failed else []
-            yield Clue(
-                "Audit log entries for the key", " ".join([*told, "Copies that AWS makes are not logged."]), source
-            )
+                operation = OPCODES[entry.opcode].partition(":")[0].capitalize()
+                sentences.append(f"{operation} on {hsm_id} at {minute(entry.at)}.")
+            sentences.append(f"Logged on {len(logged.holders)} of {len(self._evidence.active)} HSMs.")
+            if logged.failed:
+                sentences.append(f"The copy failed on {', '.join(sorted(logged.failed))}.")
+            sentences.append("Copies that AWS makes are not logged.")
+            yield Clue("Audit log entries for the key", " ".join(sentences), source)
         elif not self._evidence.logs:
             yield Clue("The audit logs were not read", "The key may have been deleted on some HSMs only.", source)
+
+
+def _recent_counts(evidence: ClusterEvidence) -> CountGaps | None:
+    counts = count_gaps(evidence.series.get(KEY_METRIC, {}), evidence.active)
+    if counts and evidence.at and evidence.at - counts.at <= SETTLED:
+        return counts
+    return None
+
+
+def _certainty(hsms: set[str], candidates: set[str], *, certain: bool) -> Certainty:
+    if hsms:
+        return Certainty.CERTAIN if certain else Certainty.PROBABLE
+    if candidates:
+        return Certainty.CANDIDATES
+    return Certainty.UNKNOWN
 
 
 def _handle(key: ReportedKey) -> int:
@@ -207,28 +242,34 @@ def _handle(key: ReportedKey) -> int:
 
 def _events(logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[int, _Events]:
     """The creations, copies and deletions, by handle."""
-    found: dict[int, list[tuple[str, AuditEntry]]] = {}
+    events: dict[int, list[tuple[str, AuditEntry]]] = {}
     wanted = {*_CREATES, _INSERT, _TOMBSTONE}
     entries = [(hsm_id, entry) for hsm_id, log in logs.items() for entry in log if entry.opcode in wanted]
-    for hsm_id, entry in sorted(entries, key=lambda each: (each[1].at, each[1].sequence)):
+    for hsm_id, entry in sorted(entries, key=_in_time_order):
         for handle in entry.handles:
-            found.setdefault(handle, []).append((hsm_id, entry))
-    return found
+            events.setdefault(handle, []).append((hsm_id, entry))
+    return events
 
 
-def _read(events: _Events) -> _Logged:
+def _in_time_order(event: tuple[str, AuditEntry]) -> tuple[datetime, int]:
+    _, entry = event
+    return entry.at, entry.sequence
+
+
+def _replayed(events: _Events) -> _Logged:
     created = None
-    last = dict[str, AuditEntry]()
+    last_entries = dict[str, AuditEntry]()
     failed = set[str]()
     for hsm_id, entry in events:
         if entry.code != SUCCESS:
-            failed |= {hsm_id} if entry.opcode == _INSERT else set()
+            if entry.opcode == _INSERT:
+                failed.add(hsm_id)
             continue
         if entry.opcode in _CREATES:  # handles are used again
             created = (hsm_id, entry)
-            last = {}
+            last_entries = {}
             failed = set()
-        last[hsm_id] = entry
-    deleted = {hsm_id: entry.at for hsm_id, entry in last.items() if entry.opcode == _TOMBSTONE}
-    holders = frozenset(last.keys() - deleted.keys())
+        last_entries[hsm_id] = entry
+    deleted = {hsm_id: entry.at for hsm_id, entry in last_entries.items() if entry.opcode == _TOMBSTONE}
+    holders = frozenset(last_entries.keys() - deleted.keys())
     return _Logged(created=created, holders=holders, deleted=deleted, failed=frozenset(failed - holders))

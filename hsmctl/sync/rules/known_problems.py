@@ -24,14 +24,23 @@ from hsmctl.sync.rules.stored_findings import from_details, to_details
 
 RECENT = timedelta(hours=24)
 """For how long the result of one command is shown by the others."""
-CLIENT, LOGIN = "client", "login"
-"""The first words of the subjects of a client host and of a password."""
-CHECK, GAP, LISTING = "check", "gap", "listing"
-"""Subjects of notes, which are no problems: when the problems of a whole check were last stored, what kept a check from
-seeing everything, and when checks listed the same missing keys."""
-_MOST = 100
+CLIENT = "client"
+"""The first word of the subject of a client host."""
+LOGIN = "login"
+"""The first word of the subject of a password."""
+
+# The subjects of notes, which are no problems.
+CHECK = "check"
+"""When the problems of a whole check were last stored."""
+GAP = "gap"
+"""What kept a check from seeing everything."""
+LISTING = "listing"
+"""When checks listed the same missing keys."""
+
+_MOST_STORED = 100
 """The most problems that are stored about one subject."""
-_LISTINGS, _BETWEEN_LISTINGS = 13, timedelta(minutes=5)
+_BETWEEN_LISTINGS = timedelta(minutes=5)
+_LISTINGS = 13
 """The times of an hour of listings are kept, as far back as counts are read."""
 
 Seen = Mapping[str, Sequence[CoverageFinding | str]]
@@ -54,24 +63,35 @@ def of_client(host: str, findings: Sequence[ClientFinding]) -> Seen:
     seen = {f"{CLIENT} {host}": failures}
     for finding in findings:
         if (finding.component, finding.what) == ("cli", "addresses"):
-            is_outdated = finding.level is FindingLevel.WARN
-            seen[addresses_of(host)] = [refusal(host, finding.says)] if is_outdated else []
+            seen[addresses_of(host)] = []
+            if finding.level is FindingLevel.WARN:
+                seen[addresses_of(host)].append(refusal(host, finding.says))
     return seen
 
 
 def seen_in(report: CoverageReport) -> Seen:
     """What a check can say about each subject. One that was not seen on every HSM is never fine."""
+    problems_by_subject: dict[str, list[CoverageFinding]] = {subject: [] for subject in _fully_seen_subjects(report)}
+    for finding in filter(is_kept, report.findings):
+        problems_by_subject.setdefault(subject_of(finding), []).append(finding)
+    return {**problems_by_subject, **addresses_seen(report.evidence)}
+
+
+def _fully_seen_subjects(report: CoverageReport) -> list[str]:
     evidence = report.evidence
-    read: dict[str, object] = {USERS: evidence.users, POLICIES: evidence.anchors, KEYS: evidence.keys}
-    read |= {subject(user): evidence.keys for user in evidence.as_users for subject in (keys_of, login_of)}
-    everywhere = (evidence.connected or 0) >= len(evidence.active)
-    unseen = {subject_of(each) for each in report.findings if each.severity is EvidenceSeverity.UNSEEN}
-    seen: dict[str, list[CoverageFinding]] = {
-        name: [] for name, part in read.items() if part is not None and everywhere and name not in unseen
-    }
-    for each in filter(is_kept, report.findings):
-        seen.setdefault(subject_of(each), []).append(each)
-    return {**seen, **addresses_seen(evidence)}
+    if (evidence.connected or 0) < len(evidence.active):
+        return []
+    subjects = []
+    if evidence.users is not None:
+        subjects.append(USERS)
+    if evidence.anchors is not None:
+        subjects.append(POLICIES)
+    if evidence.keys is not None:
+        subjects.append(KEYS)
+        for user in evidence.as_users:
+            subjects += [keys_of(user), login_of(user)]
+    with_gaps = {subject_of(finding) for finding in report.findings if finding.severity is EvidenceSeverity.UNSEEN}
+    return [subject for subject in subjects if subject not in with_gaps]
 
 
 def addresses_seen(evidence: ClusterEvidence) -> dict[str, list[str]]:
@@ -86,10 +106,11 @@ def addresses_seen(evidence: ClusterEvidence) -> dict[str, list[str]]:
 
 def is_kept(finding: CoverageFinding) -> bool:
     """Whether a finding is stored for commands that do not read its subject."""
-    wrong = finding.severity in (EvidenceSeverity.DRIFT, EvidenceSeverity.ATTRIBUTES)
-    return bool(subject_of(finding)) and (
-        wrong or (finding.kind is EvidenceKind.CONNECTION and bool(finding.listed_by))
-    )
+    if not subject_of(finding):
+        return False
+    is_wrong = finding.severity in (EvidenceSeverity.DRIFT, EvidenceSeverity.ATTRIBUTES)
+    is_refused_password = finding.kind is EvidenceKind.CONNECTION and bool(finding.listed_by)
+    return is_wrong or is_refused_password
 
 
 def subject_of(finding: CoverageFinding) -> str:
@@ -97,68 +118,84 @@ def subject_of(finding: CoverageFinding) -> str:
     if finding.source is EvidenceLevel.HOST:
         return USERS if finding.kind is EvidenceKind.USER else POLICIES
     if finding.listed_by:
-        return (keys_of if finding.kind is EvidenceKind.KEY else login_of)(finding.listed_by)
+        if finding.kind is EvidenceKind.KEY:
+            return keys_of(finding.listed_by)
+        return login_of(finding.listed_by)
     return KEYS if finding.source is EvidenceLevel.LOGIN else ""
 
 
-def is_itemized(checked_at: datetime, known: Sequence[KnownProblem]) -> bool:
+def is_itemized(checked_at: datetime, stored: Sequence[KnownProblem]) -> bool:
     """Whether the problems of a check were stored one by one. Then those count, and not its verdict."""
-    return any(each.subject == CHECK and each.at >= checked_at for each in known)
+    return any(problem.subject == CHECK and problem.at >= checked_at for problem in stored)
 
 
 def check_notes(report: CoverageReport, now: datetime) -> list[KnownProblem]:
     """The note that says how much of a check's verdict its stored problems explain."""
-    others = [each for each in report.problems if not is_kept(each) and each.kind is not EvidenceKind.COUNT]
-    if not others:
-        return [KnownProblem(CHECK, now, "")] if report.problems else []
-    if all(each.severity is EvidenceSeverity.UNSEEN for each in others):
-        return [KnownProblem(GAP, now, "", to_details(each)) for each in others[:_MOST]]
+    if not report.problems:
+        return []
+    not_stored = [
+        finding for finding in report.problems if not is_kept(finding) and finding.kind is not EvidenceKind.COUNT
+    ]
+    if not not_stored:
+        return [KnownProblem(CHECK, now, "")]
+    if all(finding.severity is EvidenceSeverity.UNSEEN for finding in not_stored):
+        return [KnownProblem(GAP, now, "", to_details(finding)) for finding in not_stored[:_MOST_STORED]]
     return []
 
 
-def gaps_of(checked_at: datetime, known: Sequence[KnownProblem]) -> list[CoverageFinding]:
+def gaps_of(checked_at: datetime, stored: Sequence[KnownProblem]) -> list[CoverageFinding]:
     """What a check could not see, if all else that it found was stored one by one."""
-    notes = (each for each in known if each.subject == GAP and each.at >= checked_at)
+    notes = (problem for problem in stored if problem.subject == GAP and problem.at >= checked_at)
     return list(filter(None, map(stored_finding, notes)))
 
 
-def to_store(seen: Seen, known: Sequence[KnownProblem], now: datetime) -> Iterator[KnownProblem]:
+def to_store(seen: Seen, stored: Sequence[KnownProblem], now: datetime) -> Iterator[KnownProblem]:
     """The problems as they are stored."""
-    earlier = _by_identity(known)
-    for subject, found in seen.items():
-        for each in found[:_MOST]:
-            if isinstance(each, str):
-                yield KnownProblem(subject, now, each)
+    earlier = _by_identity(stored)
+    for subject, problems in seen.items():
+        for problem in problems[:_MOST_STORED]:
+            if isinstance(problem, str):
+                yield KnownProblem(subject, now, problem)
             else:
-                yield KnownProblem(subject, now, each.sentence, to_details(_dated(each, earlier, now)))
-        if more := len(found[_MOST:]):
+                yield KnownProblem(subject, now, problem.sentence, to_details(_dated(problem, earlier, now)))
+        if more := len(problems[_MOST_STORED:]):
             yield KnownProblem(subject, now, f"{more:,} more problems with {subject}")
 
 
-def dated(report: CoverageReport, known: Sequence[KnownProblem], now: datetime) -> CoverageReport:
+def dated(report: CoverageReport, stored: Sequence[KnownProblem], now: datetime) -> CoverageReport:
     """The report, with each problem as old as the first check that found it, unless its evidence is older."""
-    earlier = _by_identity(known)
-    found = (_dated(each, earlier, now) if is_kept(each) else each for each in report.findings)
-    return replace(report, findings=tuple(found))
+    earlier = _by_identity(stored)
+    findings = []
+    for finding in report.findings:
+        if is_kept(finding):
+            findings.append(_dated(finding, earlier, now))
+        else:
+            findings.append(finding)
+    return replace(report, findings=tuple(findings))
 
 
-def _by_identity(known: Sequence[KnownProblem]) -> Mapping[object, CoverageFinding]:
-    return {found.identity: found for each in known if each.says and (found := stored_finding(each))}
+def _by_identity(stored: Sequence[KnownProblem]) -> Mapping[object, CoverageFinding]:
+    findings = (stored_finding(problem) for problem in stored if problem.says)
+    return {finding.identity: finding for finding in findings if finding}
 
 
-def _dated(finding: CoverageFinding, known: Mapping[object, CoverageFinding], now: datetime) -> CoverageFinding:
+def _dated(
+    finding: CoverageFinding, earlier_findings: Mapping[object, CoverageFinding], now: datetime
+) -> CoverageFinding:
     """The finding with its first time. A command that only lists users keeps the HSM that a check has named."""
-    earlier = known.get(finding.identity, finding)
-    if finding.troubles and finding.troubles == earlier.troubles and len(finding.clues) <= 1:
+    earlier = earlier_findings.get(finding.identity, finding)
+    same_user_troubles = bool(finding.troubles) and finding.troubles == earlier.troubles
+    only_listed = len(finding.clues) <= 1
+    if same_user_troubles and only_listed:
         finding = replace(earlier, effect=finding.effect)
     return replace(finding, since=min(finding.since or now, earlier.since or now))
 
 
-def listed_at(evidence: ClusterEvidence, known: Sequence[KnownProblem]) -> tuple[datetime, ...]:
+def listed_at(evidence: ClusterEvidence, stored: Sequence[KnownProblem]) -> tuple[datetime, ...]:
     """When earlier checks listed exactly these missing keys, with no other result in between."""
-    for each in known:
-        match each.details:
-            case {"keys": digest, "times": [*times]} if each.subject == LISTING and digest == _digest(evidence):
+    for problem in stored:
+        match problem.details:
+            case {"keys": digest, "times": [*times]} if problem.subject == LISTING and digest == _digest(evidence):
                 return tuple(map(datetime.fromisoformat, times))
     return ()
 
