@@ -34,6 +34,7 @@ PARK = "cluster scale --to 0 --allow-outage test --allow-single-az test"
 def world():
     world = healthy()
     world.plane.held[CLUSTER] = three_hsms()
+    world.consoles.cluster.addresses = tuple(member.address for member in three_hsms().hsms)
     return world
 
 
