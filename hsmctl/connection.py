@@ -482,7 +482,7 @@ class Connection:
         """The secret from its source, read once in a run; a typed one is asked for once for each cluster."""
         return self._cached(self.passwords, source, prompt, cluster)
 
-    def asked(self, prompt: Prompt, cluster: Cluster | str | None = None) -> Secret:
+    def asked(self, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
         """A secret that is read once for each change: from where the cluster's password is kept, else typed.
 
         The cluster is None only for a secret that belongs to none, such as the passphrase of a key file.

@@ -83,7 +83,7 @@ class Admins(Service):
         from hsmctl.access.signing_keys import SigningKeyOpener  # loads cryptography
 
         prompt = Prompt(PromptKind.PASSPHRASE, place)
-        return self.use(SigningKeyOpener).open(place, lambda: self.connection.asked(prompt))
+        return self.use(SigningKeyOpener).open(place, lambda: self.connection.asked(prompt, None))
 
     def password(self, access: AdminAccess) -> Secret:
         """The password that the admin logs in with."""

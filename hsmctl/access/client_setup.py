@@ -22,7 +22,7 @@ from hsmctl.base.findings import FindingLevel
 from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings_hints import ALLOW_SUDO
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.text_format import shell_word, some
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
@@ -41,12 +41,14 @@ from hsmctl.host.rules.client_check import (
 )
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.reported import connected_hsms
-from hsmctl.host.rules.serving import hsm_addresses
+from hsmctl.host.rules.serving import hsm_addresses, serving
 
 if TYPE_CHECKING:
     from hsmctl.cluster.io.cluster_ca import CustomerCas
 
-FIXED_BY_ADDRESSES = ("addresses", "configuration", "cluster")
+OTHER_CLUSTER = "cluster"
+"""The finding about a host or a component that is configured for another cluster."""
+FIXED_BY_ADDRESSES = ("addresses", "configuration", OTHER_CLUSTER)
 """The findings that writing the addresses fixes."""
 _BEFORE_TLS = (ClusterState.UNINITIALIZED, ClusterState.INITIALIZE_IN_PROGRESS)
 """The states in which no client can connect."""
@@ -251,6 +253,8 @@ class ClientSetups(Service):
 
         def look(host: str) -> tuple[ClientFinding, ...]:
             state = self.connection.clients.look(host)
+            if served_ids := self._served_instead(cluster, state):
+                return (self._other_cluster_finding(cluster, host, served_ids),)
             findings = self._findings(cluster, state)
             has_cli = any(component.name == "cli" for component in state.components)
             accepts_clients = bool(cluster.active_hsms) and cluster.state not in _BEFORE_TLS
@@ -381,6 +385,32 @@ class ClientSetups(Service):
         )
         return check_client(state, expected, self.clock.now())
 
+    def _served_instead(self, cluster: Cluster, state: ClientState) -> tuple[str, ...]:
+        """The other clusters that a host serves, if no component of it has an address of this one."""
+        own_addresses = hsm_addresses(cluster)
+        if any(own_addresses & _configured_addresses(component) for component in state.components):
+            return ()
+        clusters = self.account.described()
+        configurations = [component.configuration for component in state.components if component.configuration]
+        return tuple(
+            other.cluster_id
+            for other in clusters
+            if any(serving(configuration, other, clusters).serves for configuration in configurations)
+        )
+
+    def _other_cluster_finding(self, cluster: Cluster, host: str, served_ids: Sequence[str]) -> ClientFinding:
+        """Its fix changes nothing on the host, whose applications need the other cluster."""
+        check = f"hsmctl client check {shell_word(host)} --cluster {served_ids[0]}"
+        table = f"[context.{self.context.name}.cluster.{served_ids[0]}]"
+        return ClientFinding(
+            host=host,
+            component="host",
+            what=OTHER_CLUSTER,
+            level=FindingLevel.BAD,
+            says=f"serves {some(served_ids)}, not {cluster.cluster_id}",
+            fix=f"list it under clients in {table}, and check it with: {check}",
+        )
+
     def _connection_finding(self, cluster: Cluster, host: str, deadline: float) -> ClientFinding:
         """Whether cloudhsm-cli starts on the host and connects to the ACTIVE HSMs."""
 
@@ -458,6 +488,9 @@ class ClientSetups(Service):
         sets_addresses = any("-a" in NamedInputs.of(step.inputs).options for step in steps)
         addresses = _addresses(cluster, state) if sets_addresses else {}
         check = check_result(state.host, addresses, pair)
+        warnings = ["running applications keep the old configuration until they are restarted"]
+        if served_ids := self._served_instead(cluster, state):
+            warnings.insert(0, f"{state.host} serves {some(served_ids)} now; its applications may lose that cluster")
         return Plan(
             title=title,
             region=cluster.region,
@@ -467,7 +500,7 @@ class ClientSetups(Service):
             subject=f"client-{state.host}",
             steps=(*steps, check),
             noun="client",
-            warnings=("running applications keep the old configuration until they are restarted",),
+            warnings=tuple(warnings),
         )
 
 

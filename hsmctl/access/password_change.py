@@ -14,6 +14,7 @@ from hsmctl.access.password_rotation import (
     FINGERPRINT,
     KEPT_IN,
     PasswordRotation,
+    allowed_suffix,
     dated_suffix,
     fingerprint,
     holds,
@@ -28,6 +29,7 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Secret, Source
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
@@ -49,6 +51,14 @@ class RotationInputs(RoleInputs):
 
     copy_suffix: str = ""
     """The suffix for a copy of the old password; earlier versions stored none."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class TypedInputs(Inputs):
+    """Whether a typed password may be the current one."""
+
+    must_differ: str | None = None
+    """Set if it may not; that of an unlock or a repair may."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,9 +118,17 @@ class PasswordChanges(Service):
         inputs = RotationInputs(name=user.name, role=user.role, sink=place, rotate="yes", copy_suffix=suffix)
         setting_inputs = inputs.stored()
         steps = []
+        warnings = list(storage.replacement_warnings())
         if sharing.needs_copy(cluster, user.name, user.role, place):
-            kept_in = storage.copy(suffix).says
+            kept_suffix = allowed_suffix(storage, suffix)
+            kept_in = storage.copy(kept_suffix).says
             says = f"copy the old password to {kept_in}, for backups and other clusters"
+            if kept_suffix != suffix:
+                says = f"check that the old password stays readable as {kept_in}, for backups and other clusters"
+                warnings.append(
+                    f"IAM allows no copy of the old password, so it is kept only as {kept_in}, one of the parameter's "
+                    "last 100 versions; hsmctl iam policy prints a policy that allows the copy"
+                )
             steps.append(access.step(AccessAction.KEEP_PASSWORD, says, Effect.WAIT, inputs))
             setting_inputs.update(self._old_password(cluster, user.name, kept_in).stored())
         says = f"save a new password in {pending.says}"
@@ -118,10 +136,11 @@ class PasswordChanges(Service):
         steps += [replace(step, inputs={**step.inputs, **setting_inputs}) for step in setting_steps]
         says = f"replace the old password in {storage.says}"
         steps.append(access.step(AccessAction.PROMOTE_PASSWORD, says, Effect.CHANGE, inputs))
-        warnings = list(storage.replacement_warnings())
         if rotation.has_stale(storage):
             warnings.append(f"{pending.says} holds a password from before this change, which is not used")
-        sole_use = sharing.sole_use(cluster, user.name, place)
+        table = f"[context.{self.context.name}.cluster.{cluster.cluster_id}]"
+        fix = f"add --sink WHERE with an empty place, then name that place in {table}; see hsmctl help unattended"
+        sole_use = replace(sharing.sole_use(cluster, user.name, place), fix=fix)
         return PasswordPlan(steps=tuple(steps), preconditions=(sole_use,), warnings=tuple(warnings))
 
     def _plan_given(
@@ -136,6 +155,9 @@ class PasswordChanges(Service):
             warnings.append(f"the context still reads the old password from {passwords.says(usual_place, user.name)}")
             old_password = self._old_password(cluster, user.name).stored()
             setting_steps = tuple(replace(step, inputs={**step.inputs, **old_password}) for step in setting_steps)
+        if not place and (_is_own_password(access, user.name) or (user.sound and not user.mfa)):
+            must_differ = TypedInputs(must_differ="yes").stored()
+            setting_steps = tuple(replace(step, inputs={**step.inputs, **must_differ}) for step in setting_steps)
         if not place or not passwords.has(place, user.name, cluster):
             return PasswordPlan(steps=setting_steps, warnings=tuple(warnings))
         where = passwords.says(place, user.name)
@@ -151,7 +173,7 @@ class PasswordChanges(Service):
         check = access.step(AccessAction.CHECK_PASSWORD, says, Effect.WAIT, inputs)
         return PasswordPlan(steps=(check, *setting_steps), warnings=tuple(warnings))
 
-    def _usual_source(self, cluster: Cluster, name: str) -> Source | None:
+    def _usual_source(self, cluster: Cluster | str, name: str) -> Source | None:
         """Where the context reads a user's password, for changes or for keys."""
         context = self.connection.context_of(cluster)
         source = context.password_source(name)
@@ -168,9 +190,13 @@ class PasswordChanges(Service):
         passwords = self.use(Passwords)
         if passwords.operations_that_set(place):
             return True
+        return self._is_contexts(cluster, name, passwords.saved(place, name, cluster))
+
+    def _is_contexts(self, cluster: Cluster | str, name: str, password: Secret) -> bool:
+        """Whether the context stores this password for a user."""
         if is_stored(self._usual_source(cluster, name)):
             with suppress(HsmctlError):
-                return passwords.saved(FROM_CONTEXT, name, cluster) == passwords.saved(place, name, cluster)
+                return self.use(Passwords).saved(FROM_CONTEXT, name, cluster) == password
         return False
 
     def _check_differs(self, step: Step, _: StepResults) -> Wait[StepResults]:
@@ -192,6 +218,27 @@ class PasswordChanges(Service):
             )
         return {}
 
+    def _check_typed_differs(self, step: Step, password: Secret) -> Wait[None]:
+        """Refuse a typed password that is known to be the current one. A stored one may be ahead of the HSMs."""
+        user = RoleInputs.of(step.inputs)
+        access = AdminAccess.of(step.inputs)
+        is_current = False
+        if _is_own_password(access, user.name):
+            is_current = password == self.use(Admins).password(access)
+        elif self._is_contexts(access.cluster_id, user.name, password):
+            yield f"testing the login of {user.name}"
+            is_current = self._is_accepted(access, Login(user.name, password), user.role)
+        if is_current:
+            what = f"the password of {user.name} was not changed"
+            raise Conflict(what, "the one that was typed is the current one", "type a different password")
+
+    def _check_sole_use(self, step: Step) -> None:
+        """Refuse to go on if another cluster reads the place by now; an operation can be resumed weeks later."""
+        user = RoleInputs.of(step.inputs)
+        if user.rotate:
+            cluster = self.account.cluster(AdminAccess.of(step.inputs).cluster_id)
+            self.use(PasswordSharing).sole_use(cluster, user.name, user.sink).check()
+
     def _is_accepted(self, access: AdminAccess, login: Login, role: Role) -> bool:
         if self.connection.breaker.has_refused(access.cluster_id, login):
             return False
@@ -205,8 +252,8 @@ class PasswordChanges(Service):
     def _keep(self, step: Step, _: StepResults) -> Wait[StepResults]:
         storage = self._storage(step)
         suffix = RotationInputs.of(step.inputs).copy_suffix
-        yield from self.use(PasswordRotation).keep(storage, suffix)
-        return {KEPT_IN: storage.copy(suffix).says}
+        copy = yield from self.use(PasswordRotation).keep(storage, suffix)
+        return {KEPT_IN: copy.says}
 
     def _stage(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         password = yield from self.use(PasswordRotation).stage(
@@ -215,7 +262,10 @@ class PasswordChanges(Service):
         return {FINGERPRINT: fingerprint(password)}
 
     def _change(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        self._check_sole_use(step)
         password = yield from self.new_password(step, earlier_results)
+        if TypedInputs.of(step.inputs).must_differ:
+            yield from self._check_typed_differs(step, password)
         return (yield from self._set(step, password))
 
     def _change_again(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
@@ -226,6 +276,7 @@ class PasswordChanges(Service):
         """
         user = RoleInputs.of(step.inputs)
         access = AdminAccess.of(step.inputs)
+        self._check_sole_use(step)
         password = yield from self.new_password(step, earlier_results)
         if not _is_own_password(access, user.name):
             return (yield from self._set(step, password))
@@ -264,7 +315,10 @@ class PasswordChanges(Service):
         else:
             password = yield from self.use(Passwords).visible(storage.pending(), storage.pending().read)
         results: StepResults = {}
-        if KEPT_IN not in earlier_results and not holds(storage, password):
+        is_replaced = holds(storage, password)
+        if not is_replaced:
+            self._check_sole_use(step)
+        if KEPT_IN not in earlier_results and not is_replaced:
             # A clone may have been made since the plan, and earlier versions planned no copy.
             cluster = self.account.cluster(AdminAccess.of(step.inputs).cluster_id)
             if self.use(PasswordSharing).needs_copy(cluster, user.name, user.role, user.sink):

@@ -11,7 +11,7 @@ from datetime import datetime
 
 from hsmctl.access.io.password_storage import PasswordStorage
 from hsmctl.access.passwords import Passwords, new_password
-from hsmctl.base.errors import Conflict, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import REPLACED_SUFFIX, Secret
 from hsmctl.change.rules.operation import OperationState
@@ -46,22 +46,22 @@ class PasswordRotation(Service):
         """A suffix that no copy has."""
         return f"{dated_suffix(self.clock.now())}-{secrets.token_hex(2)}"
 
-    def keep(self, storage: PasswordStorage, suffix: str) -> Wait[None]:
-        """Copy a password within its store, if there is one.
+    def keep(self, storage: PasswordStorage, suffix: str) -> Wait[PasswordStorage]:
+        """Copy a password within its store, if there is one; returns the place of the copy.
 
         Raises:
             Conflict: the copy exists with another password.
         """
-        password = storage.read()
-        if password is None:
-            return
+        suffix = allowed_suffix(storage, suffix)
         copy = storage.copy(suffix)
-        if copy.read() == password:
-            return
+        password = storage.read()
+        if password is None or copy.read() == password:
+            return copy
         copy.check_free()
         yield f"writing {copy.says}"
         storage.keep(suffix)
         yield from self._wait_until_stored(copy, password)
+        return copy
 
     def stage(self, storage: PasswordStorage, *, keep_stale: bool) -> Wait[Secret]:
         """Save a new password as the pending one; with `keep_stale`, one that may be set somewhere is copied first."""
@@ -125,6 +125,21 @@ class PasswordRotation(Service):
             return None
 
         yield from self.use(Passwords).visible(storage, read_new)
+
+
+def allowed_suffix(storage: PasswordStorage, suffix: str) -> str:
+    """This suffix for a copy; if IAM does not allow that copy, the suffix of the version that the store keeps.
+
+    Raises:
+        Denied: the copy is not allowed, and the store keeps no version.
+    """
+    try:
+        storage.copy(suffix).read()
+    except Denied:
+        if version := storage.version_suffix():
+            return version
+        raise
+    return suffix
 
 
 def is_filled(storage: PasswordStorage) -> bool:

@@ -32,16 +32,18 @@ class PasswordSharing(Service):
         """The precondition for replacing a password: no other cluster is logged in to with it."""
         where = self.use(Passwords).says(place, user)
         readers = [other for other in self._readers(cluster, user, place) if self._may_have_user(other, user)]
-        why = some([reader.cluster_id for reader in readers]) if readers else ""
+        why = ""
+        fix = ""
+        if readers:
+            why = some([reader.cluster_id for reader in readers])
+            table = f"[context.{self.context.name}.cluster.{readers[0].cluster_id}]"
+            fix = f"copy the password to a place of its own, and name that in {table}; see hsmctl help unattended"
         return Precondition(
             what=f"no other cluster reads the password of {user} from {where}",
             problem=f"another cluster reads the password of {user} from {where}",
             holds=not readers,
             why=why,
-            fix=(
-                f"add --sink WHERE with an empty place, then name that place in "
-                f"[context.{self.context.name}.cluster.{cluster.cluster_id}]; see hsmctl help unattended"
-            ),
+            fix=fix,
         )
 
     def needs_copy(self, cluster: Cluster, user: str, role: Role, place: str) -> bool:

@@ -17,7 +17,7 @@ from hsmctl.base.password_flaws import is_placeholder
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.private_files import private_folder
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, aws_source
-from hsmctl.base.settings_clusters import PLACEHOLDER, cluster_folder_roots
+from hsmctl.base.settings_clusters import PLACEHOLDER, cluster_folder_roots, placeholder_value
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.plan import Effect
 from hsmctl.change.rules.uses import Uses
@@ -39,8 +39,11 @@ _VISIBLE_WITHIN = timedelta(minutes=2)
 class Passwords(Service):
     """Reads and saves passwords. A place is a text such as `file:/media/a/admin`, which plans store."""
 
-    def place(self, user: str, sink: str = "", cluster: Cluster | str | None = None) -> str:
+    def place(self, user: str, sink: str, cluster: Cluster | str) -> str:
         """The place that was typed, else the cluster's for this user; empty if the password is typed at a prompt."""
+        if PLACEHOLDER in sink:
+            named = self.account.anywhere(cluster) if isinstance(cluster, str) else cluster
+            sink = sink.replace(PLACEHOLDER, placeholder_value(named.cluster_id, named.name))
         if sink:
             return self.storage(sink, user).word
         return self.place_of(self.connection.context_of(cluster).password_source(user), user)
@@ -62,7 +65,7 @@ class Passwords(Service):
             UsageError: no password can be saved there.
         """
         if PLACEHOLDER in place:
-            why = f"{PLACEHOLDER} is replaced only in the context, and only where the cluster is known"
+            why = f"{PLACEHOLDER} is replaced only where the cluster is known"
             raise UsageError(place, why, "write the cluster's name in its place")
         source = aws_source(place)
         if source:
@@ -75,23 +78,25 @@ class Passwords(Service):
             return "the source set in the context"
         return self.storage(place, user).says
 
-    def has(self, place: str, user: str, cluster: Cluster | str | None = None) -> bool:
+    def has(self, place: str, user: str, cluster: Cluster | str | None) -> bool:
         """Whether the place holds a password to set.
 
         Raises:
             UsageError: it holds one that must not be set.
+            Denied: it is empty, and belongs to another account.
         """
-        password: Secret | None
         if place == FROM_CONTEXT:
-            password = self.saved(place, user, cluster)
-        else:
-            password = self.storage(place, user).read()
+            check_settable(self.saved(place, user, cluster), self.says(place, user))
+            return True
+        storage = self.storage(place, user)
+        password = storage.read()
         if password is None:
+            storage.check_free()
             return False
         check_settable(password, self.says(place, user))
         return True
 
-    def saved(self, place: str, user: str, cluster: Cluster | str | None = None) -> Secret:
+    def saved(self, place: str, user: str, cluster: Cluster | str | None) -> Secret:
         """The password in a place.
 
         Raises:
@@ -108,9 +113,7 @@ class Passwords(Service):
             raise Conflict(storage.says, "the saved password is missing", "find out who moved or deleted it")
         return password
 
-    def provided(
-        self, place: str, user: str, cluster: Cluster | str | None = None, *, pending: bool = False
-    ) -> Wait[Secret]:
+    def provided(self, place: str, user: str, cluster: Cluster | str | None, *, pending: bool = False) -> Wait[Secret]:
         """The password to set: the one in the place, else a new one that is saved there; typed without a place.
 
         With `pending` it is the user's next password, which is kept beside the place.
@@ -180,6 +183,9 @@ class Passwords(Service):
     def _typed(self, user: str, cluster: Cluster | str | None) -> Secret:
         password = self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user), cluster)
         check_password(password.reveal())
+        if is_placeholder(password.reveal()):
+            why = "it is a placeholder, which hsmctl does not set as a password"
+            raise UsageError(f"the new password of {user}", why, "choose a strong password")
         if self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user, again=True), cluster) != password:
             raise UsageError(f"the new password of {user}", "the two entries do not match", "try again")
         return password

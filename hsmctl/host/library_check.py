@@ -16,6 +16,7 @@ from hsmctl.base.fanout import within
 from hsmctl.base.settings import Context
 from hsmctl.host.approval import LoginGate
 from hsmctl.host.io.host_files import HostFiles, parse_configuration
+from hsmctl.host.io.trusted_ca import check_trusted_ca, read_trusted_ca
 from hsmctl.host.rules.client_check import CLI_FOLDER, ClientConfiguration
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import not_served, serving
@@ -83,9 +84,12 @@ class LibraryCheck:
         else:
             host = LOCAL
             module = address
-        configuration = self._configuration(host, module, deadline)
-        if configuration is None:
-            return
+        with closing(self._hosts().connect(host, deadline)) as machine:
+            files = HostFiles(machine, self._clock)
+            configuration = self._configuration(files, host, module)
+            if configuration is None:
+                return
+            trusted_ca = read_trusted_ca(files, configuration, cluster_id)
         library = f"token {replica.name}"
         if configuration.of(cluster_id) is not None and not names_aws(self._context):
             _logger.info("the addresses of %s were not checked, because the context names no AWS account", library)
@@ -108,14 +112,14 @@ class LibraryCheck:
         if not verdict.serves:
             refusal = not_served(cluster, [(host, verdict)])
             raise Unreachable(f"cannot read {cluster_id} through {library}", refusal.why, refusal.hint)
+        check_trusted_ca(host, trusted_ca, cluster)
 
-    def _configuration(self, host: str, module: ModuleAddress, deadline: float) -> ClientConfiguration | None:
+    def _configuration(self, files: HostFiles, host: str, module: ModuleAddress) -> ClientConfiguration | None:
         """The library's configuration; None if there is none and the library is not CloudHSM's, such as a proxy."""
         folders = {entry.name: entry.config_folder for entry in self._context.clients}
         usual_path = f"{folders.get(host) or CLI_FOLDER}/cloudhsm-pkcs11.cfg"
         paths = f"{module.environment.get(_OTHER_FILE, '')}\n{usual_path}\n"
-        with closing(self._hosts().connect(host, deadline)) as machine:
-            run = HostFiles(machine, self._clock).run(_READ, paths.encode())
+        run = files.run(_READ, paths.encode())
         if run.status == 0:
             return parse_configuration(f"the library's configuration on {host}", run.stdout.decode(errors="replace"))
         if not is_cloudhsm_library(module.path):

@@ -264,7 +264,11 @@ class ClusterUp(Service):
         elif host_is_configured and cluster.active_hsms:
             existing_names = {user.name for user in self.use(UserAccounts).list(cluster, host).users}
         admin, *others = users
-        return admin, tuple(user for user in others if user.name not in existing_names)
+        missing_users = tuple(user for user in others if user.name not in existing_names)
+        if existing_names:
+            for user in missing_users:
+                self._password_text(user.name, user.sink, cluster)  # raises if that password cannot be set or saved
+        return admin, missing_users
 
     def _wanted_users(self, cluster: Cluster, request: UpRequest, host: str) -> list[PlannedUser]:
         """The first admin, a second one if its password has a place, and the context's crypto user."""

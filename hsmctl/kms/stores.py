@@ -143,7 +143,7 @@ class KeyStores(Service):
         )
         if typed:
             return plan
-        place = self.use(Passwords).place(KMS_USER, cluster=cluster)
+        place = self.use(Passwords).place(KMS_USER, "", cluster)
         reused = self.use(PasswordSharing).reuse_warnings(cluster, KMS_USER, place)
         return replace(plan, warnings=(*plan.warnings, *reused))
 
@@ -185,9 +185,14 @@ class KeyStores(Service):
         required += () if password is KmsPassword.NEW else (login,)
         planned = tuple(self._repair_steps(store, access, password, renewed))
         safety = (*self._no_outage(store), *(self._can_move(store, to) if to else ()))
+        warnings = list(_repair_warnings(code, to))
+        if renewed:
+            safety += (self.use(PasswordSharing).sole_use(cluster, KMS_USER, renewed.word),)
+            warnings += renewed.replacement_warnings()
+        elif asked and self.use(Passwords).place(KMS_USER, "", cluster) == FROM_CONTEXT:
+            warnings.append("hsmctl cannot replace the password in the context's source; put the new one there first")
         plan = self._plan(f"repair key store {store.name}", cluster.cluster_id, planned, _waivable(required), safety)
-        storage_warnings = renewed.replacement_warnings() if renewed else ()
-        return replace(plan, warnings=(*_repair_warnings(code, to), *storage_warnings, *plan.warnings))
+        return replace(plan, warnings=(*warnings, *plan.warnings))
 
     def delete(self, store: KeyStore) -> Plan:
         """Delete a disconnected key store without keys; the cluster stays."""
@@ -292,7 +297,7 @@ class KeyStores(Service):
         if renewed:
             return f"set a random password for {KMS_USER}, which replaces the one in {renewed.says}"
         passwords = self.use(Passwords)
-        place = passwords.place(KMS_USER, cluster=cluster_id)
+        place = passwords.place(KMS_USER, "", cluster_id)
         if not place:
             return f"set a random password for {KMS_USER}"
         if passwords.has(place, KMS_USER, cluster_id):
@@ -301,7 +306,7 @@ class KeyStores(Service):
 
     def _stored_password(self, cluster_id: str) -> PasswordStorage | None:
         """The storage that holds a password of kmsuser, if hsmctl can replace it there."""
-        place = self.use(Passwords).place(KMS_USER, cluster=cluster_id)
+        place = self.use(Passwords).place(KMS_USER, "", cluster_id)
         if place in ("", FROM_CONTEXT):
             return None
         storage = self.use(Passwords).storage(place, KMS_USER)
@@ -384,14 +389,16 @@ class KeyStores(Service):
         return {}
 
     def _next_password(self, cluster_id: str, renewed: PasswordStorage | None) -> Wait[Secret]:
-        """The password for kmsuser, saved first if the context stores it. Other clusters do not delay a repair."""
+        """The password for kmsuser, saved first if the context stores it."""
         if renewed:
             rotation = self.use(PasswordRotation)
             cluster = self.account.cluster(cluster_id)
-            if self.use(PasswordSharing).needs_copy(cluster, KMS_USER, Role.CRYPTO_USER, renewed.word):
+            sharing = self.use(PasswordSharing)
+            sharing.sole_use(cluster, KMS_USER, renewed.word).check()
+            if sharing.needs_copy(cluster, KMS_USER, Role.CRYPTO_USER, renewed.word):
                 yield from rotation.keep(renewed, rotation.new_suffix())
             return (yield from rotation.stage(renewed, keep_stale=False))
-        if place := self.use(Passwords).place(KMS_USER, cluster=cluster_id):
+        if place := self.use(Passwords).place(KMS_USER, "", cluster_id):
             return (yield from self.use(Passwords).provided(place, KMS_USER, cluster_id))
         return new_password()
 

@@ -16,14 +16,16 @@ from support.host.memory_clients import ADMIN_PASSWORD, MemoryConsole, MemoryCon
 
 from hsmctl.access.password_sharing import PasswordSharing
 from hsmctl.access.passwords import Passwords
+from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import ClusterState
-from hsmctl.base.errors import Unreachable
-from hsmctl.base.secret import Secret, Source, SourceKind
+from hsmctl.base.errors import HsmctlError, Unreachable
+from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.cluster.password_policy import password_statements
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope
+from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.user import Role
 from hsmctl.token.rules.replica import Replica
 
@@ -464,3 +466,71 @@ def test_another_clusters_password_for_a_new_user_gets_a_warning(vault: Vault) -
     assert "same password" not in vault.run(create).out
     vault.storage("pay").put(Secret("of the other cluster"))
     assert f"same password as on {OTHER}" in vault.run(create).out
+
+
+def test_with_the_policy_of_3b44661d_the_old_password_stays_a_version_of_the_parameter(vault: Vault) -> None:
+    vault.stored.denies_copies = True
+    assert "kept only as parameter /hsm/admin:1" in vault.change("admin").err
+    assert vault.storage("admin").read() == vault.password("admin") != Secret(ADMIN_PASSWORD)
+    assert vault.storage("admin", "admin:1").read() == Secret(ADMIN_PASSWORD)
+    assert "restores is in parameter /hsm/admin:1" in " ".join(vault.run(RESTORE).out.split())
+
+
+def test_with_that_policy_an_admins_stale_pending_password_is_not_overwritten(vault: Vault) -> None:
+    vault.stored.denies_copies = True
+    vault.storage("admin").pending().put(Secret(LEAKED))
+    vault.change("admin", code=4)
+    assert vault.storage("admin").pending().read() == Secret(LEAKED)
+
+
+@pytest.mark.parametrize("killed", [("step-done", 2), ("step-started", 3), ("step-done", 3)])
+def test_a_resumed_change_waits_until_a_new_clone_has_its_own_place(vault: Vault, killed: tuple[str, int]) -> None:
+    vault.consoles.loses_answers = True
+    vault.change("admin", code=3)
+    vault.consoles.loses_answers = False
+    if killed == ("step-done", 3):
+        operation = {"operation": vault.operation.operation_id}
+        vault.journal.written.append({**operation, "kind": "step-done", "number": 3, "found": {"user": "admin"}})
+    vault.forget_journal_after(*killed)
+    vault.add_cluster()
+    assert f"cluster.{OTHER}]" in vault.resume(5).err
+    assert vault.storage("admin").read() == Secret(ADMIN_PASSWORD)
+    assert vault.hsms.attempts == ["admin"]
+    if killed != ("step-done", 2):
+        own = ClusterEntry(passwords={"admin": vault.source("own")})
+        vault.context = replace(vault.context, cluster={OTHER: own})
+        vault.resume()
+        assert vault.storage("admin").read() == vault.password("admin")
+
+
+def test_another_accounts_parameter_is_refused_in_the_plan(vault: Vault) -> None:
+    sink = "ssm:arn:aws:ssm:us-east-1:999999999999:parameter/hsm/pay"
+    assert "account 999999999999" in vault.run(f"user create pay --role crypto-user --sink {sink} --dry-run", 4).err
+
+
+def typed_change(vault: Vault, user: str, new_password: str) -> None:
+    def ask(prompt: Prompt) -> Secret:
+        return Secret(new_password if prompt.kind is PromptKind.NEW_PASSWORD else ADMIN_PASSWORD)
+
+    context = replace(vault.context, user="crypto_user", password=vault.source("crypto_user"), passwords={})
+    connection = vault.hsmctl(context, folder=vault.folder, ask=ask)
+    users = connection.use(UserAccounts)
+    plan = users.plan_password(vault.plane.held[world.CLUSTER], AdminAccess(cluster_id=world.CLUSTER), user)
+    for step in plan.steps:
+        list(users.playbook().runners[step.action].run(step, {}))
+
+
+@pytest.mark.parametrize("user", ["admin", "crypto_user"])
+@pytest.mark.parametrize(("typed", "why"), [(ADMIN_PASSWORD, "is the current one"), ("changeme", "placeholder")])
+def test_a_typed_password_is_neither_the_current_one_nor_a_placeholder(tmp_path, user, typed, why) -> None:
+    vault = Vault(tmp_path, "file")
+    with pytest.raises(HsmctlError, match=why):
+        typed_change(vault, user, typed)
+    assert "admin" not in vault.hsms.attempts
+
+
+def test_a_typed_password_that_was_only_stored_so_far_is_set(tmp_path: Path) -> None:
+    vault = Vault(tmp_path, "file")
+    vault.storage("crypto_user").replace(Secret("put there by Ann"))
+    typed_change(vault, "crypto_user", "put there by Ann")
+    assert vault.password("crypto_user") == Secret("put there by Ann")

@@ -222,14 +222,21 @@ def test_a_password_typed_before_a_cluster_existed_is_used_for_that_cluster_alon
 
 
 def test_no_password_is_saved_under_a_name_with_the_placeholder(tmp_path):
-    with pytest.raises(UsageError, match="replaced only in the context"):
-        world.hsmctl().use(Passwords).place("admin", f"file:{tmp_path}/{{cluster}}", ORDERS)
+    with pytest.raises(UsageError, match="replaced only where the cluster is known"):
+        world.hsmctl().use(Passwords).storage(f"file:{tmp_path}/{{cluster}}", "admin")
+
+
+@pytest.mark.parametrize(("name", "word"), [("orders", "orders"), ("../x", ORDERS), (STAGING, ORDERS)])
+def test_a_sink_gets_the_name_of_the_cluster_if_that_is_plain(tmp_path, name, word):
+    cluster = replace(world.three_hsms(), cluster_id=ORDERS, tags={"Name": name})
+    place = world.hsmctl().use(Passwords).place("admin", f"file:{tmp_path}/{{cluster}}", cluster)
+    assert place == f"file:{tmp_path}/{word}"
 
 
 def test_a_cluster_gets_its_folder_only_inside_one_that_exists(tmp_path):
     context = context_from(tmp_path, '[context.prod]\npasswords.admin = { file = "vault/{cluster}/admin" }')
     passwords = connection_with_two_clusters(context).use(Passwords)
-    place = passwords.place("admin", cluster="orders")
+    place = passwords.place("admin", "", "orders")
     with pytest.raises(Denied, match="folder does not exist"):
         list(passwords.provided(place, "admin", "orders"))
     (tmp_path / "vault").mkdir()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from contextlib import nullcontext
 from dataclasses import replace
@@ -10,9 +11,10 @@ from dataclasses import replace
 import pytest
 from support.command_run import hsmctl
 from support.host.memory_clients import PointedConsoles
-from support.world import CLUSTER, ZONES, FakeClock, World, aws_context, hsm, three_hsms
+from support.initialization.certificates import root
+from support.world import CLUSTER, NOW, ZONES, FakeClock, World, aws_context, customer_ca, hsm, three_hsms
 
-from hsmctl.aws.cluster import HsmState
+from hsmctl.aws.cluster import Certificates, HsmState
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Context
@@ -107,6 +109,36 @@ def test_client_check_fails_a_component_that_has_addresses_of_two_clusters() -> 
     assert (ran.code, f"has addresses of {COPY}" in ran.out) == (ExitCode.NO, True)
 
 
+def test_a_host_of_another_cluster_is_not_advised_away_and_fails_no_audit() -> None:
+    world = two_clusters()
+    world.clients.hosts["app2"] = (OF_COPY,)
+    ran = hsmctl(world, "client", "check", "--cluster", CLUSTER)
+    assert (ran.code, f"serves {COPY}" in ran.out) == (ExitCode.NO, True)
+    assert not re.search("client (fix|configure|install-ca)", ran.out)
+    assert "app2" not in hsmctl(world, "status", CLUSTER, "--no-reach").out
+    assert hsmctl(world, "posture", "check", CLUSTER, "--rule", "AV-09").code == ExitCode.OK
+    plan = hsmctl(world, "client", "fix", "app2", "--cluster", CLUSTER, "--dry-run")
+    assert f"app2 serves {COPY} now" in plan.out
+
+
+@pytest.mark.parametrize(
+    ("trusted", "speaker"),
+    [(["own"], "app1"), (["other", "own"], "app1"), (["damaged"], "app1"), (["other"], "app2"), (["namesake"], "app2")],
+)
+def test_another_ca_disproves_an_address(trusted: list[str], speaker: str) -> None:
+    pems = {
+        "own": customer_ca(),
+        "other": root("other", NOW).pem,
+        "namesake": root("customer", NOW).pem,
+        "damaged": "no certificate",
+    }
+    world = World()
+    world.plane.held[CLUSTER] = replace(three_hsms(), certificates=Certificates(cluster=customer_ca()))
+    world.consoles = PointedConsoles(world.consoles.cluster, app1=(OWN,), app2=(OWN,))
+    world.consoles.cluster.trusted_cas["app1"] = "".join(pems[name] for name in trusted)
+    assert world.hsmctl().console.speaker(CLUSTER) == speaker
+
+
 class SkippingClock(FakeClock):
     """Real time, which the programs on a host need, plus what was slept."""
 
@@ -131,8 +163,8 @@ class Library:
             self.context, lambda: HostConnections({}), lambda: self.account(), lambda *_: nullcontext(), self.clock
         )
 
-    def point(self, address: str, cluster_id: str = "") -> None:
-        cluster = {"cluster_id": cluster_id, "servers": [{"hostname": address}]}
+    def point(self, address: str, cluster_id: str = "", ca_file: str = "") -> None:
+        cluster = {"cluster_id": cluster_id, "hsm_ca_file": ca_file, "servers": [{"hostname": address}]}
         self.file.write_text(json.dumps({"clusters": [{"cluster": cluster}]}))
 
     def refusal(self) -> str:
@@ -152,6 +184,17 @@ def test_no_login_through_a_library_that_was_switched_to_another_cluster(tmp_pat
     library.point(OF_COPY)
     library.clock.sleep(11)
     assert library.refusal() == f"local serves {COPY}"
+
+
+def test_no_login_through_a_library_that_trusts_another_ca(tmp_path) -> None:
+    library = Library(tmp_path)
+    library.world.plane.held[CLUSTER] = replace(three_hsms(), certificates=Certificates(cluster=customer_ca()))
+    ca_file = tmp_path / "ca.crt"
+    ca_file.write_text(root("other", NOW).pem)
+    library.point(OWN, ca_file=str(ca_file))
+    assert "CA certificate is not the cluster's" in library.refusal()
+    ca_file.write_text(customer_ca())
+    assert library.refusal() == ""
 
 
 def test_the_file_in_the_environment_of_the_token_is_the_one_that_counts(tmp_path) -> None:

@@ -13,6 +13,7 @@ from hsmctl.aws.cluster import Certificates
 from hsmctl.aws.key_store import KEY_STORE_ERRORS
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, policy
 from hsmctl.host.approval import AdminAccess
 from hsmctl.kms.rules.store import KmsPassword
@@ -241,6 +242,10 @@ def test_a_new_password_replaces_the_stored_one_which_a_clone_may_need(world):
     world.connected()
     old = stored.read_text()
     clone(world, hsms=())
+    assert f"cluster.{CLONE}]" in world.run("kms store repair --new-password", 5).err
+    assert stored.read_text() == old
+    own_place = ClusterEntry(passwords={"kmsuser": Source(SourceKind.FILE, (str(world.folder / "of-clone"),))})
+    world.context = replace(world.context, cluster={CLONE: own_place}, clients=(ClientEntry(name="app1"),))
     world.run("kms store repair --new-password")
     assert stored.read_text() != old
     assert stored.read_text().strip() in world.tried

@@ -107,14 +107,15 @@ async def test_a_screen_reads_again_at_its_interval_and_after_a_fault_from_outsi
 async def test_a_slip_in_a_new_password_is_corrected_in_its_window():
     async with opened() as stage:
         ask = password_asker(stage.app)
-        answer = start(lambda: Passwords._typed(SimpleNamespace(connection=SimpleNamespace(asked=ask)), "bob"))
+        connection = SimpleNamespace(asked=lambda prompt, _: ask(prompt))
+        answer = start(lambda: Passwords._typed(SimpleNamespace(connection=connection), "bob", None))
         await stage.sees("New password of bob")
         burst(stage, "abc\r")
         await stage.sees("8 to 32")
         burst(stage, "abcdefgh\rx\r")
         await stage.sees("entries differ")
-        burst(stage, "12345678\r" * 2)
-        assert (await wait_for(answer, 60)).reveal() == "12345678"
+        burst(stage, "horse-41x\r" * 2)
+        assert (await wait_for(answer, 60)).reveal() == "horse-41x"
 
 
 def test_arguments_are_those_of_the_command_line():

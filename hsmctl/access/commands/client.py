@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import click
 
-from hsmctl.access.client_setup import CertificatePaths, ClientSetups
+from hsmctl.access.client_setup import OTHER_CLUSTER, CertificatePaths, ClientSetups
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import FindingLevel
@@ -106,7 +106,9 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
         if isinstance(outcome, Failed):
             rows.append(_unreadable_row(name, outcome))
         else:
-            problems_by_subject |= of_client(name, outcome.value)
+            # Among several hosts, that of another cluster is no problem for `status` to report about this one.
+            own_findings = [finding for finding in outcome.value if finding.what != OTHER_CLUSTER or len(names) == 1]
+            problems_by_subject |= of_client(name, own_findings)
             rows += map(_row, outcome.value)
     sorted_rows = tuple(sorted(rows, key=lambda row: names.index(row.host)))
     document = ClientCheck(
@@ -271,7 +273,7 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
         for row in rows
         if row.fix in _covered_by_fix(row.host)
     )
-    tested_hosts = {row.host for row in document.findings if row.what in ("connection", "reached")}
+    tested_hosts = {row.host for row in document.findings if row.what in ("connection", "reached", OTHER_CLUSTER)}
     untested_hosts = dict.fromkeys(row.host for row in document.findings if row.host not in tested_hosts)
     if untested_hosts:
         names = ", ".join(untested_hosts)

@@ -66,6 +66,10 @@ class PasswordStorage(Protocol):
         """Where `keep` puts its copy."""
         ...
 
+    def version_suffix(self) -> str:
+        """The suffix of a copy that the store keeps by itself after `replace`; empty if it keeps none."""
+        ...
+
     def keep(self, suffix: str) -> None:
         """Copy the password within the same store, where `replace` does not touch it."""
         ...
@@ -154,6 +158,10 @@ class PasswordFile:
         """The file beside this one."""
         return PasswordFile(Path(f"{self._path}{suffix}"))
 
+    def version_suffix(self) -> str:
+        """Empty: a file has no versions."""
+        return ""
+
     def keep(self, suffix: str) -> None:
         """Copy the password to a new file."""
         if password := self.read():
@@ -226,6 +234,10 @@ class PasswordKeyring:
     def copy(self, suffix: str) -> PasswordKeyring:
         """The entry beside this one."""
         return PasswordKeyring(self._service, self._user + suffix)
+
+    def version_suffix(self) -> str:
+        """Empty: an entry has no versions."""
+        return ""
 
     def keep(self, suffix: str) -> None:
         """Copy the password to a new entry."""

@@ -12,6 +12,7 @@ import click
 from hsmctl.aws.partition import partition_of
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import aws_source
+from hsmctl.base.settings_clusters import PLACEHOLDER
 from hsmctl.base.state_url import state_url
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
@@ -97,7 +98,8 @@ def show_policy(
     """
     partition = _partition(partition, within, session.stored.context.region or "", state_key)
     scope = PolicyScope(partition=partition, region=within, account=account, cluster=only, tag=tag)
-    sink_sources = [source for source in map(aws_source, sinks) if source]
+    patterns = [sink.replace(PLACEHOLDER, "*") for sink in sinks]
+    sink_sources = [source for source in map(aws_source, patterns) if source]
     if len(sink_sources) < len(sinks):
         raise UsageError("--sink", "only secrets and parameters need permissions", "secretsmanager:NAME or ssm:NAME")
     for_passwords = password_statements(PolicyRole(role), scope, session.stored.context, sink_sources)

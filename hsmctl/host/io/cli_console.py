@@ -28,6 +28,7 @@ from hsmctl.host.io.cli_prompt import PASSWORD, CliDialog
 from hsmctl.host.io.cli_session import CliSession
 from hsmctl.host.io.context_clients import CONNECT_SECONDS, ConnectedClient, ContextClients
 from hsmctl.host.io.host_files import parse_configuration
+from hsmctl.host.io.trusted_ca import read_trusted_ca
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientConfiguration
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken
@@ -112,6 +113,10 @@ class CliConsole:
     def configuration(self) -> ClientConfiguration:
         """The configuration of cloudhsm-cli on this host."""
         return self._configuration
+
+    def trusted_ca(self) -> str:
+        """The CA file that the configuration names for the cluster; empty if it cannot be read."""
+        return read_trusted_ca(self._files, self._configuration, self._cluster_id)
 
     def activate(self, password: Secret) -> None:
         """Set the password of the first admin, which makes the cluster ACTIVE.

@@ -10,6 +10,7 @@ from hsmctl.aws.account import Account
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.settings_hints import ADD_CLIENT
 from hsmctl.host.io.cli_console import CliConsole, CliConsoles
+from hsmctl.host.io.trusted_ca import check_trusted_ca
 from hsmctl.host.rules.serving import Serving, not_served, serving
 
 
@@ -32,7 +33,7 @@ class ConsoleChooser:
         Raises:
             NotServed: the hosts that answered are not configured for the cluster.
             Conflict: the context has no client host, or the host has no cloudhsm-cli.
-            Unreachable: no host answered.
+            Unreachable: no host answered, or it trusts another CA.
             Denied: a host key or a login was refused. Then no other host is tried.
         """
         names = (host,) if host else self.host_names(cluster_id)
@@ -61,6 +62,8 @@ class ConsoleChooser:
                 try:
                     console = attempt.enter_context(self.consoles.open(name, cluster_id, config))
                     verdict = serving(console.configuration(), cluster, clusters)
+                    if verdict.serves:
+                        check_trusted_ca(name, console.trusted_ca(), cluster)
                 except (Unreachable, Conflict) as error:
                     errors_by_host[name] = error
                     continue

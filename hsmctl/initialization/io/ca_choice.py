@@ -155,7 +155,7 @@ class NamedAuthorities(Service):
         )
 
     def _passphrase(self, choice: CaChoice) -> Secret:
-        return passphrases(self.connection.asked)(choice)
+        return passphrases(lambda prompt: self.connection.asked(prompt, None))(choice)
 
     def _check_software(self, choice: CaChoice) -> None:
         if self.context.protect and not choice.get("accepted"):

@@ -166,7 +166,7 @@ class FakeAws:
         """Fail: no test may connect to another AWS service."""
         raise AssertionError(f"{service} is not part of this world")
 
-    def identity(self, expected_account: str | None) -> SimpleNamespace:
+    def identity(self, expected_account: str | None = None) -> SimpleNamespace:
         return SimpleNamespace(caller=lambda: FakeIdentity(self.account, expected_account, self.error).caller())
 
 

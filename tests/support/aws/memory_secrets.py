@@ -22,6 +22,9 @@ class MemorySecrets:
         """The parameters in the advanced tier."""
         self.denied: set[str] = set()
         """The operations that IAM refuses, among those that tell a parameter's key."""
+        self.denies_copies = False
+        """Whether IAM has the policy that 3b44661d printed."""
+        self._earlier: dict[str, list[str]] = {}
         self.error: str | None = None
         self.lag = 0
         """How many reads do not show what was just stored."""
@@ -54,7 +57,12 @@ class MemorySecrets:
         return {"Name": request["SecretId"]}
 
     def get_parameter(self, **request: str) -> dict[str, dict[str, str]]:
-        return {"Parameter": {"Value": self._shown(self.parameters.get(request["Name"]), "ParameterNotFound")}}
+        name, _, version = request["Name"].partition(":") if request["Name"][0] == "/" else (request["Name"], "", "")
+        if self.denies_copies and ".replaced-" in name:
+            raise refusal("AccessDeniedException")
+        versions = [*self._earlier.get(name, ()), self.parameters.get(name)]
+        value = versions[int(version or 0) - 1]
+        return {"Parameter": {"Value": self._shown(value, "ParameterNotFound"), "Version": len(versions)}}
 
     def put_parameter(self, **request: str) -> dict[str, int]:
         assert request["Type"] == "SecureString"
@@ -64,6 +72,8 @@ class MemorySecrets:
             self.advanced.add(request["Name"])
         elif request["Name"] in self.advanced:
             raise refusal("ValidationException")
+        if request["Name"] in self.parameters:
+            self._earlier.setdefault(request["Name"], []).append(self.parameters[request["Name"]])
         self.parameters[request["Name"]], self._hidden = request["Value"], self.lag
         self.keys[request["Name"]] = request.get("KeyId", "alias/aws/ssm")
         return {"Version": 1}

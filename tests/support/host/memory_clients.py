@@ -55,6 +55,8 @@ class MemoryCluster:
     """The user and service of each open token."""
     made: int = 0
     """How many tokens were created."""
+    trusted_cas: dict[str, str] = field(default_factory=dict)
+    """The CA file of cloudhsm-cli by host, in PEM."""
     lists_tokens: bool = True
     one_token: bool = False
     """Whether a service can have only one open token, whoever created it; the documentation has both readings."""
@@ -284,6 +286,9 @@ class MemoryConsole:
             client_certificate=self._cluster.client_certificate,
         )
         return ClientConfiguration(clusters=(entry,))
+
+    def trusted_ca(self) -> str:
+        return self._cluster.trusted_cas.get(self.host, "")
 
     def isolated(self, logins: Sequence[Login]) -> None:
         raise Denied(f"{self.host} does not allow Linux namespaces", "it is in memory")

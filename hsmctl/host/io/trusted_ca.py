@@ -1,0 +1,62 @@
+"""The CA that a client trusts. A clone has the same, so it can only disprove that the client serves a cluster.
+
+Private addresses repeat between VPCs, so an HSM of a cluster in another account or region can have the same address.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Conflict, Denied, Unreachable
+from hsmctl.base.text_format import shell_word
+from hsmctl.host.io.host_files import HostFiles
+from hsmctl.host.rules.client_check import ClientConfiguration
+
+if TYPE_CHECKING:
+    from cryptography import x509
+
+
+def read_trusted_ca(files: HostFiles, configuration: ClientConfiguration, cluster_id: str) -> str:
+    """The CA file that a configuration names for a cluster; empty if there is none or it cannot be read."""
+    entry = configuration.of(cluster_id)
+    if entry is not None and entry.ca_file:
+        with suppress(Conflict, Denied):
+            return files.read(entry.ca_file)
+    return ""
+
+
+def check_trusted_ca(host: str, pem: str, cluster: Cluster) -> None:
+    """Refuse a client whose CA file has only certificates that did not issue the cluster's.
+
+    Raises:
+        Unreachable: it cannot connect to the cluster, so whatever answers it is another one.
+    """
+    if not pem or not cluster.certificates.cluster:
+        return
+    from cryptography import x509
+
+    try:
+        authorities = x509.load_pem_x509_certificates(pem.encode())
+        issued = x509.load_pem_x509_certificate(cluster.certificates.cluster.encode())
+    except ValueError:  # the client reports a damaged file itself
+        return
+    if not any(_may_have_issued(authority, issued) for authority in authorities):
+        raise Unreachable(
+            f"cannot read {cluster.cluster_id} through {host}",
+            "its CA certificate is not the cluster's, so the file is wrong or the host serves another cluster",
+            f"hsmctl client check {shell_word(host)} --cluster {cluster.cluster_id}",
+        )
+
+
+def _may_have_issued(authority: x509.Certificate, issued: x509.Certificate) -> bool:
+    from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+
+    try:
+        issued.verify_directly_issued_by(authority)
+    except InvalidSignature:
+        return False
+    except (ValueError, TypeError, UnsupportedAlgorithm):  # another name, or a signature that cannot be verified here
+        return authority.subject == issued.issuer
+    return True
