@@ -17,9 +17,9 @@ from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import past_probes
 from hsmctl.state.known_problems import recall
 from hsmctl.state.rules.past_check import ADDRESSES, KEYS, POLICIES, PROBE, USERS, KnownProblem, addresses_of
-from hsmctl.sync.cluster_check import ClusterChecks
+from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.known_problems import remember
-from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.known_problems import CLIENT, LOGIN, RECENT, is_itemized, of_client, seen_in, stored_finding
 
 EVERYTHING = (CLIENT, ADDRESSES, PROBE, USERS, POLICIES, KEYS, LOGIN)
@@ -74,7 +74,7 @@ class Rechecks(Service):
                 self._probe(cluster, known_problems)
             if repeats_check:
                 deadline = self.clock.monotonic() + _SECONDS
-                self.use(ClusterChecks).check_and_record(cluster, frozenset(EvidenceLevel), deadline=deadline)
+                self.use(EvidenceChecks).check_and_record(cluster, frozenset(EvidenceLevel), deadline=deadline)
             elif to_check - {CLIENT, ADDRESSES, PROBE}:
                 needs_login = bool(to_check & {KEYS, LOGIN})
                 self._check_cluster(cluster, with_login=may_log_in and needs_login)
@@ -102,7 +102,7 @@ class Rechecks(Service):
         if not with_login:
             levels -= {EvidenceLevel.LOGIN}
         deadline = self.clock.monotonic() + _SECONDS
-        report = self.use(ClusterChecks).check(cluster, levels, deadline=deadline, every_user=True)
+        report = self.use(EvidenceChecks).check(cluster, levels, deadline=deadline, every_user=True)
         remember(self.connection.history, cluster.cluster_id, seen_in(report), self.clock.now())
 
     def _last_check_was_incomplete(self, cluster_id: str, known_problems: Sequence[KnownProblem]) -> bool:

@@ -35,7 +35,7 @@ from hsmctl.host.rules.user import FULL, INCONSISTENT, UNKNOWN, Role
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind, NetworkQuery, SelectBy
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.cloudhsm import is_cloudhsm
 from hsmctl.token.rules.key import ObjectClass

@@ -35,8 +35,8 @@ from hsmctl.initialization.io.ca_choice import NamedAuthorities
 from hsmctl.initialization.playbook import AllClusterSteps
 from hsmctl.initialization.rules.activation_steps import NewAdmin
 from hsmctl.initialization.rules.up_steps import Admission, ClientInputs, Ending, PlannedUser, UpAction, has_addresses
-from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
+from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 _CA_FILE = FileKind(makes_folder=True)
 _HSM_SECONDS = 3600.0
@@ -164,7 +164,7 @@ class UpSteps(Service):
         host = Ending.of(step.inputs).host
         yield f"reading users and keys on {host}"
         levels = frozenset({EvidenceLevel.HOST, EvidenceLevel.LOGIN})
-        report = self.use(ClusterChecks).check_and_record(cluster, levels, host)
+        report = self.use(EvidenceChecks).check_and_record(cluster, levels, host)
         if report.exit_code is not ExitCode.OK:
             why = "; ".join(finding.sentence for finding in report.findings[:3])
             what = f"the sync check of {cluster.cluster_id} did not pass"

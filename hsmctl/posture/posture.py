@@ -51,9 +51,9 @@ from hsmctl.posture.rules.judge import PostureResult, judge_account, judge_clust
 from hsmctl.posture.rules.snapshot import FACTS, PostureSnapshot, snapshot_of
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.status import StatusChecks, StatusOptions
-from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
 _REGION_SECONDS = 15.0
 _KEY_SECONDS = 30.0
@@ -223,7 +223,7 @@ class PostureChecks(Service):
 
     def _policies(self, cluster: Cluster, *, with_keys: bool) -> CoverageReport:
         """The keys are listed only after the stored password was accepted."""
-        checks = self.use(ClusterChecks)
+        checks = self.use(EvidenceChecks)
         report = checks.check_policies(cluster)
         if with_keys and report.evidence.as_user:
             return checks.check(cluster, frozenset({EvidenceLevel.CONTROL, EvidenceLevel.HOST, EvidenceLevel.LOGIN}))

@@ -21,7 +21,7 @@ from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.rules.capacity import LEAST_DAYS, Days, LimitUse, by_day, measured
 from hsmctl.recovery.rules.finding import MORE_QUOTA, OK, UNKNOWN, WARN
 from hsmctl.recovery.timed_reads import TimedReads
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
 _NOW = timedelta(minutes=15)

@@ -59,7 +59,7 @@ from hsmctl.recovery.rules.drill_steps import (
 )
 from hsmctl.recovery.rules.finding import MORE_QUOTA
 from hsmctl.status.rules.drill_leftovers import NOUN, SOURCE_TAG, TAG, TEMPORARY, DrillLeftover, leftovers
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
 _COUNT_LIMIT = timedelta(minutes=10)
 """How long to wait for the first key count of a new HSM in CloudWatch."""

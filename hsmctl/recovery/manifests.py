@@ -14,10 +14,10 @@ from hsmctl.connection import Connection, Service
 from hsmctl.host.approval import SigningKey
 from hsmctl.recovery.io.manifest_files import SignedManifest, read_manifest
 from hsmctl.recovery.rules.manifest import Manifest, key_entries, user_entries
-from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.comparison import SyncVerdict
+from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.login import Login
 
 _RECORD = "manifest-signed"
@@ -52,7 +52,7 @@ class Manifests(Service):
             Conflict: the cluster was not seen to be healthy.
         """
         crypto_user(self.connection, cluster.cluster_id)  # a prompt comes before the time limit starts
-        report = self.use(ClusterChecks).check(
+        report = self.use(EvidenceChecks).check(
             cluster, frozenset(EvidenceLevel), host, self.clock.monotonic() + seconds
         )
         manifest = _manifest(report, self.clock.now())

@@ -21,9 +21,9 @@ from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.recovery.rules.client_loss import ClientFacts, ClientPlace
 from hsmctl.recovery.rules.what_if import KeyFacts, LossFacts
 from hsmctl.recovery.timed_reads import TimedReads
-from hsmctl.sync.cluster_check import ClusterChecks
+from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.replica_check import ReplicaChecks
-from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.token.login import Login
 
 _KEY_PART = 0.9
@@ -79,7 +79,7 @@ class WhatIfs(Service):
             return lambda cluster, seconds: tuple(
                 connection.use(ReplicaChecks).readings(connection.replicas(cluster), seconds=seconds)
             )
-        check = self.use(ClusterChecks).check
+        check = self.use(EvidenceChecks).check
         levels = frozenset(EvidenceLevel if login else [EvidenceLevel.CONTROL])
         return lambda cluster, seconds: check(cluster, levels, None, connection.clock.monotonic() + seconds).evidence
 

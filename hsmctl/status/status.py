@@ -30,11 +30,11 @@ from hsmctl.status.rules.facts import CertificateExpiry, Facts, LastCheck
 from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus, cluster_status, worst_first
 from hsmctl.status.rules.unfinished import UnfinishedWork, beside, named_by, of_unread_work, once_each
 from hsmctl.status.unfinished import UnfinishedWorkFinder
-from hsmctl.sync.cluster_check import ClusterChecks
+from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.known_problems import remember
 from hsmctl.sync.recent_metrics import RecentMetrics
-from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.known_problems import RECENT, seen_in
 
 T = TypeVar("T")
@@ -198,7 +198,7 @@ class StatusChecks(Service):
     def _coverage(
         self, cluster: Cluster, levels: frozenset[EvidenceLevel], metrics: RecentMetrics, until: float
     ) -> CoverageReport:
-        report = self.use(ClusterChecks).check(cluster, levels, deadline=until, metrics=metrics)
+        report = self.use(EvidenceChecks).check(cluster, levels, deadline=until, metrics=metrics)
         remember(self.connection.history, cluster.cluster_id, seen_in(report), self.clock.now())
         return report
 

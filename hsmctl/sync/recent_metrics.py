@@ -12,7 +12,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import FanOut
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.connection import Connection
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
 _SPAN = timedelta(minutes=15)
 """The period that is read. HSMs report one value a minute, some minutes late."""

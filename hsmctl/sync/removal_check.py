@@ -16,9 +16,9 @@ from hsmctl.cluster.rules.hsm_steps import HsmDeletion
 from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Service, is_stored
-from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.known_problems import RECENT, seen_in
 from hsmctl.sync.rules.last_copy import (
     LAST_COPY_WAIVER,
@@ -125,7 +125,7 @@ class RemovalCheck(Service):
         every_user = all(is_stored(context.passwords.get(user)) for user in other_users)
         deadline = self.clock.monotonic() + _SECONDS
         levels = frozenset(EvidenceLevel)
-        return self.use(ClusterChecks).check(cluster, levels, deadline=deadline, every_user=every_user)
+        return self.use(EvidenceChecks).check(cluster, levels, deadline=deadline, every_user=every_user)
 
     def _earlier(self, cluster: Cluster, leaving: Collection[str], rechecked: Collection[str]) -> list[KeyAtRisk]:
         history = self.connection.history

@@ -25,7 +25,7 @@ from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, Role, check_name
 from hsmctl.sync.holds import ClusterHolds
-from hsmctl.sync.rules.cluster_evidence import REPAIRABLE
+from hsmctl.sync.rules.evidence.cluster_evidence import REPAIRABLE
 
 if TYPE_CHECKING:  # it loads paramiko
     from hsmctl.host.io.cli_session import CliSession

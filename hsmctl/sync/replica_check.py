@@ -21,8 +21,9 @@ from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import counted
 from hsmctl.connection import Service
 from hsmctl.sync.key_coverage import KeyCoverage
-from hsmctl.sync.rules.comparison import Report, compare
-from hsmctl.sync.rules.confirmation import (
+from hsmctl.sync.rules.history import past, scope
+from hsmctl.sync.rules.replicas.comparison import Report, compare
+from hsmctl.sync.rules.replicas.confirmation import (
     GRACE,
     KeyOnReplica,
     accusations,
@@ -32,7 +33,6 @@ from hsmctl.sync.rules.confirmation import (
     with_new_keys,
     with_proofs,
 )
-from hsmctl.sync.rules.history import past, scope
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity

@@ -21,10 +21,10 @@ from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.text_format import counted
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.rules.past_check import Cell, PastCheck
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, CoverageFinding, EvidenceKind
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.compared_key import ComparedKey
-from hsmctl.sync.rules.comparison import Report
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, CoverageFinding, EvidenceKind
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.replicas.compared_key import ComparedKey
+from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Reading
 

@@ -9,8 +9,8 @@ from hsmctl.screens.state.sync_check import CheckOptions
 
 from hsmctl.base.errors import UsageError
 from hsmctl.connection import Connection
-from hsmctl.sync.commands.check_cluster import EvidenceOptions, levels
-from hsmctl.sync.commands.run_check import deep_nonce
+from hsmctl.sync.commands.evidence_report import EvidenceOptions, levels
+from hsmctl.sync.commands.replica_run import deep_nonce
 from hsmctl.sync.commands.sync import check_sync
 
 _TAKEN = ("cluster", "via", "client", "deadline", "deep", "yes")

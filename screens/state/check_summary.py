@@ -17,8 +17,8 @@ from hsmctl.base.text_format import counted
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.comparison_problems import comparison_problems, reason_of
 from hsmctl.status.rules.problem import Problem
-from hsmctl.sync.rules.compared_key import ComparedKey
-from hsmctl.sync.rules.comparison import Report
+from hsmctl.sync.rules.replicas.compared_key import ComparedKey
+from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.token.rules.key import Identity, Key
 
 _SHORT = {

@@ -14,7 +14,7 @@ from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic, ranked
 from hsmctl.status.rules.region_problems import of_slow_aws, of_unread_region
 from hsmctl.status.rules.unfinished import named_by
-from hsmctl.sync.rules.comparison import SyncVerdict
+from hsmctl.sync.rules.verdict import SyncVerdict
 
 
 def all_problems(fleet: FleetState) -> tuple[Problem, ...]:

@@ -17,7 +17,7 @@ from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Connection
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.status.rules.cluster_findings import HSM1
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.rules.hsm_limits import limits
 
 USUAL_SPAN = timedelta(hours=1)

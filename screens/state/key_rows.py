@@ -29,8 +29,8 @@ from hsmctl.key.rules.lint import KeyRecords, LintOptions, judge
 from hsmctl.key.rules.lint_rules import Violation
 from hsmctl.key.rules.sharing import Reports, reports_of
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.rules.cluster_evidence import SESSION, ClusterEvidence
-from hsmctl.sync.rules.compared_key import ComparedKey
+from hsmctl.sync.rules.evidence.cluster_evidence import SESSION, ClusterEvidence
+from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 from hsmctl.token.rules.key_pairs import KeyGroup, group_pairs
 from hsmctl.token.rules.replica import Replica

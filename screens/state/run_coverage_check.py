@@ -13,8 +13,8 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
 from hsmctl.sync.check_sources import joined_exit
-from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
+from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 COVERAGE_SECONDS = 180.0
 """Time limit for cloudhsm-cli to list users and keys, including the time to type a password."""
@@ -57,16 +57,18 @@ async def with_evidence(connection: Connection, cluster: Cluster, compared: Sync
 def _evidence(connection: Connection, cluster: Cluster, before: SyncCheck, options: CheckOptions) -> SyncCheck:
     levels, clock = options.levels or frozenset(EvidenceLevel), connection.clock
     deadline = options.seconds and clock.monotonic() + options.seconds
-    report = connection.use(ClusterChecks).check_and_record(cluster, levels, options.client, deadline)
+    report = connection.use(EvidenceChecks).check_and_record(cluster, levels, options.client, deadline)
     past = past_checks(connection, cluster.cluster_id)
     return replace(before, coverage=report, judgement=None, replicas=(), past=past, at=clock.now())
 
 
 def _each_hsm(connection: Connection, cluster: Cluster, before: SyncCheck, options: CheckOptions) -> SyncCheck:
-    from hsmctl.sync.commands.run_check import remember_comparison
-    from hsmctl.sync.each_hsm import EachHsmChecks
+    from hsmctl.sync.commands.replica_run import remember_comparison
+    from hsmctl.sync.replica_cli_check import ReplicaCliChecks
 
-    report = connection.use(EachHsmChecks).check(cluster, options.client, seconds=options.seconds or COVERAGE_SECONDS)
+    report = connection.use(ReplicaCliChecks).check(
+        cluster, options.client, seconds=options.seconds or COVERAGE_SECONDS
+    )
     now = connection.clock.now()
     for user in report.scope.users[: 1 if report.differences else None]:  # a problem is stored once
         remember_comparison(connection.history, report, user, now)

@@ -22,9 +22,9 @@ from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.connection import Connection
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.replica_check import ReplicaChecks
-from hsmctl.sync.rules.comparison import Report, compare
-from hsmctl.sync.rules.confirmation import accusations, standing
 from hsmctl.sync.rules.history import scope
+from hsmctl.sync.rules.replicas.comparison import Report, compare
+from hsmctl.sync.rules.replicas.confirmation import accusations, standing
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.replica import Reading, Replica
 

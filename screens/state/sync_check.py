@@ -13,9 +13,9 @@ if TYPE_CHECKING:
     from hsmctl.screens.state.check_summary import CheckSummary
 
     from hsmctl.state.rules.past_check import PastCheck
-    from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
-    from hsmctl.sync.rules.cluster_verdict import CoverageReport
-    from hsmctl.sync.rules.comparison import Report
+    from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+    from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+    from hsmctl.sync.rules.replicas.comparison import Report
     from hsmctl.token.rules.replica import Reading, Replica
 
 

@@ -15,7 +15,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted, user_names
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
 _NO_DIFFERENCE = "no difference seen"
 """A value of `sync.rules.comparison.Verdict`, repeated here so that the first frame need not import that module."""

@@ -25,7 +25,7 @@ from hsmctl.status.rules.fact_findings import NEARLY
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import StatusTopic
 from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 from hsmctl.token.rules.hsm_limits import SESSIONS, limits
 
 _PANEL = 56

@@ -33,7 +33,7 @@ from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted
 from hsmctl.key.keys import Listing
 from hsmctl.key.rules.sharing import Reports
-from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris
 

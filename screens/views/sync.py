@@ -43,16 +43,22 @@ from hsmctl.base.fix import Fix
 from hsmctl.base.home_paths import at_home
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted
-from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceKind, NextStep, StepAction, first_open_step
-from hsmctl.sync.rules.compared_key import ComparedKey
-from hsmctl.sync.rules.comparison_findings import comparison_findings
-from hsmctl.sync.rules.key_findings import release_step
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    CoverageFinding,
+    EvidenceKind,
+    NextStep,
+    StepAction,
+    first_open_step,
+)
+from hsmctl.sync.rules.evidence.key_findings import release_step
+from hsmctl.sync.rules.replicas.compared_key import ComparedKey
+from hsmctl.sync.rules.replicas.comparison_findings import comparison_findings
 
 if TYPE_CHECKING:
     from hsmctl.cluster.rules.audit_log import AuditEntry
     from hsmctl.connection import Connection
-    from hsmctl.sync.rules.cluster_verdict import CoverageReport, HsmCounts
-    from hsmctl.sync.rules.comparison import Report
+    from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, HsmCounts
+    from hsmctl.sync.rules.replicas.comparison import Report
     from hsmctl.sync.support_evidence import EvidenceFile
 
 Row = Compared | sync_matrix.Line

@@ -21,7 +21,7 @@ from textual.geometry import Size
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, user_names
 from hsmctl.cluster.rules.audit_log import AuditEntry
-from hsmctl.sync.rules.cluster_evidence import (
+from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
     Clue,
@@ -29,7 +29,7 @@ from hsmctl.sync.rules.cluster_evidence import (
     CoverageFinding,
     EvidenceKind,
 )
-from hsmctl.sync.rules.cluster_verdict import ComparedItem, CoverageReport, HsmCounts
+from hsmctl.sync.rules.evidence.cluster_verdict import ComparedItem, CoverageReport, HsmCounts
 
 _METRICS = {KEY_METRIC: "Key counts", USER_METRIC: "User counts"}
 _CAUSES = {

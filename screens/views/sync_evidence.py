@@ -15,8 +15,8 @@ from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.rules.cluster_evidence import Clue, CoverageFinding, EvidenceLevel, NextStep, StepAction
-from hsmctl.sync.rules.comparison import SyncVerdict
+from hsmctl.sync.rules.evidence.cluster_evidence import Clue, CoverageFinding, EvidenceLevel, NextStep, StepAction
+from hsmctl.sync.rules.verdict import SyncVerdict
 
 _INFERRED = "inferred"
 _SOURCES = {"": "", _INFERRED: _INFERRED, "audit log": "from the audit log"}

@@ -25,8 +25,8 @@ from textual.geometry import Size
 from hsmctl.base.marks import CELLS, Mark
 from hsmctl.base.text_format import counted, shortened
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.sync.rules.history import sparks
+from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Replica
 

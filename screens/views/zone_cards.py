@@ -22,7 +22,7 @@ from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.rules.hsm_limits import limits
 
 _TILE = Size(34, 4)

@@ -24,7 +24,7 @@ from functools import partial
 from measuring import Cost, median, show, show_growth
 
 from hsmctl.base.evidence import Ok
-from hsmctl.sync.rules.comparison import compare
+from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, ObjectClass
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 

@@ -24,8 +24,8 @@ from hsmctl.agent.proof import challenge, prove
 from hsmctl.base.evidence import Ok
 from hsmctl.lab.hsm.softhsm import copy_object, object_files, remove_object
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.rules.compared_key import ComparedKey
-from hsmctl.sync.rules.comparison import compare
+from hsmctl.sync.rules.replicas.compared_key import ComparedKey
+from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.token.io.agent_requests import parse_keys
 from hsmctl.token.io.ecdsa import SignatureVerifier
 from hsmctl.token.rules import proof

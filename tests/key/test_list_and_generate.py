@@ -14,7 +14,7 @@ from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unrea
 from hsmctl.key.keys import Keys, Listing
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.replica_check import ReplicaChecks
-from hsmctl.sync.rules.comparison import SyncVerdict
+from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import KeyKind, KeySpec
 from hsmctl.token.rules.replica import Replica

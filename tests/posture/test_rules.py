@@ -37,8 +37,8 @@ from hsmctl.posture.rules.snapshot import snapshot_of
 from hsmctl.posture.rules.snapshot_change import differences, not_compared
 from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.cluster_evidence import ClusterEvidence, EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.transport_name import PREFIX
 

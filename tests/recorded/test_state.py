@@ -21,8 +21,8 @@ from support.world import World
 
 from hsmctl.integration.io.shell_host import ServiceHosts
 from hsmctl.state.io.history_file import SqliteHistory
+from hsmctl.sync.rules.evidence.stored_findings import to_details
 from hsmctl.sync.rules.known_problems import stored_finding
-from hsmctl.sync.rules.stored_findings import to_details
 
 STORED = [Path(__file__).parents[1] / "data" / "state" / release for release in reversed(play.RELEASES)]
 """Newest first, so that tests of only the newer ones share their copies."""

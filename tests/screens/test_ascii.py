@@ -16,7 +16,7 @@ from textual.color import Color
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.marks import CELLS, Mark
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.rules.comparison import SyncVerdict
+from hsmctl.sync.rules.verdict import SyncVerdict
 
 
 def test_every_cell_and_verdict_has_a_sign_and_every_sign_a_role() -> None:

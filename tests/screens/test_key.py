@@ -19,9 +19,9 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.rules.sharing import reports_of
-from hsmctl.sync.rules.cluster_evidence import ClusterEvidence
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.comparison import SyncVerdict
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import KeyKind, KeySpec
 
 NASTY = "[/x] [red]no[/red]"

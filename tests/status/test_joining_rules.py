@@ -19,7 +19,7 @@ from hsmctl.status.rules.own_check import with_check
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, ranked
 from hsmctl.status.rules.status import cluster_status, exit_code
 from hsmctl.status.rules.unfinished import beside, of_remains, of_unread_work, once_each
-from hsmctl.sync.rules.cluster_evidence import (
+from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
     ClusterEvidence,
@@ -28,10 +28,10 @@ from hsmctl.sync.rules.cluster_evidence import (
     EvidenceLevel,
     EvidenceSeverity,
 )
-from hsmctl.sync.rules.cluster_verdict import judge
-from hsmctl.sync.rules.key_findings import protecting_steps
+from hsmctl.sync.rules.evidence.cluster_verdict import judge
+from hsmctl.sync.rules.evidence.key_findings import protecting_steps
+from hsmctl.sync.rules.evidence.stored_findings import to_details
 from hsmctl.sync.rules.known_problems import CHECK, GAP
-from hsmctl.sync.rules.stored_findings import to_details
 
 SECOND = timedelta(seconds=1)
 FAILED = LastCheck(at=NOW, verdict="not in sync", says="differs", well=False)

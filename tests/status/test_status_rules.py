@@ -19,8 +19,8 @@ from hsmctl.change.storage import Hold
 from hsmctl.status.rules.facts import CertificateExpiry, ClientReach, Facts, LastCheck
 from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, cluster_status, exit_code, worst_first
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence
-from hsmctl.sync.rules.cluster_verdict import judge
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence
+from hsmctl.sync.rules.evidence.cluster_verdict import judge
 
 DAY = timedelta(hours=26)
 

@@ -13,8 +13,9 @@ from support.world import ACCOUNT, CLUSTER, HSMS, World, aes, seed_keys
 
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.sync.replica_check import ReplicaChecks
-from hsmctl.sync.rules.comparison import Report, SyncVerdict
-from hsmctl.sync.rules.confirmation import GRACE
+from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.replicas.confirmation import GRACE
+from hsmctl.sync.rules.verdict import SyncVerdict
 
 
 def test_checks_are_listed_and_summed_up() -> None:

@@ -16,8 +16,8 @@ from support.sync.readings import NOW, key, reading, unreadable
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.state.io.history_file import MEMORY, VERSION, History, SqliteHistory
 from hsmctl.state.rules.past_check import KnownProblem, PastCheck
-from hsmctl.sync.rules.comparison import compare
 from hsmctl.sync.rules.history import past
+from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.token.rules.replica import Reading
 
 FIXTURES = Path(__file__).parents[1] / "data" / "history"

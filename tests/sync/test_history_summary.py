@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from support.sync.readings import NOW, key, reading, unreadable
 
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.rules.comparison import compare
 from hsmctl.sync.rules.history import past, scope, summary
+from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.token.rules.replica import Reading
 
 GOOD = (reading("a", key("x"), key("y")), reading("b", key("x"), key("y")))

@@ -11,8 +11,8 @@ from support.world import NOW
 from hsmctl.base.errors import Denied, PinRefused
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, Clue, ClusterEvidence, EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import judge
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Clue, ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.known_problems import (
     CHECK,
     GAP,

@@ -20,8 +20,8 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.rules.past_check import Cell, KnownProblem, PastCheck, PastProblem, PastReplica
-from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
+from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.last_copy import at_risk_now
 from hsmctl.token.rules.key import Identity, ObjectClass
 
@@ -221,6 +221,6 @@ def test_no_password_is_asked_for(world, stored):
 
 def test_the_replacement_of_an_hsm_that_lacked_a_key_may_hold_its_last_copy(world, stored):
     lacks_a_key(world)
-    report = world.hsmctl(stored).use(ClusterChecks).check(three_hsms(), frozenset(EvidenceLevel))
+    report = world.hsmctl(stored).use(EvidenceChecks).check(three_hsms(), frozenset(EvidenceLevel))
     assert at_risk_now(report, [GOOD]) == []
     assert [key.name for key in at_risk_now(report, ["hsm-replaced"])] == ["lacking"]

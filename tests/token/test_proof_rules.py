@@ -12,7 +12,7 @@ import pytest
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.rules.comparison import compare
+from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, Proof, ProofKind
 from hsmctl.token.rules.proof import Certified, ProofPermission, challenge, refusals, refused, usable, verify_signatures
 from hsmctl.token.rules.replica import Inventory, Reading, Replica

@@ -19,7 +19,8 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.secret import Secret
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.ssh_config import SshAddress
-from hsmctl.sync.rules.comparison import SyncVerdict, compare
+from hsmctl.sync.rules.replicas.comparison import compare
+from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.io.agent_tokens import Tokens
 from hsmctl.token.io.remote_agent import COMMAND
 from hsmctl.token.login import Login

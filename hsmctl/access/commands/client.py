@@ -23,7 +23,7 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Case, Check, Level, Page, View, list_view
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.sync.commands.last_check import exchange_findings
-from hsmctl.sync.rules.cluster_evidence import CoverageFinding
+from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding
 from hsmctl.sync.rules.known_problems import of_client
 
 _cluster_option = click.option(

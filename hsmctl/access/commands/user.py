@@ -23,8 +23,8 @@ from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import HsmUser, Role, Trouble
 from hsmctl.sync.commands.last_check import exchange_findings
-from hsmctl.sync.rules.cluster_evidence import ClusterEvidence
-from hsmctl.sync.rules.cluster_verdict import judge
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.known_problems import seen_in
 
 _ROLES = click.Choice(list(map(str, Role)))

@@ -20,8 +20,8 @@ from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, or_kept, unknown
 from hsmctl.status.rules.problem import Cause, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC, EvidenceKind, EvidenceSeverity
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, EvidenceKind, EvidenceSeverity
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.known_problems import seen_in, subject_of
 
 _OUTCOMES = {

@@ -20,7 +20,7 @@ from hsmctl.posture.rules.account import SubnetSettings
 from hsmctl.posture.rules.identity import IamUser, Principal, RootUser
 from hsmctl.posture.rules.records import AuditLogGroup, EventWatch, MetricAlarm, Trail
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -20,8 +20,8 @@ from hsmctl.posture.rules.iam_access import Access, access
 from hsmctl.posture.rules.iam_rules import CHANGING, DESTRUCTIVE, OPENING, SECRETS
 from hsmctl.posture.rules.identity import Principal
 from hsmctl.posture.rules.records import MetricAlarm, Trail
-from hsmctl.sync.rules.cluster_evidence import ClusterEvidence, EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
 WATCHED = (*DESTRUCTIVE, *CHANGING, *OPENING, *SECRETS)
 """The actions whose permission is part of a snapshot."""

@@ -13,8 +13,8 @@ from hsmctl.host.rules.user import ADMIN_NAME, ENABLED, FULL, HsmUser, Role
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
 from hsmctl.status.rules.problem import StatusSeverity, StatusTopic
-from hsmctl.sync.rules.cluster_evidence import EvidenceKind, EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
 _FIRST_TYPE = "hsm1.medium"
 _GUARDED = (QuorumTopic.USER, QuorumTopic.QUORUM)

@@ -11,7 +11,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import counted, some
 from hsmctl.host.rules.user import FULL
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel
 from hsmctl.token.rules.replica import Reading
 
 TOPIC = "keys"

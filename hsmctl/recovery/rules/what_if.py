@@ -16,7 +16,7 @@ from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.recovery.rules.client_loss import ClientFacts, client_after
 from hsmctl.recovery.rules.finding import BAD, OK, WARN, RecoveryFinding, unread, worst
 from hsmctl.recovery.rules.sole_copies import TOPIC, by_evidence, by_readings
-from hsmctl.sync.rules.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.token.rules.replica import Reading
 
 KeyFacts = ClusterEvidence | tuple[Reading, ...]

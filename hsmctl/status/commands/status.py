@@ -27,7 +27,7 @@ from hsmctl.status.rules.status import ClusterStatus, exit_code
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
 from hsmctl.status.status import RegionReader, RegionStatus, StatusChecks, StatusOptions, read_regions
 from hsmctl.status.unfinished import UnfinishedWorkFinder
-from hsmctl.sync.rules.cluster_evidence import minute
+from hsmctl.sync.rules.evidence.cluster_evidence import minute
 
 _MAX_NAMED = 5
 """Most problems to name in a monitoring line, beside unfinished work."""

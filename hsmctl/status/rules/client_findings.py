@@ -14,7 +14,7 @@ from hsmctl.net.rules.past_probe import PastProbe, past_probes
 from hsmctl.state.rules.past_check import ADDRESSES
 from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
-from hsmctl.sync.rules.cluster_evidence import some_hsms
+from hsmctl.sync.rules.evidence.cluster_evidence import some_hsms
 from hsmctl.sync.rules.known_problems import RECENT, addresses_seen, to_store
 
 

@@ -10,8 +10,8 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fix import Fix
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
-from hsmctl.sync.rules.compared_key import ComparedKey
-from hsmctl.sync.rules.comparison import Report
+from hsmctl.sync.rules.replicas.compared_key import ComparedKey
+from hsmctl.sync.rules.replicas.comparison import Report
 
 _KINDS = {
     Cell.MISSING: (StatusSeverity.CRITICAL, Cause.MISSING),

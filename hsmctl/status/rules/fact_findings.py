@@ -18,7 +18,7 @@ from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.status.rules.cluster_findings import add_hsm, replace_hsm
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age, of_error
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
 EXPIRES_SOON = timedelta(days=30)

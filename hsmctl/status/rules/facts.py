@@ -16,7 +16,7 @@ from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.state.rules.past_check import KnownProblem
 from hsmctl.status.rules.problem import Problem
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
 if TYPE_CHECKING:
     from hsmctl.net.rules.finding import NetFinding

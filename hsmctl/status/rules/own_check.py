@@ -7,8 +7,8 @@ from datetime import datetime
 
 from hsmctl.base.evidence import Ok
 from hsmctl.status.rules.facts import Facts
-from hsmctl.sync.rules.cluster_evidence import ClusterEvidence, EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 
 
 def with_check(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:

@@ -16,7 +16,7 @@ from hsmctl.base.scale import Level, Scale
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
-    from hsmctl.sync.rules.cluster_evidence import CoverageFinding
+    from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding
 
 
 class StatusSeverity(Scale):

@@ -35,7 +35,7 @@ from hsmctl.status.rules.fact_findings import (
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, of_error, ranked
 from hsmctl.status.rules.sync_findings import LAST_CHECK, of_coverage, of_known_problems, of_last_check
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 from hsmctl.sync.rules.known_problems import is_itemized
 
 T = TypeVar("T")

@@ -13,7 +13,7 @@ from hsmctl.host.rules.user import Trouble
 from hsmctl.state.rules.past_check import ADDRESSES, KEYS, POLICIES, PROBE, USERS, KnownProblem
 from hsmctl.status.rules.facts import Facts, LastCheck
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age
-from hsmctl.sync.rules.cluster_evidence import (
+from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
     ClusterEvidence,
@@ -22,10 +22,10 @@ from hsmctl.sync.rules.cluster_evidence import (
     EvidenceLevel,
     EvidenceSeverity,
 )
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.comparison import SyncVerdict
-from hsmctl.sync.rules.key_location import HALF_DELETED, LOST, MISSING
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
 from hsmctl.sync.rules.known_problems import CLIENT, RECENT, gaps_of, is_itemized, seen_in, stored_finding
+from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.hsm_limits import limits
 
 LAST_CHECK = "sync check"

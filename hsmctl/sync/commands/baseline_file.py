@@ -14,7 +14,7 @@ from hsmctl.base.json_encoding import encoded
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.base.text_format import shell_word
-from hsmctl.sync.rules.baseline import Baseline
+from hsmctl.sync.rules.replicas.baseline import Baseline
 from hsmctl.token.rules.key import Identity, Material, MaterialKind, ObjectClass
 
 _SCHEMA = "hsmctl/sync.baseline@1"

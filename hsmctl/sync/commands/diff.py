@@ -20,9 +20,9 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.commands.run_check import checked, deep_nonce
-from hsmctl.sync.rules.cluster_settings import (
+from hsmctl.sync.commands.replica_run import checked, deep_nonce
+from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.rules.evidence.cluster_settings import (
     ABSENT,
     ClusterSettings,
     ComparedSetting,
@@ -30,8 +30,8 @@ from hsmctl.sync.rules.cluster_settings import (
     compare_settings,
     settings_of,
 )
-from hsmctl.sync.rules.compared_key import ComparedKey
-from hsmctl.sync.rules.difference import Difference, compare_sides, grade
+from hsmctl.sync.rules.replicas.compared_key import ComparedKey
+from hsmctl.sync.rules.replicas.difference import Difference, compare_sides, grade
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.replica import Reading
 
@@ -187,7 +187,7 @@ def _facts(
 
     def read(cluster_id: str) -> tuple[ClusterSettings, tuple[str, ...]]:
         cluster = connection.account.anywhere(cluster_id)
-        policies = connection.use(ClusterChecks).policies(cluster)
+        policies = connection.use(EvidenceChecks).policies(cluster)
         return settings_of(cluster, policies), tuple(policies.failures.values())
 
     deadline = connection.clock.monotonic() + seconds

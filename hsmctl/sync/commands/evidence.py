@@ -18,11 +18,12 @@ from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import typed, verb
 from hsmctl.cli.view import Page, View
-from hsmctl.sync.commands.check_cluster import LAB_NODE, EvidenceOptions, checked_cluster, levels
-from hsmctl.sync.commands.run_check import checked
-from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.comparison import Report, SyncVerdict
+from hsmctl.sync.commands.evidence_report import LAB_NODE, EvidenceOptions, checked_cluster, levels
+from hsmctl.sync.commands.replica_run import checked
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.sync.support_evidence import EVIDENCE_FILE, HISTORY, EvidenceFacts, write
 
 

@@ -18,8 +18,8 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.rules.comparison import SyncVerdict
 from hsmctl.sync.rules.history import Summary, sparks, summary
+from hsmctl.sync.rules.verdict import SyncVerdict
 
 _MOST_NAMED = 10
 """How many flapping keys are named."""

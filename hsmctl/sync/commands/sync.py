@@ -11,13 +11,14 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, tim
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, typed, verb
 from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load, save
-from hsmctl.sync.commands.check_cluster import LAB_NODE, EvidenceOptions, check_evidence, levels, wants_evidence
-from hsmctl.sync.commands.check_document import CHECK, CheckRequirements, document
-from hsmctl.sync.commands.each_hsm import check_each_hsm
-from hsmctl.sync.commands.run_check import checked, deep_nonce
+from hsmctl.sync.commands.evidence_report import LAB_NODE, EvidenceOptions, check_evidence, levels, wants_evidence
+from hsmctl.sync.commands.replica_report import CHECK, CheckRequirements, document
+from hsmctl.sync.commands.replica_run import checked, deep_nonce
 from hsmctl.sync.commands.token_clusters import check_token_clusters, with_clusters
-from hsmctl.sync.rules.baseline import Baseline, BaselineChanges, baseline, since
-from hsmctl.sync.rules.comparison import Report, SyncVerdict
+from hsmctl.sync.commands.via_each_hsm import check_each_hsm
+from hsmctl.sync.rules.replicas.baseline import Baseline, BaselineChanges, baseline, since
+from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.verdict import SyncVerdict
 
 
 @verb(

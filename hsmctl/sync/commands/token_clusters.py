@@ -9,12 +9,12 @@ from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.fanout import within
 from hsmctl.cli.session import Session
 from hsmctl.sync.check_sources import joined_exit
-from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.commands.check_cluster import MOST_SECONDS, coverage_document
-from hsmctl.sync.commands.check_document import SyncReport
-from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.comparison import SyncVerdict
+from hsmctl.sync.commands.evidence_report import MOST_SECONDS, coverage_document
+from hsmctl.sync.commands.replica_report import SyncReport
+from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.verdict import SyncVerdict
 
 _LEVELS = frozenset(EvidenceLevel)
 
@@ -45,7 +45,8 @@ def check_token_clusters(
     try:
         clusters = within(lambda: _clusters(session, cluster), "AWS", clock=connection.clock, deadline=aws_deadline)
         for described_cluster in clusters:
-            reports.append(connection.use(ClusterChecks).check_and_record(described_cluster, _LEVELS, client, deadline))  # noqa: PERF401 - an error keeps the earlier ones
+            report = connection.use(EvidenceChecks).check_and_record(described_cluster, _LEVELS, client, deadline)
+            reports.append(report)
     except HsmctlError as error:
         return TokenClusters(reports=tuple(reports), error=error)
     return TokenClusters(reports=tuple(reports))

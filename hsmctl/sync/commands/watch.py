@@ -23,20 +23,21 @@ from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.commands.check_cluster import (
+from hsmctl.sync.commands.evidence_report import (
     LAB_NODE,
     EvidenceOptions,
     find_cluster,
     levels,
     wants_evidence,
 )
-from hsmctl.sync.commands.run_check import checked
+from hsmctl.sync.commands.replica_run import checked
 from hsmctl.sync.commands.token_clusters import TokenClusters, check_token_clusters
+from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.changes import FINE, SyncChange, SyncChangeKind, changes
-from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceLevel, EvidenceSeverity
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.comparison import Report, SyncVerdict
+from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceLevel, EvidenceSeverity
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.verdict import SyncVerdict
 
 
 def cluster_checks(
@@ -50,7 +51,7 @@ def cluster_checks(
         described_cluster = within(
             lambda: find_cluster(session, cluster), "AWS", clock=connection.clock, deadline=until
         )
-        return connection.use(ClusterChecks).check_and_record(described_cluster, evidence_levels, deadline=until)
+        return connection.use(EvidenceChecks).check_and_record(described_cluster, evidence_levels, deadline=until)
 
     return check
 

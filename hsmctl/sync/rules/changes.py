@@ -8,7 +8,7 @@ from enum import StrEnum
 
 from hsmctl.base.evidence import Failed
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.rules.comparison import Report
+from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.token.rules.key import Identity
 
 FINE = "fine"

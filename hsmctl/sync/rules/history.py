@@ -9,8 +9,8 @@ from datetime import datetime, timedelta
 
 from hsmctl.base.evidence import Ok
 from hsmctl.state.rules.past_check import PastCheck, PastProblem, PastReplica
-from hsmctl.sync.rules.compared_key import ERRORS, UNSETTLED
-from hsmctl.sync.rules.comparison import Report
+from hsmctl.sync.rules.replicas.compared_key import ERRORS, UNSETTLED
+from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.replica import Reading
 

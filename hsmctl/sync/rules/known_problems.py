@@ -12,15 +12,15 @@ from hsmctl.base.json_encoding import encoded
 from hsmctl.cluster.rules.client_addresses import address_problems, refusal
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS, KnownProblem, addresses_of
-from hsmctl.sync.rules.cluster_evidence import (
+from hsmctl.sync.rules.evidence.cluster_evidence import (
     ClusterEvidence,
     CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
     EvidenceSeverity,
 )
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.stored_findings import from_details, to_details
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 
 RECENT = timedelta(hours=24)
 """For how long the result of one command is shown by the others."""

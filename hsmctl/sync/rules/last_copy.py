@@ -17,9 +17,9 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.state.rules.past_check import KEYS, Cell, KnownProblem, PastCheck
-from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.key_location import HALF_DELETED, LOST, MISSING
+from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
 from hsmctl.sync.rules.known_problems import stored_finding
 
 LAST_COPY_WAIVER = "--allow-last-copy"

@@ -32,9 +32,9 @@ from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import Role
 from hsmctl.lab_client.values import LabFault, LabOptions
-from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.comparison import SyncVerdict
+from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import KeyKind
 
 ZONES = ("us-east-1a", "us-east-1b")
@@ -69,7 +69,7 @@ class RealLab:
         assert list(self.hsmctl.operations.apply(plan, playbook_of(self.hsmctl, plan.noun)))
 
     def verdict(self) -> SyncVerdict:
-        return self.hsmctl.use(ClusterChecks).check(self.live.cluster(), LEVELS, "app1").verdict
+        return self.hsmctl.use(EvidenceChecks).check(self.live.cluster(), LEVELS, "app1").verdict
 
     def checked(self, via: str) -> str:
         """The verdict of `sync check`."""

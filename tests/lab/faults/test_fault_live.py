@@ -17,7 +17,7 @@ from hsmctl.lab import commands
 from hsmctl.lab.faults.fault import new_fault
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab_client.values import LabOptions
-from hsmctl.sync.rules.comparison import compare
+from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.token.rules.key import KeyKind
 from hsmctl.token.rules.replica import Reading
 

@@ -12,7 +12,8 @@ from hsmctl.lab.faults.key import edited, edits, labelled
 from hsmctl.lab.hsm.key_value import decrypted
 from hsmctl.lab.hsm.object_file import CKA_MODULUS, CKA_VALUE, Attribute, Kind, StoredObject
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.rules.comparison import SyncVerdict, compare
+from hsmctl.sync.rules.replicas.comparison import compare
+from hsmctl.sync.rules.verdict import SyncVerdict
 
 HSMS = ("a", "b", "c", "d", "e")
 BENDS = [Bend(*bend) for bend in (*product(KINDS, LABELS, (0, 1)), *product([CUT], [LATE], (0, 1)))]

@@ -36,7 +36,7 @@ from hsmctl.lab.hsm.object_file import (
     StoredObject,
 )
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.rules.comparison import Report
+from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.token.rules.key import CLASSES, KEY_TYPES, Identity, Key, Material, MaterialKind, ObjectClass
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 

@@ -1,0 +1,502 @@
+"""The answer of `sync check` for replicas: its document, its tables and its monitoring line."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.evidence import Failed
+from hsmctl.base.marks import CELLS, Mark, Tone
+from hsmctl.base.text_format import brief, counted, counted_of, instant, user_names
+from hsmctl.cli.table import Column, table
+from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.commands.evidence_report import Coverage, count_cell, coverage_check, coverage_lines
+from hsmctl.sync.replica_check import MAX_READS
+from hsmctl.sync.rules.replicas.baseline import BaselineChanges
+from hsmctl.sync.rules.replicas.compared_key import ComparedKey
+from hsmctl.sync.rules.replicas.comparison import Report, VisibleScope
+from hsmctl.sync.rules.replicas.remarks import remarks, scarce
+from hsmctl.sync.rules.verdict import SyncVerdict
+from hsmctl.token.rules.key import Identity, text
+from hsmctl.token.rules.replica import Reading
+
+_MOST_NAMED = 3
+"""How many keys a warning names."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CheckRequirements:
+    """What a check requires besides equal keys."""
+
+    proved: bool = False
+    full_scope: bool = False
+    copies: int = 0
+    """The smallest number of replicas that must hold each key."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReplicaRow:
+    """One replica: what it showed, or why it could not be read."""
+
+    name: str
+    group: str | None
+    """Its Availability Zone or site."""
+    address: str | None
+    keys: int | None
+    """Objects that the user sees; null if it could not be read."""
+    error: str | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DifferenceRow:
+    """One key that is not the same on every replica."""
+
+    object_class: str
+    label: str
+    """As text; bytes that are not printable are escaped."""
+    label_bytes: bytes
+    key_id: bytes
+    algorithm: str
+    worst: str
+    cells: Mapping[str, str]
+    """What was found on each replica: missing, different, attributes, changing, healing, unreadable, unproven,
+    reported, proved."""
+    drift: tuple[str, ...]
+    """The attributes that differ."""
+    renamed: str | None
+    """The name of the same key on the replicas that lack this name."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UnprovenRow:
+    """One key that is equal everywhere but was not proved."""
+
+    object_class: str
+    label: str
+    """As text; bytes that are not printable are escaped."""
+    label_bytes: bytes
+    key_id: bytes
+    algorithm: str
+    reasons: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ScarceRow:
+    """One key that too few replicas hold."""
+
+    object_class: str
+    label: str
+    label_bytes: bytes
+    key_id: bytes
+    copies: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BaselineRow:
+    """The changes since a baseline."""
+
+    taken_at: datetime
+    gone: tuple[str, ...]
+    """Keys that no replica holds now."""
+    changed: tuple[str, ...]
+    """Names that now belong to a different key value."""
+    new: int
+    not_compared: int
+    """Keys that still exist, but have no comparable check value."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RemarkRow:
+    """A remark that does not change the verdict."""
+
+    kind: str
+    says: str
+    keys: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SyncReport:
+    """The verdict of a check, with the facts behind it."""
+
+    verdict: str
+    says: str
+    """The verdict with its numbers, in one line."""
+    exit: int
+    scope: VisibleScope
+    keys: int
+    """Keys compared."""
+    proved: int
+    unproven: int
+    reasons: Mapping[str, int]
+    """Why equal keys are not proved, with the number of keys for each reason; empty without --deep."""
+    replicas: tuple[ReplicaRow, ...]
+    differences: tuple[DifferenceRow, ...]
+    """Worst first; equal keys are only counted."""
+    unproven_keys: tuple[UnprovenRow, ...]
+    """The unproven keys with a known reason."""
+    unsettled: tuple[DifferenceRow, ...]
+    """Keys that are changing or healing: no error is known yet."""
+    scarce: tuple[ScarceRow, ...]
+    """Keys on fewer replicas than --min-copies; empty without that option."""
+    baseline: BaselineRow | None
+    """The changes since the baseline; null if none was given."""
+    remarks: tuple[RemarkRow, ...]
+    reads: int
+    """How often replicas were read; each time takes at most one connection and one login."""
+    reads_limit: int
+    """The most reads that one check can make."""
+    uses: int
+    """How often keys were used, on all replicas together."""
+    aws_requests: int
+    """Requests sent to AWS, including retries."""
+    clusters: tuple[Coverage, ...] = ()
+    """The evidence of the clusters behind the tokens, as in sync.coverage@1; verdict and exit code include it."""
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """Facts that the verdict does not cover."""
+        return (*_hidden_warning(self.scope), *map(_remark, self.remarks))
+
+
+def document(
+    report: Report,
+    requirements: CheckRequirements | None = None,
+    changes: BaselineChanges | None = None,
+    aws_requests: int = 0,
+) -> SyncReport:
+    """The document of a report, with the exit code that the requirements lead to."""
+    requirements = requirements or CheckRequirements()
+    names = [reading.replica.name for reading in report.readings]
+    scarce_keys = scarce(report, requirements.copies)
+    baseline = _baseline(changes) if changes else None
+    return SyncReport(
+        verdict=report.verdict,
+        says=_says(report, scarce_keys, requirements, changes),
+        exit=_exit(report, scarce_keys, requirements, changes),
+        scope=report.scope,
+        keys=len(report.rows),
+        proved=report.proved,
+        unproven=report.unproven,
+        replicas=tuple(map(replica_row, report.readings)),
+        differences=tuple(_difference(row, names) for row in report.differences),
+        reasons=report.reasons,
+        unproven_keys=tuple(_unproven(row) for row in report.rows if row.reasons),
+        unsettled=tuple(_difference(row, names) for row in report.unsettled),
+        scarce=tuple(map(_scarce, scarce_keys)),
+        baseline=baseline,
+        remarks=tuple(
+            RemarkRow(kind=remark.kind, says=remark.says, keys=tuple(map(str, remark.keys)))
+            for remark in remarks(report)
+        ),
+        reads=report.reads,
+        reads_limit=MAX_READS * sum(not reading.replica.absent for reading in report.readings),
+        uses=report.uses,
+        aws_requests=aws_requests,
+    )
+
+
+def _exit(
+    report: Report, scarce_keys: Sequence[ComparedKey], requirements: CheckRequirements, changes: BaselineChanges | None
+) -> ExitCode:
+    """The exit code of the verdict, unless a requirement that was not met is worse."""
+    baseline_broken = changes is not None and not changes.kept
+    failed = bool(scarce_keys) or baseline_broken
+    if failed and report.exit_code in (ExitCode.OK, ExitCode.PARTIAL):
+        # The missing copy may be on a replica that could not be read.
+        return ExitCode.PARTIAL if report.unreadable else ExitCode.NO
+    lacks_proof = requirements.proved and report.unproven > 0
+    lacks_scope = requirements.full_scope and not report.scope.full
+    if (lacks_proof or lacks_scope) and report.exit_code is ExitCode.OK:
+        return ExitCode.PARTIAL
+    return report.exit_code
+
+
+def _says(
+    report: Report, scarce_keys: Sequence[ComparedKey], requirements: CheckRequirements, changes: BaselineChanges | None
+) -> str:
+    """The verdict in one line, after the requirements that were not met."""
+    says = []
+    if scarce_keys:
+        says.append(f"{counted(len(scarce_keys), 'key')} with fewer than {requirements.copies} copies")
+    if changes and not changes.kept:
+        says.append(f"{len(changes.gone):,} missing and {len(changes.changed):,} changed since the baseline")
+    return ". ".join([*says, report.words])
+
+
+def _scarce(row: ComparedKey) -> ScarceRow:
+    name = row.identity
+    return ScarceRow(
+        object_class=name.object_class,
+        label=text(name.label),
+        label_bytes=name.label,
+        key_id=name.key_id,
+        copies=row.copies,
+    )
+
+
+def _baseline(changes: BaselineChanges) -> BaselineRow:
+    gone = tuple(map(_titled, changes.gone))
+    changed = tuple(map(_titled, changes.changed))
+    return BaselineRow(
+        taken_at=changes.taken_at, gone=gone, changed=changed, new=changes.new, not_compared=changes.not_compared
+    )
+
+
+def _titled(name: Identity) -> str:
+    return f"{name} ({name.object_class})"
+
+
+def _hidden_warning(scope: VisibleScope) -> tuple[str, ...]:
+    """A warning about objects that the user cannot see."""
+    if scope.total is None or scope.total <= scope.visible:
+        return ()
+    return (
+        f"{counted(scope.total - scope.visible, 'object')} not visible to {user_names(scope.users)} and not checked",
+    )
+
+
+def _remark(row: RemarkRow) -> str:
+    """A remark in one line, with the names of its first keys."""
+    if not row.keys:
+        return row.says
+    names = ", ".join(row.keys[:_MOST_NAMED])
+    if len(row.keys) > _MOST_NAMED:
+        names += f" and {len(row.keys) - _MOST_NAMED} more"
+    return f"{names}: {row.says}"
+
+
+def replica_row(reading: Reading) -> ReplicaRow:
+    """The row of one replica."""
+    replica = reading.replica
+    outcome = reading.outcome
+    keys = None
+    error = None
+    if isinstance(outcome, Failed):
+        error = str(outcome.error).removeprefix(f"{replica.name}: ")
+    else:
+        keys = len(outcome.value.keys)
+    return ReplicaRow(
+        name=replica.name, group=replica.group or None, address=replica.address or None, keys=keys, error=error
+    )
+
+
+def _difference(row: ComparedKey, names: Sequence[str]) -> DifferenceRow:
+    renamed = str(row.renamed) if row.renamed else None
+    return DifferenceRow(
+        object_class=row.identity.object_class,
+        label=text(row.identity.label),
+        label_bytes=row.identity.label,
+        key_id=row.identity.key_id,
+        algorithm=row.algorithm,
+        worst=row.worst,
+        cells=dict(zip(names, row.cells, strict=True)),
+        drift=row.drift,
+        renamed=renamed,
+    )
+
+
+def _unproven(row: ComparedKey) -> UnprovenRow:
+    return UnprovenRow(
+        object_class=row.identity.object_class,
+        label=text(row.identity.label),
+        label_bytes=row.identity.label,
+        key_id=row.identity.key_id,
+        algorithm=row.algorithm,
+        reasons=row.reasons,
+    )
+
+
+def progress(reading: Reading) -> str:
+    """The result of reading one replica, printed while the check runs."""
+    row = replica_row(reading)
+    return f"{_replica_mark(row).glyph} {row.name} {row.error or counted(row.keys or 0, 'key')}"
+
+
+def _lines(report: SyncReport, page: Page) -> Iterator[str]:
+    yield from _comparison_lines(report, page)
+    for cluster in report.clusters:
+        yield ""
+        yield f"{cluster.cluster_id}:"
+        yield from coverage_lines(cluster, page)
+
+
+def _comparison_lines(report: SyncReport, page: Page) -> Iterator[str]:
+    mark = SyncVerdict(report.verdict).mark
+    if mark.tone is Tone.GOOD and report.exit != ExitCode.OK:
+        mark = Mark.BAD if report.exit == ExitCode.NO else Mark.UNREADABLE
+    yield f"{mark.glyph} {report.says}"
+    remarkable = report.differences or report.unsettled or report.scarce or report.baseline or report.reasons
+    if report.exit == ExitCode.OK and not (remarkable or page.wide):
+        return
+    if any(row.error is None for row in report.replicas):
+        yield f"  {_scope(report)}"
+    yield from (f"  {count:,} not verified: {reason}" for reason, count in report.reasons.items())
+    yield ""
+    yield from _replica_table(report.replicas, page)
+    if page.wide:
+        yield f"  {_cost(report)}"
+    if wrong_keys := (*report.differences, *report.unsettled):
+        yield ""
+        yield from _difference_table(wrong_keys, page)
+    if report.scarce:
+        yield ""
+        yield from _scarce_table(report.scarce, page)
+    if report.baseline:
+        yield ""
+        yield from _baseline_lines(report.baseline)
+    if report.unproven_keys and page.wide:
+        yield ""
+        yield from _unproven_table(report.unproven_keys, page)
+
+
+def _scope(report: SyncReport) -> str:
+    """How much the check could see, in words."""
+    scope = report.scope
+    if scope.visible == scope.total:
+        objects = f"all {counted(scope.visible, 'object')}"
+    else:
+        objects = counted_of(scope.visible, scope.total, "object")
+    says = f"Checked {objects} as {user_names(scope.users)}"
+    answered = sum(row.error is None for row in report.replicas)
+    if answered < len(report.replicas):
+        says += f" on the {answered} that answered"
+    return f"{says}: {report.proved:,} verified cryptographically, {report.unproven:,} compared by metadata"
+
+
+def _cost(report: SyncReport) -> str:
+    """How many logins, key uses and AWS requests the check made."""
+    parts = [f"{counted(report.reads, 'login')} (at most {report.reads_limit:,})"]
+    if report.uses:
+        parts.append(f"{counted(report.uses, 'key')} used")
+    parts.append(counted(report.aws_requests, "AWS request"))
+    return ", ".join(parts)
+
+
+def _replica_table(replicas: Sequence[ReplicaRow], page: Page) -> list[str]:
+    columns: tuple[Column[ReplicaRow], ...] = (
+        Column(title="", cell=lambda row: _replica_mark(row).glyph),
+        Column(title="HSM/TOKEN", cell=lambda row: row.name, shrinks=True),
+        Column(title="AZ", cell=lambda row: row.group or "–"),
+        Column(title="KEYS", cell=lambda row: count_cell(row.keys), right=True),
+        Column(title="ADDRESS", cell=lambda row: row.address or "–", wide=True),
+        Column(title="DETAILS", cell=lambda row: row.error or ""),
+    )
+    return table(columns, replicas, wide=page.wide, width=page.width)
+
+
+def _replica_mark(row: ReplicaRow) -> Mark:
+    return Mark.UNREADABLE if row.keys is None else Mark.REPORTED
+
+
+def _difference_table(differences: Sequence[DifferenceRow], page: Page) -> list[str]:
+    columns: tuple[Column[DifferenceRow], ...] = (
+        Column(title="", cell=lambda row: CELLS[Cell(row.worst)].glyph),
+        Column(title="KEY", cell=_name, shrinks=True),
+        Column(title="TYPE", cell=lambda row: row.algorithm or "–"),
+        Column(title="CLASS", cell=lambda row: row.object_class),
+        Column(title="ID", cell=lambda row: row.key_id.hex() or "–", wide=True),
+        Column(title="FOUND", cell=lambda row: "; ".join(_differences_in_words(row))),
+    )
+    return table(columns, differences, wide=page.wide, width=page.width)
+
+
+def _scarce_table(scarce: Sequence[ScarceRow], page: Page) -> list[str]:
+    columns: tuple[Column[ScarceRow], ...] = (
+        Column(title="", cell=lambda _: Mark.ATTENTION.glyph),
+        Column(title="KEY", cell=_name, shrinks=True),
+        Column(title="CLASS", cell=lambda row: row.object_class),
+        Column(title="ID", cell=lambda row: row.key_id.hex() or "–", wide=True),
+        Column(title="COPIES", cell=lambda row: f"{row.copies:,}", right=True),
+    )
+    return table(columns, scarce, wide=page.wide, width=page.width)
+
+
+def _baseline_lines(baseline: BaselineRow) -> Iterator[str]:
+    """The changes since a baseline."""
+    counts = f"{len(baseline.gone):,} missing, {len(baseline.changed):,} changed, {baseline.new:,} new"
+    if baseline.not_compared:
+        counts += f", {baseline.not_compared:,} compared by name only"
+    yield f"since the baseline of {instant(baseline.taken_at)}: {counts}"
+    yield from (f"{Mark.BAD.glyph} {brief(name)} is missing" for name in baseline.gone)
+    yield from (f"{Mark.DIFFERENT.glyph} {brief(name)} has a different key value" for name in baseline.changed)
+
+
+def _unproven_table(unproven: Sequence[UnprovenRow], page: Page) -> list[str]:
+    columns: tuple[Column[UnprovenRow], ...] = (
+        Column(title="", cell=lambda _: CELLS[Cell.UNPROVEN].glyph),
+        Column(title="KEY", cell=_name, shrinks=True),
+        Column(title="TYPE", cell=lambda row: row.algorithm or "–"),
+        Column(title="CLASS", cell=lambda row: row.object_class),
+        Column(title="ID", cell=lambda row: row.key_id.hex() or "–"),
+        Column(title="WHY NOT VERIFIED", cell=lambda row: "; ".join(row.reasons)),
+    )
+    return table(columns, unproven, wide=page.wide, width=page.width)
+
+
+def _name(row: DifferenceRow | UnprovenRow | ScarceRow) -> str:
+    return brief(row.label) or f"id:{row.key_id.hex()}"
+
+
+def _differences_in_words(row: DifferenceRow) -> Iterator[str]:
+    """The differences and their replicas, worst first: `missing on hsm-a, hsm-b`."""
+    wrong = (Cell.MISSING, Cell.DIFFERENT, Cell.ATTRIBUTES, Cell.CHANGING, Cell.HEALING, Cell.UNREADABLE)
+    for cell in wrong:
+        names = [name for name, state in row.cells.items() if state == cell]
+        if not names:
+            continue
+        where = ", ".join(names)
+        if cell is Cell.ATTRIBUTES:
+            yield f"different {', '.join(row.drift) or 'attributes'} on {where}"
+        elif cell is Cell.MISSING and row.renamed:
+            yield f"{cell} on {where}, where it is named {brief(row.renamed)}"
+        else:
+            yield f"{cell} on {where}"
+
+
+def _check(report: SyncReport) -> Check:
+    differences = [f"{_name(row)} {'; '.join(_differences_in_words(row))}" for row in report.differences[:_MOST_NAMED]]
+    if len(report.differences) > _MOST_NAMED:
+        differences.append(f"{len(report.differences) - _MOST_NAMED} more")
+    unreadable = sum(row.keys is None for row in report.replicas)
+    figures = {"keys": report.keys, "replicas": len(report.replicas), "unreadable": unreadable}
+    says = f"{report.says}: {', '.join(differences)}".rstrip(": ")
+    return Check(level=_level(report), says=says, figures=figures, cases=[*_cases(report)])
+
+
+def _level(report: SyncReport) -> Level:
+    """The level of the verdict, or that of the exit code if a requirement was not met."""
+    verdict_level = SyncVerdict(report.verdict).level
+    exit_level = {ExitCode.NO: Level.CRITICAL, ExitCode.PARTIAL: Level.WARNING}.get(ExitCode(report.exit), Level.OK)
+    baseline_broken = report.baseline is not None and bool(report.baseline.gone or report.baseline.changed)
+    if report.scarce or baseline_broken:
+        return max(verdict_level, exit_level)
+    if verdict_level is Level.OK:
+        return exit_level
+    return verdict_level
+
+
+def _cases(report: SyncReport) -> Iterator[Case]:
+    """One case for each replica, for each key that differs, and for each finding about a cluster."""
+    for replica in report.replicas:
+        level = Level.UNKNOWN if replica.keys is None else Level.OK
+        yield Case(labels={"replica": replica.name}, level=level, says=replica.error or "")
+    for row in report.differences:
+        level = Level.WARNING if row.worst == Cell.ATTRIBUTES else Level.CRITICAL
+        labels = {"key": _name(row), "class": row.object_class, "id": row.key_id.hex()}
+        yield Case(labels=labels, level=level, says="; ".join(_differences_in_words(row)))
+    for cluster in report.clusters:
+        for case in coverage_check(cluster).cases:
+            yield replace(case, labels={"cluster": cluster.cluster_id, **case.labels})
+
+
+CHECK: View[SyncReport] = View(
+    schema="sync.check@1",
+    document=SyncReport,
+    lines=_lines,
+    names=lambda report: [_name(row) for row in report.differences],
+    items=lambda report: report.differences,
+    check=_check,
+)

@@ -1,0 +1,88 @@
+"""Run one check of replicas for the commands of `sync`. Finding the replicas counts towards the same time limit."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from datetime import datetime
+
+from hsmctl.base.errors import UsageError
+from hsmctl.base.fanout import within
+from hsmctl.base.settings import ContextKind
+from hsmctl.cli.session import Session
+from hsmctl.connection import Connection
+from hsmctl.state.io.history_file import History
+from hsmctl.state.rules.past_check import KEYS, KnownProblem
+from hsmctl.sync.check_sources import compares_tokens
+from hsmctl.sync.commands.replica_report import progress
+from hsmctl.sync.known_problems import remember
+from hsmctl.sync.replica_check import ReplicaChecks
+from hsmctl.sync.rules.history import scope
+from hsmctl.sync.rules.known_problems import CHECK, keys_of
+from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.replicas.comparison_findings import comparison_findings
+from hsmctl.token.rules.replica import Reading, Replica
+
+
+def checked(
+    session: Session,
+    cluster: str | None,
+    names: Sequence[str],
+    seconds: float,
+    nonce: Callable[[], bytes | None] = lambda: None,
+    spent: float = 0.0,
+) -> Report:
+    """Run a check. `spent` seconds of its time limit are already used; time at a password prompt does not count."""
+    connection = session.connection
+    deadline = connection.clock.monotonic() + seconds - spent
+
+    def find() -> tuple[Replica, ...]:
+        session.check_account(cluster)
+        if not (names or connection.in_lab) and compares_tokens(connection.context, cluster):
+            return connection.token_replicas()
+        return session.replicas(cluster, names)
+
+    replicas = within(find, "AWS", clock=connection.clock, deadline=deadline)
+    seconds_left = max(0.0, deadline - connection.clock.monotonic())
+
+    def show_progress(reading: Reading) -> None:
+        if session.out.interactive:
+            session.out.say(progress(reading))
+
+    report = connection.use(ReplicaChecks).check(
+        replicas, seconds=seconds_left, nonce=nonce(), on_reading=show_progress
+    )
+    if connection.in_lab and not names:
+        cluster_id = replicas[0].cluster_id if replicas else cluster
+        user = connection.context_of(cluster_id).user
+        remember_comparison(connection.history, report, user, connection.clock.now())
+    return report
+
+
+def remember_comparison(history: History, report: Report, user: str, now: datetime) -> None:
+    """Store the result of a comparison of all HSMs of one cluster, read one by one as this crypto user."""
+    if report.unreadable or report.unsettled:
+        return
+    findings = tuple(comparison_findings(report, scope(report), user))
+    notes = []
+    if findings:
+        notes.append(KnownProblem(CHECK, now, ""))
+    remember(history, scope(report), {KEYS: (), keys_of(user): findings, CHECK: ()}, now, notes)
+
+
+def deep_nonce(connection: Connection, command: str, *, yes: bool) -> bytes:
+    """The random number that the keys use in this run of a command with --deep.
+
+    Raises:
+        Denied: the context allows no key to be used.
+        UsageError: --yes is missing outside the lab.
+    """
+    context = connection.context
+    nonce = connection.use(ReplicaChecks).nonce()
+    if context.kind is not ContextKind.LAB and not yes:
+        patterns = ", ".join(context.deep_allow)
+        raise UsageError(
+            f"{command} --deep",
+            f"it uses each key named {patterns} once on every HSM or token; HSMs log each use and may count it",
+            f"hsmctl {command} --deep --yes",
+        )
+    return nonce

@@ -1,0 +1,50 @@
+"""`sync check --via each-hsm`: the HSMs of a real cluster one by one, or else the evidence of the whole cluster."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.fanout import within
+from hsmctl.cli.session import Session
+from hsmctl.sync.commands.evidence_report import EvidenceOptions, check_evidence, find_cluster
+from hsmctl.sync.commands.replica_report import CHECK, CheckRequirements, document
+from hsmctl.sync.commands.replica_run import remember_comparison
+from hsmctl.sync.replica_cli_check import ReplicaCliChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+
+_MOST_SECONDS = 180.0
+"""The time limit if none is typed."""
+_PART_FOR_HSMS = 2 / 3
+"""The part of the time limit for reading single HSMs; the rest is for the other evidence."""
+_EXPERIMENTAL = "--via each-hsm is experimental: it has not been tried on AWS"
+
+
+def check_each_hsm(session: Session, cluster_name: str | None, options: EvidenceOptions, seconds: float | None) -> int:
+    """Check a cluster, print the result and return the exit code."""
+    if options.replicas:
+        fix = "leave out --replica, --deep, --require, --min-copies and the baseline options"
+        raise UsageError("--via each-hsm", "it only compares the key listings of one cluster", fix)
+    connection = session.connection
+    limit = seconds or _MOST_SECONDS
+    deadline = connection.clock.monotonic() + limit - session.age()
+    cluster = within(
+        lambda: find_cluster(session, cluster_name), "the cluster", clock=connection.clock, deadline=deadline
+    )
+    try:
+        seconds_for_hsms = (deadline - connection.clock.monotonic()) * _PART_FOR_HSMS
+        report = connection.use(ReplicaCliChecks).check(cluster, options.client, seconds=seconds_for_hsms)
+    except HsmctlError as error:
+        warning = f"Could not read the HSMs individually, so this result is for the cluster as a whole. Cause: {error}"
+        if error.hint:
+            warning += f". Fix: {error.hint}"
+        return check_evidence(session, cluster_name, frozenset(EvidenceLevel), options, seconds, (warning,))
+    users = report.scope.users
+    if report.differences:
+        users = users[:1]  # a problem is stored once
+    for user in users:
+        remember_comparison(connection.history, report, user, connection.clock.now())
+    answer = document(report, CheckRequirements(full_scope=options.full_scope), None, connection.aws.requests)
+    answer = replace(answer, reads_limit=len(report.scope.users) * (1 + 2 * len(report.readings)))
+    warnings = (*answer.warnings, _EXPERIMENTAL)
+    return session.show(CHECK, answer, region=cluster.region, warnings=warnings, code=answer.exit)

@@ -1,0 +1,397 @@
+"""Collects evidence about a real cluster: AWS's counts, the report of a client host, the keys a crypto user sees.
+
+If one level of evidence cannot be read, the reason is reported and the others are still used. Nothing is changed, and
+no key is used.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING
+
+from hsmctl.aws.cluster import Cluster, HsmState
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
+from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.fanout import each
+from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.cluster.safety_checks import UNHEALTHY
+from hsmctl.connection import Service
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import Role
+from hsmctl.state.known_problems import recall
+from hsmctl.state.rules.past_check import PastCheck
+from hsmctl.sync.known_problems import remember
+from hsmctl.sync.recent_metrics import RecentMetrics
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    KEY_METRIC,
+    USER_METRIC,
+    ClusterEvidence,
+    CoverageFinding,
+    EvidenceKind,
+    EvidenceLevel,
+    EvidenceSeverity,
+)
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.evidence.count_gaps import differs_throughout, latest, recent
+from hsmctl.sync.rules.evidence.key_location import MISSING
+from hsmctl.sync.rules.known_problems import (
+    CHECK,
+    GAP,
+    LISTING,
+    check_notes,
+    dated,
+    listed_at,
+    listing_note,
+    seen_in,
+)
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
+
+_logger = logging.getLogger(__name__)
+_LOG_PERIOD = timedelta(hours=24)
+"""The period in which audit logs are searched for changes that an HSM missed."""
+_LOG_SECONDS = 20.0
+"""The time limit for the audit logs; the check does without those that are later."""
+_METRICS = (KEY_METRIC, USER_METRIC)
+_TYPE_WITHOUT_MTLS = "hsm1.medium"
+_SOURCES = {EvidenceLevel.CONTROL: "CloudWatch", EvidenceLevel.HOST: "the client host"}
+"""What answers for each level."""
+_LAST_SECONDS = 2.0
+"""The seconds before the time limit in which AWS is asked why a client host is late."""
+_LAST_PART = 0.15
+"""The largest part of the time limit that those seconds take."""
+_MOVING = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS)
+
+
+class EvidenceChecks(Service):
+    """Checks clusters whose HSMs cannot be read one by one."""
+
+    def check_and_record(
+        self,
+        cluster: Cluster,
+        levels: frozenset[EvidenceLevel],
+        host: str | None = None,
+        deadline: float | None = None,
+    ) -> CoverageReport:
+        """Check a cluster as `check` does, and record the verdict for `status` and `sync history`."""
+        report = self.check(cluster, levels, host, deadline, every_user=True)
+        now = self.clock.now()
+        problems_by_subject = dict(seen_in(report))
+        # This check replaces the notes of the last one.
+        problems_by_subject[CHECK] = ()
+        problems_by_subject[GAP] = ()
+        if report.evidence.keys is not None:
+            problems_by_subject[LISTING] = ()
+        notes = []
+        if report.evidence.missing_keys:
+            notes.append(listing_note(report.evidence, now))
+        notes += check_notes(report, now)
+        remember(self.connection.history, cluster.cluster_id, problems_by_subject, now, notes)
+        try:
+            self.connection.history.record(_past(report, now), frozenset())
+        except (Unreachable, Conflict) as error:
+            _logger.warning("the check was not recorded in the history: %s", error)
+        return report
+
+    def check(
+        self,
+        cluster: Cluster,
+        levels: frozenset[EvidenceLevel],
+        host: str | None = None,
+        deadline: float | None = None,
+        metrics: RecentMetrics | None = None,
+        *,
+        every_user: bool = False,
+    ) -> CoverageReport:
+        """Check a cluster with these levels of evidence.
+
+        With a `deadline`, a monotonic time, AWS and the client host are read at the same time. If one of them is late,
+        the report uses the other. Checks of several clusters can share their `metrics`. With `every_user`, the keys of
+        the context's further crypto users are listed too.
+
+        Raises:
+            Unreachable: nothing answered by the deadline.
+        """
+        evidence = ClusterEvidence(
+            cluster_id=cluster.cluster_id,
+            active=tuple(hsm.hsm_id for hsm in cluster.active_hsms),
+            zones={hsm.hsm_id: hsm.zone for hsm in cluster.hsms},
+            hsm_type=cluster.hsm_type,
+            hsms=cluster.hsms,
+            moving=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state in _MOVING),
+            degraded=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED),
+        )
+        metrics = metrics or RecentMetrics(self.connection, [cluster])
+        has_anchors = cluster.hsm_type != _TYPE_WITHOUT_MTLS
+        parts: dict[EvidenceLevel, Callable[[], ClusterEvidence]] = {}
+        if EvidenceLevel.CONTROL in levels:
+            parts[EvidenceLevel.CONTROL] = lambda: _with_counts(evidence, metrics, self.clock.now())
+        if levels & {EvidenceLevel.HOST, EvidenceLevel.LOGIN}:
+            parts[EvidenceLevel.HOST] = lambda: self._host(
+                evidence, levels, host, has_anchors=has_anchors, every_user=every_user
+            )
+        joined = _joined(evidence, self._read(parts, deadline and self._host_deadline(deadline)))
+        if EvidenceLevel.CONTROL in levels and _seems_silent(joined):
+            joined = self._with_more(lambda earlier: _with_health(earlier, metrics), joined, deadline)
+        report = judge(replace(joined, at=self.clock.now()))
+        if not report.problems:
+            return report
+        stored_problems = recall(self.connection.history, cluster.cluster_id)
+        joined = replace(
+            report.evidence, listed_at=listed_at(joined, stored_problems), on_hold=self._is_on_hold(joined)
+        )
+        if EvidenceLevel.CONTROL in levels and any(map(_logs_can_locate, report.findings)):
+            joined = self._with_logs(joined, deadline)
+        return dated(judge(joined), stored_problems, self.clock.now())
+
+    def _is_on_hold(self, evidence: ClusterEvidence) -> bool:
+        """Whether the step that blocks deletions is done; only findings about keys have it."""
+        try:
+            return evidence.keys is not None and self.connection.holds.of(evidence.cluster_id) is not None
+        except HsmctlError as error:
+            _logger.info("holds were not read: %s", error)
+            return False
+
+    def _host_deadline(self, deadline: float) -> float:
+        """A time before the deadline that leaves AWS time to report why a client host is late."""
+        return deadline - min(_LAST_SECONDS, _LAST_PART * max(0.0, deadline - self.clock.monotonic()))
+
+    def _with_more(
+        self, read: Callable[[ClusterEvidence], ClusterEvidence], evidence: ClusterEvidence, deadline: float | None
+    ) -> ClusterEvidence:
+        """The evidence with what this adds, if it arrives in time."""
+        (outcome,) = self._read({EvidenceLevel.CONTROL: lambda: read(evidence)}, deadline).values()
+        return outcome.value if isinstance(outcome, Ok) else evidence
+
+    def _read(
+        self, parts: Mapping[EvidenceLevel, Callable[[], ClusterEvidence]], deadline: float | None
+    ) -> Mapping[EvidenceLevel, Outcome[ClusterEvidence]]:
+        """The evidence of each part, read one after the other without a deadline, else at the same time."""
+        if deadline is None:
+            return {level: Ok(read()) for level, read in parts.items()}
+        levels_by_source = {_SOURCES[level]: level for level in parts}
+        outcomes = each(
+            tuple(levels_by_source), lambda name: parts[levels_by_source[name]](), clock=self.clock, deadline=deadline
+        )
+        outcomes_by_level = {levels_by_source[name]: outcome for name, outcome in outcomes}
+        return {level: outcomes_by_level[level] for level in parts}
+
+    def _with_logs(self, evidence: ClusterEvidence, deadline: float | None) -> ClusterEvidence:
+        """Add the audit logs that can be read in time."""
+        now = self.clock.now()
+        audit = self.use(AwsAuditLog)
+        until = self.clock.monotonic() + _LOG_SECONDS
+
+        def read(hsm_id: str) -> Sequence[AuditEntry]:
+            return audit.entries(evidence.cluster_id, hsm_id, now - _LOG_PERIOD, now).entries
+
+        logs = {}
+        for hsm_id, outcome in each(evidence.active, read, clock=self.clock, deadline=min(until, deadline or until)):
+            if isinstance(outcome, Ok):
+                logs[hsm_id] = outcome.value
+            else:
+                _logger.info("the audit log of %s was not read: %s", hsm_id, outcome.error)
+        return replace(evidence, logs=dict(sorted(logs.items())))
+
+    def check_policies(self, cluster: Cluster) -> CoverageReport:
+        """Judge users and policies without asking for a password, and store their problems for the other commands."""
+        history = self.connection.history
+        report = judge(self.policies(cluster, may_prompt=False))
+        report = dated(report, recall(history, cluster.cluster_id), self.clock.now())
+        remember(history, cluster.cluster_id, seen_in(report), self.clock.now())
+        return report
+
+    def policies(self, cluster: Cluster, *, may_prompt: bool = True) -> ClusterEvidence:
+        """Read users, quorum values and trust anchors through a client host. No key is listed.
+
+        Only a logged-in user can read whether mTLS is enforced, so it is unknown if the context has no crypto user,
+        or without `may_prompt` if its password would have to be typed.
+        """
+        evidence = ClusterEvidence(
+            cluster_id=cluster.cluster_id, active=tuple(hsm.hsm_id for hsm in cluster.active_hsms), hsms=cluster.hsms
+        )
+        has_anchors = cluster.hsm_type != _TYPE_WITHOUT_MTLS
+        try:
+            with self.connection.console.open(cluster.cluster_id, None) as console:
+                evidence = _reported(evidence, console, anchors=has_anchors)
+                if not has_anchors:
+                    return replace(evidence, enforcement="none")
+                return self._enforcement(evidence, console, may_prompt=may_prompt)
+        except HsmctlError as error:
+            return _failed(evidence, EvidenceLevel.HOST, error)
+
+    def _enforcement(self, evidence: ClusterEvidence, console: CliConsole, *, may_prompt: bool) -> ClusterEvidence:
+        """Add whether mTLS is enforced, if the context has a crypto user."""
+        try:
+            read_login = self.connection.checking_login if may_prompt else self.connection.stored_login
+            login = read_login(evidence.cluster_id)
+            if login is None:
+                return _failed(evidence, EvidenceLevel.LOGIN, HsmctlError("the context has no crypto user"))
+            with console.login(login, Role.CRYPTO_USER) as session:
+                return replace(evidence, as_user=login.user, enforcement=session.enforcement())
+        except Denied as error:
+            return _denied(evidence, self.connection.context_of(evidence.cluster_id).user, error)
+        except HsmctlError as error:
+            return _failed(evidence, EvidenceLevel.LOGIN, error)
+
+    def _host(
+        self,
+        evidence: ClusterEvidence,
+        levels: frozenset[EvidenceLevel],
+        host: str | None,
+        *,
+        has_anchors: bool,
+        every_user: bool,
+    ) -> ClusterEvidence:
+        """Add the report of a client host, and the keys if the level `login` is wanted."""
+        try:
+            with self.connection.console.open(evidence.cluster_id, host) as console:
+                evidence = _reported(evidence, console, anchors=has_anchors)
+                if EvidenceLevel.LOGIN not in levels:
+                    return evidence
+                return self._keys(evidence, console, anchors=has_anchors, every_user=every_user)
+        except HsmctlError as error:
+            return _failed(evidence, EvidenceLevel.HOST, error)
+
+    def _keys(
+        self, evidence: ClusterEvidence, console: CliConsole, *, anchors: bool, every_user: bool
+    ) -> ClusterEvidence:
+        """Add the keys that the context's crypto users can see, and whether mTLS is enforced."""
+        try:
+            first = self.connection.checking_login(evidence.cluster_id)
+            logins = [first]
+            if every_user:
+                logins += self.connection.further_logins(evidence.cluster_id)
+            for login in filter(None, logins):
+                try:
+                    with console.login(login, Role.CRYPTO_USER) as session:
+                        evidence = _with_keys(evidence, login.user, *session.keys())
+                        if anchors and not evidence.enforcement:
+                            evidence = replace(evidence, enforcement=session.enforcement())
+                except Denied as error:
+                    evidence = _denied(evidence, login.user, error)
+        except HsmctlError as error:
+            return _failed(evidence, EvidenceLevel.LOGIN, error)
+        return evidence
+
+
+def _with_counts(evidence: ClusterEvidence, metrics: RecentMetrics, now: datetime) -> ClusterEvidence:
+    """Add CloudWatch's counts of keys and users on each HSM."""
+    metrics.read_ahead(_METRICS)
+    try:
+        samples = {name: metrics.samples(name, evidence.active) for name in _METRICS}
+    except HsmctlError as error:
+        return _failed(evidence, EvidenceLevel.CONTROL, error)
+    recent_samples = {name: recent(values, now) for name, values in samples.items()}
+    lasting = frozenset(name for name, values in recent_samples.items() if differs_throughout(values))
+    counts = {name: latest(values) for name, values in recent_samples.items()}
+    return replace(evidence, counts=counts, series=samples, lasting=lasting)
+
+
+def _with_health(evidence: ClusterEvidence, metrics: RecentMetrics) -> ClusterEvidence:
+    """Add the HSMs that CloudWatch reports as unhealthy, if it can be read."""
+    try:
+        samples = metrics.samples(UNHEALTHY, evidence.active)
+    except HsmctlError as error:
+        _logger.info("%s was not read: %s", UNHEALTHY, error)
+        return evidence
+    return replace(evidence, unhealthy=tuple(name for name, value in latest(samples).items() if value))
+
+
+def _joined(evidence: ClusterEvidence, parts: Mapping[EvidenceLevel, Outcome[ClusterEvidence]]) -> ClusterEvidence:
+    """The evidence of all parts; a part that failed is reported as such.
+
+    Raises:
+        HsmctlError: every part failed.
+    """
+    failed = [outcome.error for outcome in parts.values() if isinstance(outcome, Failed)]
+    if parts and len(failed) == len(parts):
+        raise failed[0]
+    for level, outcome in parts.items():
+        if isinstance(outcome, Failed):
+            evidence = _failed(evidence, level, outcome.error)
+            continue
+        part = outcome.value
+        failures = {**evidence.failures, **part.failures}
+        if level is EvidenceLevel.CONTROL:
+            evidence = replace(
+                evidence, counts=part.counts, series=part.series, lasting=part.lasting, failures=failures
+            )
+        else:
+            evidence = replace(
+                part, counts=evidence.counts, series=evidence.series, lasting=evidence.lasting, failures=failures
+            )
+    return evidence
+
+
+def _past(report: CoverageReport, at: datetime) -> PastCheck:
+    """The history entry of a check; it names the worst finding."""
+    return PastCheck(
+        at=at,
+        scope=report.evidence.cluster_id,
+        verdict=report.verdict,
+        says=report.summary,
+        exit=report.exit_code,
+        keys=len(report.evidence.keys or ()),
+        replicas=(),
+    )
+
+
+def _seems_silent(evidence: ClusterEvidence) -> bool:
+    """Whether a client host or a count is missing, which an HSM that does not answer may cause."""
+    host_failed = bool(evidence.failures.keys() - {EvidenceLevel.CONTROL})
+    hsm_unconnected = evidence.connected is not None and evidence.connected < len(evidence.active)
+    counted_hsms = evidence.counts.get(KEY_METRIC, {}).keys()
+    count_missing = bool(evidence.counts) and not counted_hsms >= {*evidence.active}
+    return host_failed or hsm_unconnected or count_missing
+
+
+def _logs_can_locate(finding: CoverageFinding) -> bool:
+    """Whether audit logs can show which HSM causes the finding."""
+    of_users = finding.kind in (EvidenceKind.USER, EvidenceKind.QUORUM)
+    return finding.severity is EvidenceSeverity.DRIFT and (of_users or finding.cause == MISSING)
+
+
+def _reported(evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
+    """Add connections, users, quorum values and trust anchors; hsm1.medium has no trust anchors."""
+    evidence = replace(evidence, host=console.host, connected=len(console.hsms()), users=console.users())
+    if entry := console.configuration().of(evidence.cluster_id):
+        evidence = replace(evidence, configured=entry.addresses)
+    try:
+        values, tokens = console.quorum()
+        trust_anchors = console.anchors() if anchors else ()
+        return replace(evidence, values=values, tokens=tokens or (), anchors=trust_anchors)
+    except HsmctlError as error:
+        return _failed(evidence, EvidenceLevel.HOST, error)
+
+
+def _denied(evidence: ClusterEvidence, user: str, error: Denied) -> ClusterEvidence:
+    """Add the reason why a crypto user could not log in."""
+    failed = _failed(evidence, EvidenceLevel.LOGIN, error)
+    return replace(failed, failed_logins={**evidence.failed_logins, user.lower(): error})
+
+
+def _with_keys(evidence: ClusterEvidence, user: str, keys: Sequence[ReportedKey], total: int | None) -> ClusterEvidence:
+    """Add the keys that one crypto user lists; several users see a public or shared key."""
+    if evidence.keys is None:
+        return replace(evidence, as_user=user, keys=tuple(keys), total=total)
+    references = {key.reference for key in evidence.keys}
+    new_keys = tuple(key for key in keys if key.reference not in references)
+    listed_twice = len(keys) - len(new_keys)
+    return replace(
+        evidence,
+        other_users=(*evidence.other_users, user),
+        listed_by={**evidence.listed_by, **{key.reference: user for key in new_keys}},
+        keys=(*evidence.keys, *new_keys),
+        total=(evidence.total or len(references)) + (total or len(keys)) - listed_twice,
+    )
+
+
+def _failed(evidence: ClusterEvidence, source: EvidenceLevel, error: HsmctlError) -> ClusterEvidence:
+    """Add the reason why a level of evidence could not be read completely."""
+    return replace(evidence, failures={**evidence.failures, source: str(error)})

@@ -1,0 +1,191 @@
+"""Reads the HSMs of a real cluster one by one, through cloudhsm-cli on a client host. Experimental.
+
+The first failure ends all readings, and logins are made one at a time, so that at most one of them is refused.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.fanout import each, within
+from hsmctl.base.settings_hints import ADD_CRYPTO_USER
+from hsmctl.base.text_format import counted, shell_word
+from hsmctl.connection import Service
+from hsmctl.host.rules.reported import ReportedKey, connected_hsms
+from hsmctl.sync.replica_check import ReplicaChecks
+from hsmctl.sync.rules.replicas.comparison import Report, compare
+from hsmctl.sync.rules.replicas.confirmation import differing_replicas
+from hsmctl.sync.rules.replicas.hsm_listings import Listing, contradiction, keys_of
+from hsmctl.token.login import Login
+from hsmctl.token.rules.key import Key
+from hsmctl.token.rules.replica import Inventory, Reading, Replica
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.isolated_cli import IsolatedCli, ReadingSession
+
+_AT_ONCE = 6
+"""HSMs that are read at the same time; sshd allows ten sessions on a connection (MaxSessions)."""
+_MOST_SINGLE_KEYS = 20
+"""If the attributes of more keys differ, an HSM lists those of all keys."""
+_TRY_AGAIN = "keys may have changed meanwhile; try again"
+_USE_LOGIN = "if this happens again, this client cannot read HSMs individually; use --via login"
+
+
+class ReplicaCliChecks(Service):
+    """Compares the keys of a cluster's HSMs, as a check of replicas does."""
+
+    def check(self, cluster: Cluster, host: str | None = None, *, seconds: float) -> Report:
+        """Read every ACTIVE HSM, and those that differ once more.
+
+        Raises:
+            HsmctlError: an HSM was not read, or the readings cannot be believed. That says nothing about any key.
+        """
+        login = self.connection.checking_login(cluster)
+        if login is None:
+            raise UsageError("the context has no crypto user", "keys cannot be listed", ADD_CRYPTO_USER)
+        logins = (login, *self.connection.further_logins(cluster))
+        deadline = self.clock.monotonic() + seconds
+        report = within(
+            lambda: self._read(cluster, host, logins, deadline),
+            "the client host",
+            clock=self.clock,
+            deadline=deadline + 1,
+        )
+        return replace(self.use(ReplicaChecks).remembered(report), scope=report.scope)
+
+    def _read(self, cluster: Cluster, host: str | None, logins: Sequence[Login], deadline: float) -> Report:
+        hsms = sorted(cluster.active_hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
+        if not hsms or not all(hsm.address or hsm.address6 for hsm in hsms):
+            raise Conflict(cluster.cluster_id, "it has no ACTIVE HSM, or one without an address", "hsmctl hsm list")
+        with self.connection.console.open(cluster.cluster_id, host) as console:
+            entry = console.configuration().of(cluster.cluster_id)
+            configured = entry.addresses if entry else ()
+            addresses = {hsm.hsm_id: hsm.addresses_for(configured)[0] for hsm in hsms}
+            run = _Run(self, console.isolated(logins), logins, addresses, deadline)
+            cluster_listing = run.whole_cluster(console.host)
+            listings = run.single_hsms(hsms)
+            if why := contradiction(cluster_listing, listings):
+                raise Unreachable("the readings contradict each other", why, _TRY_AGAIN)
+            columns = zip(hsms, keys_of(cluster_listing, listings), strict=True)
+            report = compare(
+                [self._reading(cluster, hsm, addresses[hsm.hsm_id], keys, logins[0]) for hsm, keys in columns]
+            )
+            differing = sorted(differing_replicas(report))
+            second_listings = run.single_hsms([hsms[index] for index in differing])
+            for index, second_listing in zip(differing, second_listings, strict=True):
+                if second_listing != listings[index]:
+                    raise Unreachable(hsms[index].hsm_id, "its second reading differs from the first", _TRY_AGAIN)
+        clusters_now = self.plane.clusters([cluster.cluster_id])
+        if {hsm.hsm_id for current in clusters_now for hsm in current.active_hsms} != set(addresses):
+            raise Conflict(cluster.cluster_id, "its ACTIVE HSMs changed during the check", "try again")
+        scope = replace(report.scope, users=tuple(login.user for login in logins))
+        return replace(report, scope=scope, reads=len(logins) * (1 + len(hsms) + len(differing)))
+
+    def _reading(self, cluster: Cluster, hsm: Hsm, address: str, keys: tuple[Key, ...], login: Login) -> Reading:
+        replica = Replica(
+            name=hsm.hsm_id, group=hsm.zone, address=address, cluster_id=cluster.cluster_id, hsm_type=cluster.hsm_type
+        )
+        return Reading(replica, Ok(Inventory(keys=keys, taken_at=self.clock.now(), user=login.user)))
+
+
+class _Run:
+    """The readings of one check."""
+
+    def __init__(
+        self,
+        checks: ReplicaCliChecks,
+        cli: IsolatedCli,
+        logins: Sequence[Login],
+        addresses: Mapping[str, str],
+        deadline: float,
+    ) -> None:
+        self._clock = checks.clock
+        self._cli = cli
+        self._logins = logins
+        self._addresses = addresses
+        self._deadline = deadline
+        self._sessions = threading.Semaphore(_AT_ONCE)
+        self._login_lock = threading.Lock()
+        self._failures: list[HsmctlError] = []
+        self._differing: list[str] = []
+
+    def whole_cluster(self, host: str) -> Listing:
+        """Log in to the whole cluster and list its keys."""
+        keys: dict[str, ReportedKey] = {}
+        for login in self._logins:
+            with self._cli.open("", "", self._deadline) as session:
+                if len(session.serials) != len(self._addresses):
+                    why = f"it is connected to {connected_hsms(len(session.serials), len(self._addresses))}"
+                    raise Unreachable(host, why, f"hsmctl client check {shell_word(host)}")
+                session.log_in(login)
+                keys |= _by_reference(session.keys())
+        self._differing = [reference for reference, key in keys.items() if key.differing]
+        return Listing(session.serials, keys)
+
+    def single_hsms(self, hsms: Sequence[Hsm]) -> list[Listing]:
+        """The listing of each HSM; raises the first failure."""
+        names = [hsm.hsm_id for hsm in hsms]
+        listings = {}
+        for name, outcome in each(names, self._single_hsm, clock=self._clock, deadline=self._deadline):
+            if isinstance(outcome, Failed):
+                self._failures.append(outcome.error)
+                with self._login_lock:  # a login that is under way must be recorded before another check logs in
+                    raise self._failures[0]
+            listings[name] = outcome.value
+        return [listings[name] for name in names]
+
+    def _single_hsm(self, name: str) -> Listing:
+        listings = [self._as_user(name, login) for login in self._logins]
+        keys = {reference: key for listing in listings for reference, key in listing.keys.items()}
+        return Listing(listings[0].serials, keys)
+
+    def _as_user(self, name: str, login: Login) -> Listing:
+        with self._sessions:
+            self._stop_after_failure()
+            try:
+                with self._cli.open(name, self._addresses[name], self._deadline) as session:
+                    if len(session.serials) != 1:
+                        why = f"it lists {counted(len(session.serials), 'HSM')} although it reaches only one"
+                        raise Unreachable("cloudhsm-cli", why)
+                    self._log_in(name, session, login)
+                    return Listing(session.serials, self._keys(session))
+            except HsmctlError as error:
+                raise self._failed(name, error) from error
+
+    def _log_in(self, name: str, session: ReadingSession, login: Login) -> None:
+        with self._login_lock:
+            self._stop_after_failure()
+            try:
+                session.log_in(login)
+            except HsmctlError as error:
+                raise self._failed(name, error) from error
+
+    def _keys(self, session: ReadingSession) -> Mapping[str, ReportedKey]:
+        """All references and labels, and the attributes of the keys that the cluster reports as differing."""
+        if len(self._differing) > _MOST_SINGLE_KEYS:
+            return _by_reference(session.keys())
+        keys = _by_reference(session.keys(verbose=False))
+        for reference in keys.keys() & self._differing:
+            del keys[reference]
+            keys |= _by_reference(session.keys({"key-reference": reference}))
+        return keys
+
+    def _failed(self, name: str, error: HsmctlError) -> HsmctlError:
+        """Record a failure, which stops the other readings, and return the first one."""
+        fix = error.hint if isinstance(error, Denied) else _USE_LOGIN
+        self._failures.append(Unreachable(name, str(error), fix))
+        return self._failures[0]
+
+    def _stop_after_failure(self) -> None:
+        if self._failures:
+            raise self._failures[0]
+
+
+def _by_reference(keys: Sequence[ReportedKey]) -> dict[str, ReportedKey]:
+    return {key.reference: key for key in keys}

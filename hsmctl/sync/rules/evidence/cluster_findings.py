@@ -1,0 +1,220 @@
+"""Everything that is wrong with a real cluster, or could not be seen, according to its evidence."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from hsmctl.base.errors import LoginBlocked, PinRefused
+from hsmctl.base.evidence import Grade
+from hsmctl.base.text_format import shell_word
+from hsmctl.cluster.rules.audit_log import missed
+from hsmctl.host.rules.mtls import MtlsEnforcement
+from hsmctl.host.rules.quorum import QuorumValues, approvers, disputed, largest
+from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser, Role
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    KEY_METRIC,
+    USER_METRIC,
+    Certainty,
+    ClusterEvidence,
+    CoverageFinding,
+    EvidenceKind,
+    EvidenceLevel,
+    EvidenceSeverity,
+    NextStep,
+    StepAction,
+)
+from hsmctl.sync.rules.evidence.count_gaps import count_gaps, odd_ones
+from hsmctl.sync.rules.evidence.key_findings import key_findings
+from hsmctl.sync.rules.evidence.key_location import KeyLocator
+from hsmctl.sync.rules.evidence.user_findings import explains_user_counts, missed_clue, user_findings
+
+_COUNTED = {KEY_METRIC: "keys", USER_METRIC: "free user slots"}
+_UNREAD = {
+    EvidenceLevel.CONTROL: "The counts of the HSMs were not read",
+    EvidenceLevel.HOST: "The check through the client host is incomplete",
+    EvidenceLevel.LOGIN: "Not all keys were checked",
+}
+
+
+def cluster_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+    """One finding for each cause, in the order of the checks. Counts that a key or user explains are its evidence."""
+    locator = KeyLocator(evidence)
+    yield from _connections(evidence)
+    yield from _logins(evidence)
+    yield from _sick_hsms(evidence)
+    yield from _silent_counts(evidence)
+    for metric, explained in ((KEY_METRIC, locator.explains_counts), (USER_METRIC, explains_user_counts(evidence))):
+        if not explained:
+            yield _counts(evidence, metric)
+    yield from user_findings(evidence)
+    if evidence.users is not None and evidence.values:
+        yield from _quorum(evidence, evidence.users, evidence.values)
+    yield from _mtls(evidence)
+    yield from key_findings(evidence, locator)
+
+
+def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+    """Crypto users who could not log in, unless the finding about the user says why."""
+    troubled = {user.name for user in evidence.users or () if user.troubles}
+    level = EvidenceLevel.LOGIN
+    cluster = evidence.cluster_id
+    for user, error in evidence.failed_logins.items():
+        if user in troubled:
+            continue
+        name = shell_word(user)
+        finding = CoverageFinding(
+            EvidenceKind.CONNECTION,
+            level,
+            str(error),
+            EvidenceSeverity.UNSEEN,
+            level,
+            headline=f"Could not log in as {user}: {error.why or error.what}",
+            effect="Its keys were not checked.",
+        )
+        if isinstance(error, PinRefused | LoginBlocked):
+            says = "If the configured password is correct, it differs on at least one HSM."
+            change = f"hsmctl user change-password {name} --cluster {cluster}"
+            steps = (
+                NextStep(StepAction.REPAIR, "Set the password on every HSM", says, change),
+                NextStep(StepAction.REPAIR, "Clear the failed-login guard", "", f"hsmctl login reset {name}"),
+                NextStep(StepAction.CHECK, "Check again", "", f"hsmctl sync check {cluster}"),
+            )
+            headline = f"The password of {user} was refused; hsmctl will not retry it"
+            finding = replace(finding, headline=headline, steps=steps, listed_by=user)
+        elif error.hint:
+            finding = replace(finding, effect=f"{finding.effect} Next: {error.hint}")
+        yield finding
+
+
+def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+    """Levels of evidence that failed, and HSMs that the client host does not see."""
+    kind = EvidenceKind.CONNECTION
+    connected = evidence.connected
+    active = len(evidence.active)
+    if not active:
+        says = "it has no ACTIVE HSM"
+        yield CoverageFinding(
+            kind,
+            evidence.cluster_id,
+            says,
+            EvidenceSeverity.UNSEEN,
+            EvidenceLevel.CONTROL,
+            headline=f"{evidence.cluster_id} has no ACTIVE HSM, so its keys and users cannot be checked",
+            repair=f"hsmctl hsm list {evidence.cluster_id}",
+        )
+    for level, why in evidence.failures.items():
+        if why not in map(str, evidence.failed_logins.values()):
+            headline = f"{_UNREAD[level]}: {why}"
+            yield CoverageFinding(kind, level, why, EvidenceSeverity.UNSEEN, level, headline=headline)
+    if connected is not None and connected < active - len(evidence.unhealthy):
+        says = f"connected to {connected} of {active} ACTIVE HSMs; its report covers only those"
+        repair = f"hsmctl net probe --client {shell_word(evidence.host)}"
+        yield CoverageFinding(kind, evidence.host, says, EvidenceSeverity.UNSEEN, EvidenceLevel.HOST, repair=repair)
+    for hsm_id in evidence.moving:
+        says = "being added or removed; it may miss user and policy changes made now"
+        yield CoverageFinding(kind, hsm_id, says, EvidenceSeverity.NOTE, EvidenceLevel.CONTROL)
+
+
+def _sick_hsms(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+    """HSMs that AWS reports as unhealthy or DEGRADED. No client is the cause of what they do not answer."""
+    kind = EvidenceKind.HSM
+    level = EvidenceLevel.CONTROL
+    for hsm_id in evidence.unhealthy:
+        says = "Unhealthy, so its keys were not checked; AWS should replace it automatically"
+        yield CoverageFinding(kind, hsm_id, says, EvidenceSeverity.UNSEEN, level)
+    for hsm_id in evidence.degraded:
+        yield CoverageFinding(kind, hsm_id, "AWS reports it as DEGRADED", EvidenceSeverity.NOTE, level)
+
+
+def _silent_counts(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+    """HSMs without a count, unless a client host that is connected to all HSMs reports what the count would show."""
+    connected = (evidence.connected or 0) >= len(evidence.active)
+    reported = {KEY_METRIC: evidence.keys is not None, USER_METRIC: evidence.users is not None}
+    for metric, counts in evidence.counts.items():
+        silent = sorted({*evidence.active} - {*counts, *evidence.unhealthy})
+        if silent and not (connected and reported.get(metric)):
+            says = f"{', '.join(silent)} did not publish the metric recently"
+            headline = f"CloudWatch has no recent count of {_COUNTED[metric]} for {', '.join(silent)}"
+            severity = EvidenceSeverity.UNSEEN
+            level = EvidenceLevel.CONTROL
+            yield CoverageFinding(EvidenceKind.COUNT, metric, says, severity, level, headline=headline)
+
+
+def _counts(evidence: ClusterEvidence, metric: str) -> CoverageFinding:
+    """Counts that differ between HSMs. They are minutes old, so they are a hint and not a proof."""
+    counts = evidence.counts[metric]
+    if metric == KEY_METRIC:
+        fullest = max(counts.values())
+        were_listed = evidence.keys is not None
+    else:
+        fullest = min(counts.values())  # the metric counts free slots
+        were_listed = evidence.users is not None
+    if were_listed:
+        effect = "The listed keys do not explain this: the metrics lag, or keys of other crypto users differ."
+        advice = "After adding the other crypto users to crypto_users."
+    else:
+        effect = "A key or user is not on every HSM; removing an HSM can destroy its last copy."
+        advice = "It shows which key or user differs."
+    severity = EvidenceSeverity.DRIFT
+    headline = f"The HSMs have different numbers of {_COUNTED[metric]}: {odd_ones(counts)}"
+    if metric not in evidence.lasting:
+        severity = EvidenceSeverity.NOTE
+        headline += "; a copy may be in progress"
+    since = None
+    gaps = count_gaps(evidence.series.get(metric, {}), evidence.active)
+    if gaps and any(gaps.gaps.values()):
+        since = gaps.since
+    return CoverageFinding(
+        EvidenceKind.COUNT,
+        metric,
+        odd_ones(counts),
+        severity,
+        EvidenceLevel.CONTROL,
+        Grade.INFERRED,
+        headline=headline,
+        hsms=tuple(sorted(hsm_id for hsm_id, count in counts.items() if count != fullest)),
+        certainty=Certainty.PROBABLE,
+        since=since,
+        effect=effect,
+        steps=(NextStep(StepAction.CHECK, "Run a sync check", advice, f"hsmctl sync check {evidence.cluster_id}"),),
+    )
+
+
+def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumValues) -> Iterator[CoverageFinding]:
+    """Quorum values that differ between HSMs, and fewer approvers than the largest value plus one."""
+    kind = EvidenceKind.QUORUM
+    level = EvidenceLevel.HOST
+    for service in disputed(values):
+        says = "the HSMs require different numbers of approvals"
+        repair = f"hsmctl quorum set {service} NUMBER"
+        clues = tuple(missed_clue(change) for change in missed(evidence.logs) if not change.user)
+        yield CoverageFinding(kind, service, says, EvidenceSeverity.DRIFT, level, repair=repair, clues=clues)
+    largest_value = largest(values)
+    approver_count = len(approvers(users))
+    if largest_value and approver_count <= largest_value:
+        admins = sum(user.role == Role.ADMIN for user in users)
+        says = f"{approver_count} of {admins} admins can approve; {largest_value + 1} needed (one spare)"
+        severity = EvidenceSeverity.NOTE if approver_count == largest_value else EvidenceSeverity.DRIFT
+        yield CoverageFinding(kind, f"M={largest_value}", says, severity, level, repair="hsmctl quorum register NAME")
+
+
+def _mtls(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+    """MTLS enforcement that differs between HSMs, and trust anchors that an HSM lacks."""
+    kind = EvidenceKind.ANCHOR
+    enforcement = evidence.enforcement
+    if enforcement not in ("", *MtlsEnforcement):
+        says = f"mTLS enforcement is {enforcement}"
+        repair = "hsmctl mtls enforce or hsmctl mtls release"
+        yield CoverageFinding(kind, "enforcement", says, EvidenceSeverity.DRIFT, EvidenceLevel.LOGIN, repair=repair)
+    for anchor in evidence.anchors or ():
+        if anchor.coverage != FULL:
+            says = f"coverage {anchor.coverage}"
+            severity = _severity(anchor.coverage)
+            repair = "hsmctl mtls register FILE"
+            yield CoverageFinding(kind, anchor.reference, says, severity, EvidenceLevel.HOST, repair=repair)
+
+
+def _severity(coverage: str) -> EvidenceSeverity:
+    """The severity of a coverage that is not full."""
+    return EvidenceSeverity.UNSEEN if coverage == UNKNOWN else EvidenceSeverity.DRIFT

@@ -1,0 +1,221 @@
+"""The verdict on a real cluster: findings, scope and verdict word, from its evidence.
+
+A known error counts more than missing evidence. Reported evidence alone never leads to the verdict "in sync".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+
+from hsmctl.aws.metrics import Sample
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.text_format import counted, user_names
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    KEY_METRIC,
+    USER_METRIC,
+    ClusterEvidence,
+    CoverageFinding,
+    EvidenceKind,
+    EvidenceSeverity,
+)
+from hsmctl.sync.rules.evidence.cluster_findings import cluster_findings
+from hsmctl.sync.rules.evidence.count_gaps import gap_series
+from hsmctl.sync.rules.verdict import SyncVerdict
+from hsmctl.token.rules.hsm_limits import limits
+
+
+@dataclass(frozen=True, slots=True)
+class ComparedItem:
+    """Things of one kind in which the check found nothing, or which it could not see."""
+
+    item: str
+    result: str
+    checked: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HsmCounts:
+    """What CloudWatch counts on one HSM."""
+
+    hsm_id: str
+    zone: str
+    keys: int | None
+    users: int | None
+    at: datetime | None
+    """The time of the key count."""
+    gaps: tuple[Sample, ...]
+    """How many keys it had fewer than the fullest HSM, for each minute of the last hour."""
+    suspected: bool
+    """Whether a finding names it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CoverageReport:
+    """The verdict on a cluster, with the facts behind it."""
+
+    evidence: ClusterEvidence
+    findings: tuple[CoverageFinding, ...]
+    verdict: SyncVerdict
+    scope: str
+    """How much the check could see, in one line."""
+    full_scope: bool
+
+    @property
+    def exit_code(self) -> ExitCode:
+        """The verdict as an exit code."""
+        return self.verdict.exit_code
+
+    @property
+    def problems(self) -> tuple[CoverageFinding, ...]:
+        """The findings that decide the verdict, worst first."""
+        return tuple(finding for finding in self.findings if finding.severity is not EvidenceSeverity.NOTE)
+
+    @property
+    def headline(self) -> str:
+        """The result in one sentence: the worst problem, or what agrees."""
+        if problems := self.problems:
+            sentence = problems[0].sentence
+            if len(problems) > 1:
+                sentence += f" (and {counted(len(problems) - 1, 'more problem')})"
+            return sentence
+        evidence = self.evidence
+        listed = [
+            counted(len(part), noun)
+            for noun, part in (("key", evidence.keys), ("user", evidence.users))
+            if part is not None
+        ]
+        what = " and ".join(listed) or "the counts of keys and users"
+        if not listed and self.findings:
+            return f"No lasting differences found in {what}"
+        return f"No differences found in {what} on {counted(len(evidence.active), 'HSM')}"
+
+    @property
+    def summary(self) -> str:
+        """The headline, after the verdict if there are problems."""
+        if self.problems:
+            return f"{self.verdict}: {self.headline}"
+        return self.headline
+
+    @property
+    def checked(self) -> str:
+        """What was checked and what was not, in sentences."""
+        evidence = self.evidence
+        if evidence.keys is None:
+            return self.not_checked
+        sentence = (
+            f"Checked {counted(len(evidence.keys), 'key')} as {user_names(evidence.as_users)} through {evidence.host}."
+        )
+        return f"{sentence} {self.not_checked}".strip()
+
+    @property
+    def not_checked(self) -> str:
+        """What was not checked, as a sentence; empty if nothing was left out."""
+        evidence = self.evidence
+        if evidence.keys is None:
+            what = "Keys" if evidence.users is not None else "Keys, users and policies"
+            if evidence.counts.get(KEY_METRIC):
+                return f"{what} were not listed, only counted."
+            return f"{what} were not listed."
+        if hidden := _hidden_keys(evidence):
+            verb = "was" if hidden == 1 else "were"
+            return f"{counted(hidden, 'key')} of other users {verb} compared by count only."
+        return ""
+
+    @property
+    def compared(self) -> tuple[ComparedItem, ...]:
+        """What agrees and what was not seen; the findings are the rest."""
+        return tuple(_compared(self.evidence, self.problems))
+
+    @property
+    def hsms(self) -> tuple[HsmCounts, ...]:
+        """The counts of each ACTIVE HSM."""
+        evidence = self.evidence
+        keys = evidence.counts.get(KEY_METRIC, {})
+        free_slots = evidence.counts.get(USER_METRIC, {})
+        users = {name: limits(evidence.hsm_type).users - slots for name, slots in free_slots.items()}
+        series = evidence.series.get(KEY_METRIC, {})
+        counted_at = {name: samples[-1].at for name, samples in series.items() if samples}
+        gaps = gap_series(series, [name for name in evidence.active if name in keys])
+        suspects = {name for problem in self.problems for name in problem.hsms}
+        return tuple(
+            HsmCounts(
+                hsm_id=name,
+                zone=evidence.zones.get(name, ""),
+                keys=keys.get(name),
+                users=users.get(name),
+                at=counted_at.get(name),
+                gaps=gaps.get(name, ()),
+                suspected=name in suspects,
+            )
+            for name in evidence.active
+        )
+
+
+def _hidden_keys(evidence: ClusterEvidence) -> int:
+    """How many keys the HSMs count beyond those that were listed."""
+    return max(0, max(evidence.counts.get(KEY_METRIC, {}).values(), default=0) - len(evidence.keys or ()))
+
+
+def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) -> Iterator[ComparedItem]:
+    everywhere = "on every connected HSM"
+    if (evidence.connected or 0) >= len(evidence.active):
+        everywhere = "on every HSM"
+    parts = {EvidenceKind.KEY: evidence.keys, EvidenceKind.USER: evidence.users, EvidenceKind.ANCHOR: evidence.anchors}
+    for kind, part in parts.items():
+        wrong = sum(len(problem.references) or 1 for problem in problems if problem.kind is kind)
+        if part is None:
+            yield ComparedItem(f"{kind.capitalize()}s", "not checked", checked=False)
+        elif len(part) > wrong:
+            noun = f"other {kind}" if wrong else kind
+            yield ComparedItem(counted(len(part) - wrong, noun), everywhere, checked=True)
+    if not any(problem.kind is EvidenceKind.QUORUM for problem in problems):
+        if evidence.values is None:
+            yield ComparedItem("Quorum settings", "not checked", checked=False)
+        else:
+            yield ComparedItem("Quorum settings", "match", checked=True)
+    if evidence.keys is not None and (hidden := _hidden_keys(evidence)):
+        yield ComparedItem(counted(hidden, "key"), f"not visible to {user_names(evidence.as_users)}", checked=False)
+
+
+def judge(evidence: ClusterEvidence) -> CoverageReport:
+    """The findings and the verdict that the evidence leads to."""
+    order = list(EvidenceSeverity)
+    ranked = tuple(sorted(cluster_findings(evidence), key=lambda finding: order.index(finding.severity)))
+    scope, full = _scope(evidence)
+    return CoverageReport(
+        evidence=evidence, findings=ranked, verdict=_verdict(evidence, ranked), scope=scope, full_scope=full
+    )
+
+
+def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
+    """How much could be seen, in one line, and whether that was everything."""
+    parts = [counted(len(evidence.active), "ACTIVE HSM")]
+    if evidence.connected is not None:
+        parts.append(f"{evidence.host} is connected to {evidence.connected}")
+    if evidence.users is not None:
+        parts.append(counted(len(evidence.users), "user"))
+    if evidence.keys is None:
+        return f"{'; '.join(parts)}; keys not read", False
+    listed = len(evidence.keys)
+    parts.append(f"{counted(listed, 'key')} checked as {user_names(evidence.as_users)}")
+    on_hsms = max(evidence.counts.get(KEY_METRIC, {}).values(), default=None)
+    if on_hsms is not None and on_hsms > listed:
+        parts.append(f"the HSMs report {on_hsms:,} token keys; {on_hsms - listed:,} were only counted")
+    complete = evidence.total in (None, listed) and on_hsms is not None and on_hsms <= listed
+    return "; ".join(parts), complete and (evidence.connected or 0) >= len(evidence.active)
+
+
+def _verdict(evidence: ClusterEvidence, findings: Sequence[CoverageFinding]) -> SyncVerdict:
+    """The verdict word. A known error counts more than missing evidence."""
+    severities = {finding.severity for finding in findings}
+    if EvidenceSeverity.DRIFT in severities:
+        return SyncVerdict.NOT_IN_SYNC
+    if EvidenceSeverity.ATTRIBUTES in severities:
+        return SyncVerdict.ATTRIBUTES_DIFFER
+    if evidence.users is None and evidence.keys is None and (evidence.failures or not evidence.active):
+        return SyncVerdict.UNKNOWN
+    if EvidenceSeverity.UNSEEN in severities:
+        return SyncVerdict.INCOMPLETE
+    return SyncVerdict.NO_DIFFERENCE_SEEN

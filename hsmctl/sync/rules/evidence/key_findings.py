@@ -1,0 +1,256 @@
+"""One finding for each key that is missing or different on an HSM, with its evidence and the next steps."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from hsmctl.base.text_format import brief, shell_word
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import FULL, INCONSISTENT, UNKNOWN
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    REPAIRABLE,
+    SESSION,
+    Certainty,
+    Clue,
+    ClusterEvidence,
+    CoverageFinding,
+    EvidenceKind,
+    EvidenceLevel,
+    EvidenceSeverity,
+    NextStep,
+    StepAction,
+    some_hsms,
+)
+from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, KeyLocation, KeyLocator
+
+_MATERIAL = frozenset(
+    {"check-value", "modulus", "public-exponent", "ec-point", "curve", "key-type", "class", "key-length-bytes"}
+)
+"""Attributes of the key value. If they differ, HSMs hold different keys under one reference."""
+_USES = ("encrypt", "decrypt", "sign", "verify", "wrap", "unwrap", "derive")
+_HALVES = {"private-key", "public-key"}
+_CLI = "cloudhsm-cli"
+_KEEP = "Do not delete or recreate the key. A new key has a different value."
+
+
+def key_findings(evidence: ClusterEvidence, locator: KeyLocator) -> Iterator[CoverageFinding]:
+    """The findings about keys. The halves of a key pair that have the same problem are one finding."""
+    missing = {key.reference for key in evidence.missing_keys}
+    groups: dict[tuple[str, str], list[tuple[ReportedKey, CoverageFinding]]] = {}
+    for key in evidence.keys or ():
+        finding: CoverageFinding | None
+        if key.reference in missing:
+            finding = _missing(key, locator.locate(key), evidence)
+        else:
+            finding = _present(key, evidence)
+        if finding:
+            groups.setdefault((finding.name, finding.headline), []).append((key, finding))
+    for group in groups.values():
+        findings = [finding for _, finding in group]
+        if len(group) == 2 and {key.object_class for key, _ in group} == _HALVES:
+            yield _pair(*findings)
+        else:
+            yield from findings
+
+
+def _pair(first: CoverageFinding, second: CoverageFinding) -> CoverageFinding:
+    repairs = [step for step in second.steps if step.action is StepAction.REPAIR]
+    repair_count = sum(step.action is StepAction.REPAIR for step in first.steps)
+    return replace(
+        first,
+        headline=first.headline.replace("Key", "Key pair", 1),
+        references=(*first.references, *second.references),
+        steps=(*first.steps[:repair_count], *repairs, *first.steps[repair_count:]),
+    )
+
+
+def _base_finding(
+    key: ReportedKey, evidence: ClusterEvidence, says: str, severity: EvidenceSeverity
+) -> CoverageFinding:
+    """What all findings about a key have in common; `says` completes "Key NAME"."""
+    name = key.label or key.reference
+    uses = ", ".join(use for use in _USES if key.attributes.get(use) is True)
+    owners = ", ".join(key.owners) or "unknown"
+    if key.shared:
+        owners += f", shared with {', '.join(key.shared)}"
+    return CoverageFinding(
+        EvidenceKind.KEY,
+        name,
+        says,
+        severity,
+        EvidenceLevel.LOGIN,
+        headline=f"Key {brief(name)} {says}",
+        references=(key.reference,),
+        facts=(
+            ("Key", " · ".join(filter(None, (key.key_type.upper(), uses, key.reference)))),
+            ("Owner", owners),
+        ),
+        listed_by=evidence.listed_by.get(key.reference, evidence.as_user),
+    )
+
+
+def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence) -> CoverageFinding:
+    half_deleted = location.cause == HALF_DELETED
+    says = _where_missing(location)
+    if material := _differing_value(key):
+        says += f", and its {material} differs"
+    if not location.settled and not half_deleted:
+        says += "; AWS may still be copying it"
+    finding = _base_finding(key, evidence, says, EvidenceSeverity.DRIFT)
+    if half_deleted:
+        steps = _protect(finding, evidence)
+        caution = "Ask who deleted the key before you delete the remaining copies."
+    else:
+        wait = NextStep(StepAction.WAIT, "Wait 15 minutes", "AWS copies keys in the background.", done=location.settled)
+        steps = _protect(finding, evidence, wait)
+        caution = _KEEP
+    reached = f"{evidence.host} was connected to {evidence.connected} of {len(evidence.active)} HSMs."
+    listing_clue = Clue("The key is not on every HSM", f'Its cluster-coverage is "{key.coverage}". {reached}', _CLI)
+    return replace(
+        finding,
+        cause=location.cause,
+        hsms=location.hsms,
+        candidates=location.candidates,
+        certainty=location.certainty,
+        since=location.since,
+        effect="Operations with the key can fail, and removing an HSM can destroy its last copy.",
+        clues=(listing_clue, *location.clues, _conclusion(location, evidence)),
+        steps=steps,
+        caution=caution,
+    )
+
+
+def _where_missing(location: KeyLocation) -> str:
+    """Completes "Key NAME", and is no more certain than the evidence."""
+    hsms = some_hsms(location.hsms)
+    certain = location.certainty is Certainty.CERTAIN
+    if location.cause == HALF_DELETED:
+        if certain:
+            return f"is half deleted: gone from {hsms}"
+        return f"is half deleted: probably gone from {hsms}"
+    if location.hsms:
+        if certain:
+            return f"is missing on {hsms}"
+        return f"is missing, probably on {hsms}"
+    if location.candidates:
+        return f"is not on every HSM (candidates: {some_hsms(location.candidates)})"
+    return "is not on every HSM (the evidence does not show which one lacks it)"
+
+
+def _conclusion(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
+    source = "inferred"
+    others = ""
+    if location.candidates:
+        others = f" {some_hsms(location.candidates)} may lack it too."
+    if location.certainty is Certainty.CERTAIN:
+        says = f"The key counts have been stable for 15 minutes and have no other explanation.{others}"
+        return Clue(f"The key is missing on {some_hsms(location.hsms)}", says, source)
+    if not evidence.sees_every_hsm:
+        why = "An HSM is joining, leaving, degraded or not connected."
+    elif not evidence.sees_every_key:
+        why = "Keys of other crypto users were not listed and can change the counts (setting: crypto_users)."
+    elif location.hsms:
+        why = "Check again in 15 minutes to confirm it."
+    else:
+        why = "The key counts and logs match more than one HSM."
+    title = "The affected HSM is unknown"
+    if location.hsms:
+        title = f"The key is probably missing on {some_hsms(location.hsms)}"
+    return Clue(title, f"AWS does not report which HSM lacks a key. {why}{others}", source)
+
+
+def _present(key: ReportedKey, evidence: ClusterEvidence) -> CoverageFinding | None:
+    """The finding about a key that no HSM is known to lack. Counts and logs cannot locate these differences."""
+    if material := _differing_value(key):
+        finding = _base_finding(
+            key, evidence, f"has a different key value on at least one HSM ({material})", EvidenceSeverity.DRIFT
+        )
+        return replace(
+            finding,
+            cause="different",
+            effect="Results depend on the HSM that answers: what one encrypts or signs, another may reject.",
+            clues=(Clue("The HSMs hold different values", f'Its {material} is "{INCONSISTENT}".', _CLI),),
+            steps=_protect(finding, evidence),
+            caution="Do not delete the key or remove an HSM. Data may depend on either value.",
+        )
+    missing_users = {user.name for user in evidence.users or () if user.coverage not in (FULL, UNKNOWN)}
+    uneven = [name for name, word in {**key.owners, **key.shared}.items() if word not in (FULL, SESSION)]
+    users = [name for name in uneven if name not in missing_users]  # for the others, the user is the problem
+    if users or key.differing:
+        return _repairable(key, users, evidence)
+    if key.coverage == UNKNOWN:
+        return _base_finding(key, evidence, "was listed without its coverage", EvidenceSeverity.UNSEEN)
+    return None
+
+
+def _repairable(key: ReportedKey, users: Sequence[str], evidence: ClusterEvidence) -> CoverageFinding:
+    what = ", ".join([*key.differing, *(f"access of {name}" for name in users)])
+    if users:
+        severity = EvidenceSeverity.DRIFT
+        cause = "sharing"
+    else:
+        severity = EvidenceSeverity.ATTRIBUTES
+        cause = "attributes"
+    finding = replace(
+        _base_finding(key, evidence, f"differs between HSMs in: {what}", severity),
+        cause=cause,
+        effect="An operation with the key can succeed on one HSM and be refused on another.",
+        clues=(Clue("The HSMs disagree", f'"{INCONSISTENT}": {what}. Counts cannot show on which HSM.', _CLI),),
+    )
+    repairs = []
+    says = "On every HSM, if that is the intended value; it sets a hold first."
+    for title, option in _repair_choices(key, users):
+        command = f"hsmctl sync repair {key.reference} {option} --cluster {evidence.cluster_id}"
+        repairs.append(NextStep(StepAction.REPAIR, title, says, command))
+    if not repairs:
+        return replace(finding, steps=_protect(finding, evidence))
+    return replace(finding, repair=repairs[0].command, steps=(*repairs, release_step(evidence.cluster_id)))
+
+
+def _repair_choices(key: ReportedKey, users: Sequence[str]) -> Iterator[tuple[str, str]]:
+    """Each value that the operator can choose as the right one: its title and its option of `sync repair`."""
+    for name in key.differing:
+        for value in REPAIRABLE.get(name, ()):
+            yield f"Set {name} to {value}", f"--set {name}={value}"
+    for user in users:
+        if user not in key.owners:
+            yield f"Share it with {user}", f"--share {shell_word(user)}"
+            yield f"Stop sharing it with {user}", f"--unshare {shell_word(user)}"
+
+
+def _differing_value(key: ReportedKey) -> str:
+    return ", ".join(name for name in key.differing if name in _MATERIAL)
+
+
+def _protect(finding: CoverageFinding, evidence: ClusterEvidence, *wait: NextStep) -> tuple[NextStep, ...]:
+    reason = f"key {finding.references[0]} differs between HSMs"
+    return protecting_steps(evidence.cluster_id, reason, *wait, held=evidence.on_hold)
+
+
+def protecting_steps(cluster: str, reason: str, *wait: NextStep, held: bool = False) -> tuple[NextStep, ...]:
+    """The steps for a key that hsmctl does not repair, because that would change the key itself."""
+    return (
+        NextStep(
+            StepAction.HOLD,
+            "Block deletions",
+            "Sets a hold: hsmctl will not remove HSMs or keys from this cluster.",
+            f"hsmctl sync hold set {cluster} --reason {shell_word(reason)}",
+            done=held,
+        ),
+        *wait,
+        NextStep(StepAction.CHECK, "Check again", "A passed check clears the problem.", f"hsmctl sync check {cluster}"),
+        NextStep(
+            StepAction.EVIDENCE,
+            "Open an AWS Support case",
+            "Saves the evidence as case.json, with names redacted.",
+            f"hsmctl sync evidence {cluster} --out case.json",
+        ),
+        release_step(cluster),
+    )
+
+
+def release_step(cluster: str) -> NextStep:
+    """The last step for every key that differs."""
+    command = f"hsmctl sync hold release {cluster} --reason 'keys are in sync again'"
+    return NextStep(StepAction.RELEASE, "Release the hold", "After a check has passed.", command)

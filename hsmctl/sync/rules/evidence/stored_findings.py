@@ -1,0 +1,109 @@
+"""How a finding is stored in the history and in a team's bucket.
+
+The names here are a stored format. They stay when a field of the finding is renamed, and a field that is added must be
+read with a default.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any
+
+from hsmctl.base.evidence import Grade
+from hsmctl.base.json_encoding import encoded
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    Certainty,
+    Clue,
+    CoverageFinding,
+    EvidenceKind,
+    EvidenceLevel,
+    EvidenceSeverity,
+    NextStep,
+    StepAction,
+)
+
+
+def to_details(finding: CoverageFinding) -> object:
+    """The finding as the JSON values that are stored with its problem."""
+    return encoded(
+        {
+            "kind": finding.kind,
+            "name": finding.name,
+            "says": finding.says,
+            "severity": finding.severity,
+            "source": finding.source,
+            "grade": finding.grade,
+            "repair": finding.repair,
+            "headline": finding.headline,
+            "cause": finding.cause,
+            "hsms": finding.hsms,
+            "candidates": finding.candidates,
+            "certainty": finding.certainty,
+            "since": finding.since,
+            "effect": finding.effect,
+            "references": finding.references,
+            "facts": finding.facts,
+            "clues": [_clue_details(clue) for clue in finding.clues],
+            "steps": [_step_details(step) for step in finding.steps],
+            "caution": finding.caution,
+            "listed_by": finding.listed_by,
+        }
+    )
+
+
+def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
+    """The finding that was stored; None if the details are no finding. Fields of later versions are ignored."""
+    try:
+        return CoverageFinding(
+            kind=EvidenceKind(details["kind"]),
+            name=details["name"],
+            says=details["says"],
+            severity=EvidenceSeverity(details["severity"]),
+            source=EvidenceLevel(details["source"]),
+            grade=Grade(details["grade"]),
+            repair=details["repair"],
+            headline=details["headline"],
+            cause=details["cause"],
+            hsms=tuple(details["hsms"]),
+            candidates=tuple(details["candidates"]),
+            certainty=Certainty(details["certainty"]),
+            since=_time(details["since"]),
+            effect=details["effect"],
+            references=tuple(details["references"]),
+            facts=tuple((name, value) for name, value in details["facts"]),
+            clues=tuple(_clue(clue) for clue in details["clues"]),
+            steps=tuple(_step(step) for step in details["steps"]),
+            caution=details["caution"],
+            listed_by=details["listed_by"],
+        )
+    except (KeyError, TypeError, ValueError):
+        return None
+
+
+def _time(text: str | None) -> datetime | None:
+    if not text:
+        return None
+    return datetime.fromisoformat(text)
+
+
+def _clue_details(clue: Clue) -> dict[str, object]:
+    return {"title": clue.title, "says": clue.says, "source": clue.source}
+
+
+def _clue(details: Mapping[str, str]) -> Clue:
+    return Clue(title=details["title"], says=details["says"], source=details["source"])
+
+
+def _step_details(step: NextStep) -> dict[str, object]:
+    return {"action": step.action, "title": step.title, "says": step.says, "command": step.command, "done": step.done}
+
+
+def _step(details: Mapping[str, Any]) -> NextStep:
+    return NextStep(
+        action=StepAction(details["action"]),
+        title=details["title"],
+        says=details["says"],
+        command=details["command"],
+        done=details["done"],
+    )

@@ -1,0 +1,245 @@
+"""The result for one key on all replicas: where it differs, and how well the equal copies are known.
+
+Fingerprints and proofs are checked independently: a key is different if either of them differs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from typing import NamedTuple
+
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.rules.replicas.key_values import Holding as Holding
+from hsmctl.sync.rules.replicas.key_values import usual_attributes, usual_forms, usual_materials, usual_proofs
+from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, ObjectClass, ProofKind
+
+_RANK: Mapping[Cell, int] = {cell: rank for rank, cell in enumerate(Cell)}
+ERRORS = (Cell.MISSING, Cell.DIFFERENT, Cell.ATTRIBUTES)
+"""The states that are errors."""
+UNSETTLED = (Cell.CHANGING, Cell.HEALING)
+"""The states that can still change by themselves."""
+PROVENANCE = frozenset(("local", "always_sensitive", "never_extractable"))
+"""Attributes that show how a key was created. They differ between the original and an imported copy."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ComparedKey:
+    """One key on all replicas."""
+
+    identity: Identity
+    algorithm: str
+    cells: tuple[Cell, ...]
+    """In the order of the report's readings."""
+    holdings: tuple[Holding, ...] = ()
+    """What each replica holds under this identity; kept only if something differs."""
+    reasons: tuple[str, ...] = ()
+    """Why an equal key is not proved; only if keys were used."""
+    drift: tuple[str, ...] = ()
+    """The attributes that differ."""
+    copies: int = 0
+    """The number of replicas that hold it with the usual key value."""
+    shared: int = 1
+    """The largest number of keys that one replica holds under this identity; more than one makes the name ambiguous."""
+    renamed: Identity | None = None
+    """The name of the same key on the replicas that lack this one."""
+
+    @property
+    def worst(self) -> Cell:
+        """The worst cell, ignoring unreadable replicas."""
+        return _worst(self.cells)
+
+    @property
+    def agrees(self) -> bool:
+        """Whether every readable replica holds the same key with the same attributes."""
+        return _judged_rank(self.worst) > _RANK[Cell.HEALING]
+
+    @property
+    def proved(self) -> bool:
+        """Whether the key is proved on every replica."""
+        return self.cells.count(Cell.PROVED) == len(self.cells)
+
+
+def row(identity: Identity, holdings: Sequence[Holding | None], ignored: frozenset[str]) -> ComparedKey:
+    """Compare one key on all replicas. None stands for an unreadable replica; at least one replica holds the key.
+
+    Attributes that are `ignored` are not compared.
+    """
+    present = [holding for holding in holdings if holding]
+    first = present[0]
+    if present.count(first) == len(present):
+        return _row(identity, holdings, [first], [_equal_cell(first, material=True, proof=True)] * len(present))
+    holder_cells, drift = _judge(present, ignored)
+    return _row(identity, holdings, present, holder_cells, drift)
+
+
+def equal_row(key: Key, readable: tuple[bool, ...]) -> ComparedKey:
+    """The result of `row` for a key that every readable replica holds once, with the same values."""
+    cell = _key_cell(key, material=True, proof=True)
+    reasons: tuple[str, ...] = ()
+    if key.proof and cell is not Cell.PROVED:
+        reasons = _reasons([(key,)])
+    return ComparedKey(
+        identity=key.identity,
+        algorithm=key.algorithm,
+        cells=_equal_cells(cell, readable),
+        reasons=reasons,
+        copies=readable.count(True),
+    )
+
+
+@lru_cache(maxsize=64)
+def _equal_cells(cell: Cell, readable: tuple[bool, ...]) -> tuple[Cell, ...]:
+    return tuple(cell if read else Cell.UNREADABLE for read in readable)
+
+
+def _row(
+    identity: Identity,
+    holdings: Sequence[Holding | None],
+    distinct_holdings: Sequence[Holding],
+    holder_cells: Sequence[Cell],
+    drift: tuple[str, ...] = (),
+) -> ComparedKey:
+    """Build the row. `holder_cells` has a cell for each replica that holds the key."""
+    cells = _cells(holdings, holder_cells)
+    worst = _worst(cells)
+    kept_holdings: tuple[Holding, ...] = ()
+    reasons: tuple[str, ...] = ()
+    if _RANK[worst] <= _RANK[Cell.HEALING]:
+        kept_holdings = tuple(holding or () for holding in holdings)
+    elif worst is not Cell.PROVED:
+        reasons = _reasons(distinct_holdings)
+    return ComparedKey(
+        identity=identity,
+        algorithm=max((key.algorithm for holding in distinct_holdings for key in holding), key=len),
+        cells=cells,
+        holdings=kept_holdings,
+        reasons=reasons,
+        drift=drift,
+        copies=len(holder_cells) - holder_cells.count(Cell.DIFFERENT),
+        shared=max(map(len, distinct_holdings)),
+    )
+
+
+def _cells(holdings: Sequence[Holding | None], holder_cells: Sequence[Cell]) -> tuple[Cell, ...]:
+    """The cells of all replicas, with the missing and unreadable ones inserted."""
+    cells = list(holder_cells)
+    if len(cells) < len(holdings):
+        for index, holding in enumerate(holdings):
+            if holding is None:
+                cells.insert(index, Cell.UNREADABLE)
+            elif not holding:
+                cells.insert(index, Cell.MISSING)
+    row_cells = tuple(cells)
+    return _CELLS.setdefault(row_cells, row_cells)
+
+
+_CELLS: dict[tuple[Cell, ...], tuple[Cell, ...]] = {}
+"""Equal rows share one tuple of cells, which saves memory for large key sets."""
+
+
+def order(row: ComparedKey) -> str:
+    """Worst first, then by label, class and id. One string, because strings sort faster than tuples."""
+    object_class, key_id, label = row.identity
+    return " ".join((chr(_RANK[row.worst]), label.hex(), object_class, key_id.hex()))
+
+
+def _judge(holdings: Sequence[Holding], ignored: frozenset[str]) -> tuple[list[Cell], tuple[str, ...]]:
+    """The cell of each holding of one identity, in order, and the attributes in which they differ."""
+    forms = usual_forms(holdings)
+    materials = usual_materials(holdings)
+    proofs = usual_proofs(holdings)
+    attributes, drift = usual_attributes(holdings, ignored)
+    cells = []
+    for holding, form, material, proof, usual_attribute_set in zip(
+        holdings, forms, materials, proofs, attributes, strict=True
+    ):
+        if not form or material is False or proof is False:
+            cells.append(Cell.DIFFERENT)
+        elif not usual_attribute_set:
+            cells.append(Cell.ATTRIBUTES)
+        else:
+            cells.append(_equal_cell(holding, material=material is True, proof=proof is True))
+    return cells, drift
+
+
+def _equal_cell(holding: Holding, *, material: bool, proof: bool) -> Cell:
+    """How well an equal holding is known: as well as its least known key."""
+    return min((_key_cell(key, material=material, proof=proof) for key in holding), key=_RANK.__getitem__)
+
+
+def _key_cell(key: Key, *, material: bool, proof: bool) -> Cell:
+    """PROVED by a use of the key or by its public bytes, REPORTED by attributes."""
+    if proof and key.proof and key.proof.kind is ProofKind.DIGEST:
+        return Cell.PROVED
+    if not material or key.material is None:
+        return Cell.UNPROVEN
+    return Cell.PROVED if key.material.kind is MaterialKind.PUBLIC else Cell.REPORTED
+
+
+def _reasons(holdings: Sequence[Holding]) -> tuple[str, ...]:
+    """Why a key is not proved although it was used."""
+    proofs = [key.proof for holding in holdings for key in holding if key.proof]
+    reasons = dict.fromkeys(proof.reason for proof in proofs if proof.reason)
+    if reasons:
+        return tuple(reasons)
+    if any(proof.kind is ProofKind.DIGEST for proof in proofs):
+        return ("the HSMs or tokens used different mechanisms",)
+    return ()
+
+
+@lru_cache(maxsize=4096)
+def _worst(cells: tuple[Cell, ...]) -> Cell:
+    return min(set(cells), key=_judged_rank)
+
+
+def _judged_rank(cell: Cell) -> int:
+    """The rank of a cell in a row; an unreadable replica comes last, so that it never decides."""
+    if cell is Cell.UNREADABLE:
+        return len(_RANK)
+    return _RANK[cell]
+
+
+def with_renamed(rows: Sequence[ComparedKey]) -> list[ComparedKey]:
+    """The rows, with `renamed` set if a key of the same value exists exactly on the replicas that lack this one."""
+    names_by_candidate: dict[_PartlyMissing, list[Identity]] = {}
+    for row in rows:
+        if candidate := _partly_missing(row):
+            names_by_candidate.setdefault(candidate, []).append(row.identity)
+    other_name: dict[Identity, Identity] = {}
+    for candidate, names in names_by_candidate.items():
+        mirrored_names = names_by_candidate.get(candidate.mirrored, [])
+        if len(names) == 1 and len(mirrored_names) == 1:
+            other_name[names[0]] = mirrored_names[0]
+    marked_rows = list(rows)
+    for index, row in enumerate(rows):
+        if row.identity in other_name:
+            marked_rows[index] = replace(row, renamed=other_name[row.identity])
+    return marked_rows
+
+
+class _PartlyMissing(NamedTuple):
+    """A key that is missing on some replicas: its value, and the replicas that have and lack it."""
+
+    made_of: tuple[ObjectClass, str, Material]
+    present: frozenset[int]
+    missing: frozenset[int]
+
+    @property
+    def mirrored(self) -> _PartlyMissing:
+        """The same key value, with the replicas exchanged."""
+        return self._replace(present=self.missing, missing=self.present)
+
+
+def _partly_missing(row: ComparedKey) -> _PartlyMissing | None:
+    """The row as a candidate for pairing; None if it is not missing anywhere, or not one key with one fingerprint."""
+    if row.worst is not Cell.MISSING or row.shared > 1:
+        return None
+    keys = {key.material: key for holding in row.holdings for key in holding}
+    material = next(iter(keys))
+    if len(keys) > 1 or material is None:
+        return None
+    present = frozenset(index for index, holding in enumerate(row.holdings) if holding)
+    missing = frozenset(index for index, cell in enumerate(row.cells) if cell is Cell.MISSING)
+    return _PartlyMissing((row.identity.object_class, keys[material].algorithm, material), present, missing)

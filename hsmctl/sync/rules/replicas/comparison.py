@@ -1,0 +1,284 @@
+"""The comparison of replicas: which keys differ, how that is known, and the verdict.
+
+A *replica* is anything that should hold a set of keys and can be read by itself: a lab HSM, an on-premises HSM, any
+PKCS#11 token, a cluster seen through its client library. `compare` takes one reading per replica. A replica that could
+not be read never counts as equal, a key without a fingerprint is unproven, and fingerprints of different kinds are
+never called different.
+
+Nearly all keys are equal everywhere. Clones even list them in the same order, so whole listings are compared first,
+then whole dictionaries; only the rest is looked at key by key and replica by replica.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence, Set
+from dataclasses import dataclass
+from itertools import filterfalse, pairwise
+from operator import attrgetter
+
+from hsmctl.base.errors import Denied, ExitCode
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.text_format import counted
+from hsmctl.state.rules.past_check import Cell as Cell
+from hsmctl.sync.rules.replicas.compared_key import ERRORS as ERRORS
+from hsmctl.sync.rules.replicas.compared_key import PROVENANCE, UNSETTLED, equal_row, order, row, with_renamed
+from hsmctl.sync.rules.replicas.compared_key import ComparedKey as ComparedKey
+from hsmctl.sync.rules.replicas.key_values import Holding
+from hsmctl.sync.rules.verdict import SyncVerdict
+from hsmctl.token.rules.key import Identity, Key
+from hsmctl.token.rules.replica import Inventory, Reading
+
+
+def split_equal(inventories: Sequence[Inventory]) -> tuple[list[Key], set[Identity]]:
+    """The keys that every inventory has exactly once and with the same values, and the identities of all others."""
+    if not inventories:
+        return [], set()
+    others: set[Identity] = set()
+    first = _by_identity(inventories[0], others)
+    for before, inventory in pairwise(inventories):
+        if inventory.keys == before.keys:
+            continue
+        keys = _by_identity(inventory, others)
+        if keys != first:
+            others.update(_unequal(first, keys))
+    return [key for identity, key in first.items() if identity not in others], others
+
+
+def holdings_of(identities: Set[Identity], readings: Sequence[Reading]) -> Mapping[Identity, list[Holding | None]]:
+    """What each replica holds under these identities; None for a replica that could not be read."""
+    if not identities:
+        return {}
+    no_holdings: list[Holding | None] = [() if isinstance(reading.outcome, Ok) else None for reading in readings]
+    table = {identity: no_holdings.copy() for identity in identities}
+    for index, reading in enumerate(readings):
+        if isinstance(reading.outcome, Failed):
+            continue
+        for key in _token_keys(reading.outcome.value):
+            if holdings := table.get(key.identity):
+                holdings[index] = (*(holdings[index] or ()), key)
+    return table
+
+
+def _by_identity(inventory: Inventory, repeated: set[Identity]) -> Mapping[Identity, Key]:
+    """The token keys by their identity; an identity that several of them have is added to `repeated`."""
+    keys = {key.identity: key for key in inventory.keys if not key.session}
+    if len(keys) < len(inventory.keys):
+        repeated.update(_repeated(inventory))
+    return keys
+
+
+def _token_keys(inventory: Inventory) -> Iterator[Key]:
+    return filterfalse(attrgetter("session"), inventory.keys)
+
+
+def _repeated(inventory: Inventory) -> Iterator[Identity]:
+    counts = Counter(map(attrgetter("identity"), _token_keys(inventory)))
+    return (identity for identity, count in counts.items() if count > 1)
+
+
+def _unequal(first: Mapping[Identity, Key], second: Mapping[Identity, Key]) -> set[Identity]:
+    return {identity for identity, _ in first.items() ^ second.items()}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class VisibleScope:
+    """How much of the keys a check could see."""
+
+    users: tuple[str, ...]
+    visible: int
+    """The largest number of visible objects on one replica."""
+    total: int | None
+    """The largest number of token objects on one replica, whoever owns them; None if a replica does not report it."""
+    full: bool
+    """Whether all token objects were visible on every replica that was read."""
+    uneven: bool = False
+    """Whether the replicas hold different numbers of objects that this user cannot see."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Report:
+    """A comparison: the verdict, its scope and every row, worst first."""
+
+    readings: tuple[Reading, ...]
+    rows: tuple[ComparedKey, ...]
+    verdict: SyncVerdict
+    scope: VisibleScope
+    proved: int
+    unproven: int
+    sessions: int = 0
+    """Number of session keys. They exist on one HSM only and are not compared."""
+    reads: int = 0
+    """How often replicas were read; each time takes at most one connection and one login."""
+    uses: int = 0
+    """How often keys were used, on all replicas together."""
+
+    @property
+    def exit_code(self) -> ExitCode:
+        """The verdict as an exit code; DENIED if every replica refused the login."""
+        if self.verdict is SyncVerdict.UNKNOWN and self.readings and all(map(_refused, self.readings)):
+            return ExitCode.DENIED
+        return self.verdict.exit_code
+
+    @property
+    def differences(self) -> tuple[ComparedKey, ...]:
+        """The keys with an error."""
+        return tuple(row for row in self.rows if row.worst in ERRORS)
+
+    @property
+    def unsettled(self) -> tuple[ComparedKey, ...]:
+        """The keys that are changing or healing, without a known error."""
+        return tuple(row for row in self.rows if row.worst in UNSETTLED)
+
+    @property
+    def unreadable(self) -> tuple[Reading, ...]:
+        """The replicas that could not be read."""
+        return tuple(reading for reading in self.readings if isinstance(reading.outcome, Failed))
+
+    @property
+    def reasons(self) -> Mapping[str, int]:
+        """Why equal keys are not proved, with the number of keys for each reason; empty if no key was used."""
+        return dict(Counter(reason for row in self.rows for reason in row.reasons).most_common())
+
+    @property
+    def words(self) -> str:
+        """The verdict in one line, with the numbers behind it."""
+        verdict = self.verdict.capitalize()
+        count = len(self.rows)
+        match self.verdict:
+            case SyncVerdict.NO_DIFFERENCE_SEEN if len(self.readings) == 1:
+                return f"Nothing to compare: only {self.readings[0].replica.name} was read ({_keys(count)})"
+            case SyncVerdict.NO_DIFFERENCE_SEEN:
+                noun = "key" if self.scope.full else "visible key"
+                return f"No differences found in {counted(count, noun)} on {self._replicas}"
+            case SyncVerdict.IN_SYNC:
+                return f"In sync: verified {_keys(count)} on {self._replicas}"
+            case SyncVerdict.ATTRIBUTES_DIFFER:
+                return f"Attributes differ in {_keys(len(self.differences))}"
+            case SyncVerdict.NOT_IN_SYNC:
+                count = len(self.differences)
+                verb = "differs" if count == 1 else "differ"
+                return f"{verdict}: {_keys(count)} {verb}"
+            case SyncVerdict.INCOMPLETE | SyncVerdict.UNKNOWN if why := "; ".join(self._gaps()):
+                return f"{verdict}: {why}"
+        return verdict
+
+    @property
+    def _replicas(self) -> str:
+        """`3 HSMs`, or `2 tokens` unless all are HSMs of a cluster."""
+        if all(reading.replica.name.startswith("hsm-") for reading in self.readings):
+            return counted(len(self.readings), "HSM")
+        return counted(len(self.readings), "token")
+
+    def _gaps(self) -> list[str]:
+        """Why the verdict is only incomplete or unknown."""
+        joining = sum(bool(reading.replica.absent) for reading in self.unreadable)
+        silent = len(self.unreadable) - joining
+        by_cell = Counter(row.worst for row in self.unsettled)
+        gaps = []
+        if silent:
+            gaps.append(f"could not read {silent} of {self._replicas}")
+        if joining:
+            gaps.append(f"{joining} of {self._replicas} not ready")
+        if by_cell[Cell.CHANGING]:
+            gaps.append(f"{_keys(by_cell[Cell.CHANGING])} changing")
+        if by_cell[Cell.HEALING]:
+            gaps.append(f"{_keys(by_cell[Cell.HEALING])} still being copied")
+        if self.scope.uneven:
+            gaps.append("the visible keys match, but the numbers of hidden objects differ")
+        return gaps
+
+
+def _keys(count: int) -> str:
+    return counted(count, "key")
+
+
+def compare(readings: Sequence[Reading]) -> Report:
+    """Compare the readings of several replicas. The time grows with keys × replicas."""
+    ignored = frozenset[str]() if _of_one_origin(readings) else PROVENANCE
+    equal, others = split_equal(_inventories(readings))
+    readable = tuple(isinstance(reading.outcome, Ok) for reading in readings)
+    rows = [equal_row(key, readable) for key in equal]
+    rows += [row(identity, holdings, ignored) for identity, holdings in holdings_of(others, readings).items()]
+    return judged(readings, with_renamed(rows))
+
+
+def judged(readings: Sequence[Reading], rows: Sequence[ComparedKey]) -> Report:
+    """Make a report of compared keys, given in any order."""
+    proved = sum(row.proved for row in rows)
+    sessions = [_sessions(inventory) for inventory in _inventories(readings)]
+    scope = _scope(readings, sessions)
+    all_proved = 0 < proved == len(rows) and scope.full
+    return Report(
+        readings=tuple(readings),
+        rows=tuple(sorted(rows, key=order)),
+        verdict=_verdict(rows, readings, scope, all_proved=all_proved),
+        scope=scope,
+        proved=proved,
+        unproven=len(rows) - proved,
+        sessions=sum(sessions),
+    )
+
+
+def _of_one_origin(readings: Sequence[Reading]) -> bool:
+    """Whether all replicas belong to one cluster, or are tokens of one vendor."""
+    origins = [
+        (reading.replica.cluster_id, reading.outcome.value.vendor)
+        for reading in readings
+        if isinstance(reading.outcome, Ok)
+    ]
+    return len({cluster_id or vendor for cluster_id, vendor in origins}) <= 1
+
+
+def _scope(readings: Sequence[Reading], sessions: Sequence[int]) -> VisibleScope:
+    """The scope of all readable replicas together, which have these numbers of session keys."""
+    inventories = _inventories(readings)
+    visible_counts = [len(inventory.keys) - count for inventory, count in zip(inventories, sessions, strict=True)]
+    totals = [inventory.total for inventory in inventories]
+    hidden_counts = {
+        total - visible for total, visible in zip(totals, visible_counts, strict=True) if total is not None
+    }
+    largest_total = None
+    if None not in totals:
+        largest_total = max((total for total in totals if total is not None), default=None)
+    return VisibleScope(
+        users=tuple(sorted({inventory.user for inventory in inventories})),
+        visible=max(visible_counts, default=0),
+        total=largest_total,
+        full=bool(inventories) and totals == visible_counts,
+        uneven=len(hidden_counts) > 1 and len({reading.replica.cluster_id for reading in readings}) == 1,
+    )
+
+
+def _sessions(inventory: Inventory) -> int:
+    """The number of session keys."""
+    return sum(1 for key in inventory.keys if key.session)
+
+
+def _inventories(readings: Sequence[Reading]) -> list[Inventory]:
+    """The inventories of the readable replicas."""
+    return [reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)]
+
+
+def _verdict(
+    rows: Sequence[ComparedKey], readings: Sequence[Reading], scope: VisibleScope, *, all_proved: bool
+) -> SyncVerdict:
+    """The verdict word. A known error counts more than missing evidence."""
+    worst = {row.worst for row in rows}
+    unreadable = sum(isinstance(reading.outcome, Failed) for reading in readings)
+    if worst & {Cell.MISSING, Cell.DIFFERENT}:
+        return SyncVerdict.NOT_IN_SYNC
+    if Cell.ATTRIBUTES in worst:
+        return SyncVerdict.ATTRIBUTES_DIFFER
+    if unreadable == len(readings):
+        return SyncVerdict.UNKNOWN
+    if unreadable or scope.uneven or worst.intersection(UNSETTLED):
+        return SyncVerdict.INCOMPLETE
+    if all_proved and len(readings) > 1:
+        return SyncVerdict.IN_SYNC
+    return SyncVerdict.NO_DIFFERENCE_SEEN
+
+
+def _refused(reading: Reading) -> bool:
+    """Whether the replica answered and refused access."""
+    return isinstance(reading.outcome, Failed) and isinstance(reading.outcome.error, Denied)

@@ -1,0 +1,116 @@
+"""Remarks of a check that do not change the verdict: shared names, mismatched key pairs, HSMs that are nearly full."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+
+from hsmctl.base.evidence import Ok
+from hsmctl.sync.rules.replicas.compared_key import ComparedKey
+from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.token.rules.hsm_limits import limits
+from hsmctl.token.rules.key import Identity, Key, MaterialKind, ObjectClass
+from hsmctl.token.rules.replica import Inventory, Replica
+
+FULL = 0.9
+"""The share of a capacity limit from which on a remark is made."""
+
+
+class RemarkKind(StrEnum):
+    """What a remark is about."""
+
+    SHARED = "shared name"
+    PAIR = "mismatched pair"
+    CAPACITY = "capacity"
+    SESSION = "session keys"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Remark:
+    """One remark."""
+
+    kind: RemarkKind
+    says: str
+    keys: tuple[Identity, ...] = ()
+    """The keys that the remark is about, if any."""
+
+
+def remarks(report: Report) -> tuple[Remark, ...]:
+    """The remarks on a report. Key pairs are checked on the first readable replica only."""
+    return tuple(_remarks(report))
+
+
+def scarce(report: Report, least: int) -> tuple[ComparedKey, ...]:
+    """The keys that were found on fewer than `least` replicas."""
+    return tuple(row for row in report.rows if row.copies < least)
+
+
+def mismatched(keys: Iterable[Key]) -> tuple[Identity, ...]:
+    """Private RSA keys that do not belong to the public key with the same id (or label, if there is no id).
+
+    Names can be shared, so a key is only checked if exactly one public key has this id or label.
+    """
+    public_digests: dict[bytes, set[bytes]] = {}
+    private_digests: list[tuple[Identity, bytes]] = []
+    for key in keys:
+        if key.material and key.identity.object_class is ObjectClass.PUBLIC and key.key_type == "RSA":
+            public_digests.setdefault(_name(key.identity), set()).add(key.material.digest)
+        elif key.material and key.material.kind is MaterialKind.MODULUS:
+            private_digests.append((key.identity, key.material.digest))
+    identities = []
+    for identity, digest in private_digests:
+        partners = public_digests.get(_name(identity), set())
+        if len(partners) == 1 and digest not in partners:
+            identities.append(identity)
+    return tuple(identities)
+
+
+def _remarks(report: Report) -> Iterator[Remark]:
+    shared = tuple(row.identity for row in report.rows if row.shared > 1)
+    if shared:
+        says = "several keys have the same class, id and label: a program that searches for one can get any of them"
+        yield Remark(kind=RemarkKind.SHARED, says=says, keys=shared)
+    inventories = [
+        (reading.replica, reading.outcome.value) for reading in report.readings if isinstance(reading.outcome, Ok)
+    ]
+    if inventories:
+        _, first_inventory = inventories[0]
+        if mismatched_keys := mismatched(first_inventory.keys):
+            says = "the public key with the same id or label does not belong to this private key"
+            yield Remark(kind=RemarkKind.PAIR, says=says, keys=mismatched_keys)
+    yield from _capacity(inventories)
+    if report.sessions:
+        says = f"{report.sessions:,} session keys are not compared"
+        yield Remark(kind=RemarkKind.SESSION, says=says)
+
+
+def _capacity(inventories: Sequence[tuple[Replica, Inventory]]) -> Iterator[Remark]:
+    """A remark on the fullest HSM, if it is nearly full."""
+    hsms = [(replica, inventory) for replica, inventory in inventories if replica.hsm_type]
+    if not hsms:
+        return
+    replica, inventory = max(hsms, key=lambda hsm: _key_count(hsm[1]))
+    hsm_limits = limits(replica.hsm_type)
+    asymmetric = sum(key.identity.object_class in _HALVES for key in inventory.keys)
+    for count, limit, noun in (
+        (_key_count(inventory), hsm_limits.keys, "keys"),
+        (asymmetric, hsm_limits.asymmetric, "asymmetric keys"),
+    ):
+        if count >= FULL * limit:
+            says = f"{replica} holds {count:,} of {limit:,} {noun} ({count * 100 // limit} %)"
+            yield Remark(kind=RemarkKind.CAPACITY, says=says)
+
+
+_HALVES = (ObjectClass.PUBLIC, ObjectClass.PRIVATE)
+
+
+def _key_count(inventory: Inventory) -> int:
+    if inventory.total is None:
+        return len(inventory.keys)
+    return inventory.total
+
+
+def _name(identity: Identity) -> bytes:
+    """The name that both keys of a pair share: the id, or the label if there is no id."""
+    return identity.key_id or identity.label

@@ -1,0 +1,321 @@
+"""Proves that the HSM which lacks a key is named where the evidence allows it, and never wrongly as certain."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import timedelta
+
+import pytest
+from support.world import NOW
+
+from hsmctl.aws.metrics import Sample
+from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import HsmUser
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    KEY_METRIC,
+    Certainty,
+    ClusterEvidence,
+    CoverageFinding,
+    EvidenceKind,
+)
+from hsmctl.sync.rules.evidence.cluster_verdict import judge
+from hsmctl.sync.rules.evidence.count_gaps import latest
+
+MINUTE = timedelta(minutes=1)
+GENERATE, INSERT, DELETE = "CN_GENERATE_KEY", "CN_INSERT_MASKED_OBJECT_USER", "CN_TOMBSTONE_OBJECT"
+OPS, OTHER = (HsmUser(name=name, role="crypto-user", locked="false", coverage="full") for name in ("ops", "other"))
+EARLIER = (NOW - 16 * MINUTE,)
+
+
+def key(number: int, coverage: str = "inconsistent") -> ReportedKey:
+    return ReportedKey(reference=f"0x{number:016x}", label=f"key-{number}", coverage=coverage, owners={"ops": coverage})
+
+
+def log(*events: tuple[str, int]) -> list[AuditEntry]:
+    """Entries about key 1, each with its age in minutes."""
+    return [
+        AuditEntry(at=NOW - age * MINUTE, sequence=number, opcode=opcode, code=0, response="", handles=(1,))
+        for number, (opcode, age) in enumerate(events)
+    ]
+
+
+def evidence(counts: Sequence[int], *, minutes: int = 20, missing: int = 1, before: int = 9) -> ClusterEvidence:
+    """HSMs a, b and c, whose counts were equal until some minutes ago."""
+    series = {
+        name: [Sample(NOW - age * MINUTE, count if age <= minutes else before) for age in range(60, 0, -1)]
+        for name, count in zip("abc", counts, strict=True)
+    }
+    return ClusterEvidence(
+        cluster_id="cluster-a",
+        active=tuple("abc"),
+        at=NOW,
+        counts={KEY_METRIC: latest(series)},
+        series={KEY_METRIC: series},
+        connected=3,
+        users=(OPS,),
+        as_user="ops",
+        keys=tuple(key(number + 1) for number in range(missing)),
+    )
+
+
+def found(seen: ClusterEvidence) -> CoverageFinding:
+    return next(each for each in judge(seen).findings if each.kind is EvidenceKind.KEY)
+
+
+ONE_FEWER, EQUAL = evidence([9, 8, 9]), evidence([9, 9, 9])
+LOGGED = {"a": log((GENERATE, 300)), "b": log((INSERT, 300)), "c": []}
+
+
+@pytest.mark.parametrize(
+    ("seen", "says"),
+    [
+        (ONE_FEWER, "is missing, probably on b"),
+        (replace(ONE_FEWER, listed_at=EARLIER), "is missing on b"),
+        (replace(ONE_FEWER, listed_at=EARLIER, users=(OPS, OTHER)), "is missing, probably on b"),
+        (replace(ONE_FEWER, listed_at=EARLIER, users=(OPS, OTHER), other_users=("other",)), "is missing on b"),
+        (evidence([9, 8, 9], minutes=3), "is missing, probably on b; AWS may still be copying it"),
+        (evidence([9, 8, 8]), "is missing, probably on b, c"),
+        (evidence([9, 7, 9], missing=2), "is missing, probably on b"),
+        (evidence([9, 8, 8], missing=2), "is not on every HSM (candidates: b, c)"),
+        (replace(ONE_FEWER, connected=2), "is not on every HSM (candidates: b)"),
+        (replace(ONE_FEWER, moving=("d",)), "is not on every HSM (candidates: b)"),
+        (replace(EQUAL, logs=LOGGED, listed_at=EARLIER), "is missing, probably on c"),
+        (replace(ONE_FEWER, logs=LOGGED, users=(OPS, OTHER)), "is not on every HSM (candidates: b, c)"),
+        (replace(ONE_FEWER, logs={"b": log((DELETE, 20))}), "is half deleted: probably gone from b"),
+        (replace(ONE_FEWER, logs={"b": log((DELETE, 20))}, listed_at=EARLIER), "is half deleted: gone from b"),
+        (replace(ONE_FEWER, logs={"a": log((DELETE, 90), (GENERATE, 80))}), "is missing, probably on b"),
+    ],
+)
+def test_what_the_rules_allow(seen: ClusterEvidence, says: str) -> None:
+    assert found(seen).says == says
+
+
+@pytest.mark.parametrize(
+    "seen",
+    [
+        EQUAL,
+        evidence([9, 6, 9]),
+        replace(ONE_FEWER, series={KEY_METRIC: {**ONE_FEWER.series[KEY_METRIC], "c": []}}),
+        replace(ONE_FEWER, at=NOW + 30 * MINUTE),
+        replace(ONE_FEWER, logs={"a": log((GENERATE, 1))}),
+        replace(EQUAL, logs={**LOGGED, "b": [*log((INSERT, 300)), replace(log((INSERT, 9))[0], sequence=5)]}),
+    ],
+    ids=["equal", "gap too large", "no count", "old counts", "gap older than the key", "log with a gap"],
+)
+def test_no_hsm_is_guessed(seen: ClusterEvidence) -> None:
+    assert found(seen).hsms == ()
+
+
+DELETED_ON_B = replace(ONE_FEWER, logs={"b": log((DELETE, 20))}, listed_at=EARLIER, users=(OPS, OTHER))
+
+
+@pytest.mark.parametrize(
+    ("seen", "certain"),
+    [
+        (replace(ONE_FEWER, listed_at=(NOW - 15 * MINUTE,)), True),
+        (replace(ONE_FEWER, listed_at=(NOW - 14 * MINUTE,)), False),
+        (replace(ONE_FEWER, listed_at=(NOW - 14 * MINUTE, *EARLIER)), True),
+        (replace(ONE_FEWER, listed_at=(NOW - 20 * MINUTE,)), False),
+        (replace(ONE_FEWER, listed_at=EARLIER, at=NOW + 4 * MINUTE), True),
+        (replace(ONE_FEWER, listed_at=EARLIER, at=NOW + 5 * MINUTE), False),
+        (DELETED_ON_B, True),
+        (replace(DELETED_ON_B, listed_at=()), False),
+        (replace(DELETED_ON_B, series=evidence([9, 8, 8]).series), False),
+        (replace(DELETED_ON_B, series=evidence([9, 8, 8]).series, users=(OPS,)), True),
+        (replace(DELETED_ON_B, keys=(key(1), key(2))), False),
+        (replace(DELETED_ON_B, logs={"a": log((DELETE, 20))}), False),
+    ],
+    ids=[
+        "listed 15 minutes ago",
+        "listed 14 minutes ago",
+        "one of two listings is old enough",
+        "listed before the counts settled",
+        "counts of 5 minutes ago",
+        "counts of 6 minutes ago",
+        "the deletion explains the counts",
+        "the deletion was not listed before",
+        "the deletion explains half of the counts",
+        "every key was seen",
+        "another key has no deletion",
+        "the deletion contradicts the counts",
+    ],
+)
+def test_an_hsm_is_certain_only_if_steady_counts_have_no_other_explanation(
+    seen: ClusterEvidence, certain: bool
+) -> None:
+    assert (found(seen).certainty is Certainty.CERTAIN) is certain
+
+
+@pytest.mark.parametrize(
+    ("counts", "missing", "hsms"), [([9, 9, 8], 2, ("c",)), ([9, 8, 9], 2, ()), ([9, 8, 9], 1, ("b",))]
+)
+def test_the_logs_name_an_hsm_only_if_the_counts_do_not_contradict_them(
+    counts: list[int], missing: int, hsms: tuple[str, ...]
+) -> None:
+    assert found(replace(evidence(counts, missing=missing), logs=LOGGED)).hsms == hsms
+
+
+def test_a_key_is_lost_only_if_every_hsm_that_lacks_it_is_known_to_have_had_it() -> None:
+    assert found(replace(evidence([9, 8, 9], before=8), logs={"b": log((INSERT, 300))})).cause == "lost"
+    assert found(replace(evidence([9, 8, 8]), logs={"b": []})).cause == "missing"
+    assert found(EQUAL).cause == "missing"
+
+
+def test_a_key_is_one_problem_with_its_cause_and_time() -> None:
+    (lost,) = judge(replace(ONE_FEWER, logs={name: [] for name in "abc"})).findings
+    assert (lost.cause, lost.since, lost.hsms) == ("lost", NOW - 20 * MINUTE, ("b",))
+    assert found(ONE_FEWER).cause == "missing", "without the log it may have been deleted"
+    assert found(replace(evidence([9, 8, 9], before=8), logs={"b": []})).cause == "missing", "it never arrived"
+    halves = (
+        replace(key(n), label="tls", object_class=half) for n, half in enumerate(("private-key", "public-key"), 1)
+    )
+    (pair,) = judge(replace(evidence([9, 7, 9]), keys=tuple(halves))).findings
+    assert pair.sentence == "Key pair tls is missing, probably on b"
+    assert [each.kind for each in judge(evidence([9, 6, 9])).findings] == [EvidenceKind.KEY, EvidenceKind.COUNT]
+
+
+def failed(opcode: str, age: int) -> list[AuditEntry]:
+    return [replace(entry, code=1) for entry in log((opcode, age))]
+
+
+@pytest.mark.parametrize(
+    ("logs", "candidates"),
+    [
+        ({"b": failed(INSERT, 30)}, ("b",)),
+        ({"b": failed(DELETE, 30)}, ()),
+        ({"b": failed(INSERT, 30), "a": log((GENERATE, 20))}, ()),
+        ({"b": [*failed(INSERT, 30), replace(log((INSERT, 20))[0], sequence=1)]}, ()),
+    ],
+    ids=["a copy failed", "a deletion failed", "the handle was used again", "the copy was repeated"],
+)
+def test_an_hsm_is_a_candidate_while_its_copy_has_failed(logs: dict, candidates: tuple[str, ...]) -> None:
+    assert found(replace(EQUAL, logs=logs)).candidates == candidates
+    assert found(replace(EQUAL, logs=logs, connected=2)).candidates == candidates
+
+
+def test_gaps_that_appeared_one_after_the_other_name_hsms_only_if_every_key_was_listed() -> None:
+    at_once = evidence([9, 8, 8])
+    series = {**at_once.series[KEY_METRIC], "c": evidence([9, 8, 8], minutes=40).series[KEY_METRIC]["c"]}
+    in_turn = replace(at_once, series={KEY_METRIC: series})
+    assert found(in_turn).hsms == ("b", "c")
+    assert found(replace(at_once, users=(OPS, OTHER))).hsms == ("b", "c")
+    assert found(replace(in_turn, users=(OPS, OTHER))).hsms == ()
+
+
+@pytest.mark.parametrize(("age", "hsms"), [(15, ("b",)), (14, ())])
+def test_a_gap_counts_for_a_key_that_was_created_at_most_five_minutes_later(age: int, hsms: tuple[str, ...]) -> None:
+    assert found(replace(ONE_FEWER, logs={"a": log((GENERATE, age))})).hsms == hsms
+
+
+@pytest.mark.parametrize(("minutes", "hsms"), [(14, ("b",)), (15, ())])
+def test_counts_are_used_for_fifteen_minutes(minutes: int, hsms: tuple[str, ...]) -> None:
+    assert found(replace(ONE_FEWER, at=NOW + minutes * MINUTE)).hsms == hsms
+
+
+@pytest.mark.parametrize(("ages", "copying"), [((), True), ((14,), True), ((15,), False), ((15, 1), False)])
+def test_without_counts_only_an_old_listing_rules_out_a_copy_in_progress(ages: tuple[int, ...], copying: bool) -> None:
+    finding = found(replace(EQUAL, listed_at=tuple(NOW - age * MINUTE for age in ages)))
+    assert ("may still be copying" in finding.says) is copying
+
+
+def test_the_logs_name_no_hsm_if_several_have_no_entry() -> None:
+    assert found(replace(EQUAL, logs={"a": log((GENERATE, 300)), "b": [], "c": []})).hsms == ()
+
+
+@dataclass
+class History:
+    """A cluster minute by minute. `held` is the oracle: the keys that each HSM really has."""
+
+    chance: random.Random
+    held: dict[str, set[int]]
+    hidden: set[int]
+    counts: dict[str, list[Sample]] = field(default_factory=dict)
+    logs: dict[str, list[AuditEntry]] = field(default_factory=dict)
+
+    def log(self, hsm: str, opcode: str, number: int, age: int) -> None:
+        entries, at = self.logs.setdefault(hsm, []), NOW - age * MINUTE - MINUTE / 2
+        entries.append(AuditEntry(at=at, sequence=len(entries), opcode=opcode, code=0, response="", handles=(number,)))
+
+    def change(self, age: int) -> None:
+        chance, hsms = self.chance, list(self.held)
+        some = chance.sample(hsms, chance.choice([1, 1, 1, chance.randint(1, len(hsms) - 1)]))
+        existing = sorted(set().union(*self.held.values()))
+        number, what = chance.choice(existing), chance.choice(["lose", "lose", "delete", "create", "copy"])
+        if what == "create":
+            first, *others = (hsm for hsm in hsms if hsm not in some)
+            number, logged = 100 + age + 100 * len(existing), chance.random() < 0.5
+            self.held[first].add(number)
+            self.log(first, GENERATE, number, age)
+            for hsm in others:
+                self.held[hsm].add(number)
+                if logged:
+                    self.log(hsm, INSERT, number, age)
+        elif what == "copy":
+            number = chance.choice(sorted(self.uneven()) or existing)
+            for keys in self.held.values():
+                keys.add(number)
+        else:
+            for hsm in some:
+                if what == "delete" and number in self.held[hsm]:
+                    self.log(hsm, DELETE, number, age)
+                self.held[hsm].discard(number)
+
+    def uneven(self) -> set[int]:
+        return set().union(*self.held.values()) - set.intersection(*self.held.values())
+
+
+def simulated(seed: int) -> tuple[ClusterEvidence, History]:
+    """Up to four changes in 40 minutes, a check 20 minutes ago, and counts and logs that are up to 5 minutes late."""
+    chance = random.Random(seed)
+    hsms = [f"hsm-{number}" for number in range(chance.choice([2, 3, 3, 4, 6, chance.randint(2, 32)]))]
+    made = History(chance, {hsm: set(range(1, 9)) for hsm in hsms}, chance.choice([set(), {6, 7, 8}]))
+    changes = Counter(chance.randrange(40) for _ in range(chance.choice([1, 1, 2, 3, 4])))
+    late, then = {hsm: chance.randint(1, 5) for hsm in hsms}, set[int]()
+    for age in range(40, -1, -1):
+        for _ in range(changes[age]):
+            made.change(age)
+        then = made.uneven() - made.hidden if age == 20 else then
+        for hsm in hsms:
+            if age >= late[hsm]:
+                made.counts.setdefault(hsm, []).append(Sample(NOW - age * MINUTE, len(made.held[hsm])))
+    listed = made.uneven() - made.hidden
+    seen = ClusterEvidence(
+        cluster_id="cluster-a",
+        active=tuple(hsms),
+        at=NOW,
+        counts={KEY_METRIC: latest(made.counts)},
+        series={KEY_METRIC: made.counts},
+        connected=len(hsms),
+        users=(OPS, OTHER) if made.hidden else (OPS,),
+        as_user="ops",
+        keys=tuple(map(key, sorted(listed))),
+        logs={hsm: [one for one in made.logs.get(hsm, ()) if NOW - one.at > late[hsm] * MINUTE] for hsm in hsms},
+        listed_at=(NOW - 20 * MINUTE,) if then == listed else (),
+    )
+    return seen, made
+
+
+def outcomes(seeds: range) -> Iterator[str]:
+    """For each key that is not on every HSM, how the answer compares with the oracle."""
+    for seed in seeds:
+        seen, made = simulated(seed)
+        for each in judge(seen).findings:
+            if each.kind is EvidenceKind.KEY:
+                lacking = {hsm for hsm, keys in made.held.items() if int(each.references[0], 16) not in keys}
+                right = "right" if lacking >= {*each.hsms} else "wrong"
+                yield f"{each.certainty} and {right}" if each.hsms else str(each.certainty)
+
+
+def test_no_hsm_is_named_wrongly_as_certain(pytestconfig: pytest.Config) -> None:
+    """`-s` prints the figures."""
+    first = 100_000 * int(pytestconfig.getoption("--seed") or 0)
+    tally = Counter(outcomes(range(first, first + int(400 * pytestconfig.getoption("--scale")))))
+    print(dict(sorted(tally.items())))  # noqa: T201 - the figures of the manual
+    assert tally[f"{Certainty.CERTAIN} and wrong"] == 0
+    assert tally["certain and right"] > 0
+    assert tally["certain and right"] + tally["probable and right"] > tally.total() / 2
+    assert tally["probable and wrong"] < tally.total() / 20

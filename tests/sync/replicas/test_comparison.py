@@ -1,0 +1,236 @@
+"""Proves that `compare` finds exactly the keys and replicas that differ, and claims nothing that it could not read."""
+
+from __future__ import annotations
+
+from support.sync.readings import NOW, answer, key, reading, silence, unreadable
+
+from hsmctl.base.errors import Denied, ExitCode, Unreachable
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.rules.replicas.comparison import compare
+from hsmctl.sync.rules.verdict import SyncVerdict
+from hsmctl.token.rules.key import Key, MaterialKind
+from hsmctl.token.rules.replica import Inventory, Reading, Replica
+
+
+def cells(*readings: Reading) -> list[str]:
+    return [str(cell) for cell in compare(readings).rows[0].cells]
+
+
+def test_a_missing_key_is_named_with_its_hsm() -> None:
+    report = compare([reading("a", key(), key("other")), reading("b", key("other")), reading("c", key(), key("other"))])
+
+    assert report.verdict is SyncVerdict.NOT_IN_SYNC
+    assert report.exit_code is ExitCode.NO
+    assert [str(row.identity) for row in report.differences] == ["db-kek"]
+    assert report.differences[0].cells == (Cell.REPORTED, Cell.MISSING, Cell.REPORTED)
+    assert report.words == "Not in sync: 1 key differs"
+
+
+def test_other_material_under_the_same_identity_is_different() -> None:
+    assert cells(reading("a", key()), reading("b", key(digest=b"zzz")), reading("c", key())) == [
+        "reported",
+        "different",
+        "reported",
+    ]
+
+
+def test_without_a_majority_every_copy_is_in_doubt() -> None:
+    assert cells(reading("a", key()), reading("b", key(digest=b"zzz"))) == ["different", "different"]
+
+
+def test_another_size_is_different_even_without_fingerprints() -> None:
+    one, other = key(digest=None), key(digest=None, bits=128)
+    assert cells(reading("a", one), reading("b", one), reading("c", other)) == ["unproven", "unproven", "different"]
+
+
+def test_attributes_that_differ_are_a_finding_of_their_own() -> None:
+    odd = key(attributes="token sensitive extractable")
+    report = compare([reading("a", key()), reading("b", key()), reading("c", odd)])
+
+    assert report.verdict is SyncVerdict.ATTRIBUTES_DIFFER
+    assert report.rows[0].cells == (Cell.REPORTED, Cell.REPORTED, Cell.ATTRIBUTES)
+
+
+def test_a_length_that_a_replica_does_not_tell_is_compared_with_nothing() -> None:
+    untold = key(bits=None)
+    assert cells(reading("a", key()), reading("b", untold), reading("c", key())) == ["reported"] * 3
+    assert cells(reading("a", untold), reading("b", key(bits=128)), reading("c", key())) == [
+        "reported",
+        "different",
+        "different",
+    ]
+
+
+def test_attributes_that_a_replica_does_not_tell_are_compared_with_nothing() -> None:
+    untold = key(attributes="token", unknown="sensitive wrap")
+    assert cells(reading("a", key()), reading("b", untold), reading("c", key())) == ["reported"] * 3
+
+    odd = key(attributes="token extractable", unknown="sensitive")
+    report = compare([reading("a", key()), reading("b", odd), reading("c", key())])
+    assert report.rows[0].cells == (Cell.REPORTED, Cell.ATTRIBUTES, Cell.REPORTED)
+    assert report.rows[0].drift == ("extractable",)
+
+
+def test_two_keys_of_one_name_that_swapped_their_attributes_are_told_apart() -> None:
+    straight = key(digest=b"one", attributes="token sign"), key(digest=b"two", attributes="token")
+    swapped = key(digest=b"one", attributes="token"), key(digest=b"two", attributes="token sign")
+    readings = [reading("a", *straight), reading("b", *reversed(straight)), reading("c", *swapped)]
+
+    assert cells(*readings) == ["reported", "reported", "attributes"]
+    assert compare(readings).rows[0].drift == ("sign",)
+    assert compare(readings).rows[0].shared == 2
+
+
+def test_check_values_that_two_vendors_define_are_never_called_different() -> None:
+    ours, theirs = key(by="SoftHSM"), key(digest=b"\x09\x09\x09", by="Other")
+    assert cells(reading("a", ours), reading("b", ours), reading("c", theirs)) == ["reported", "reported", "unproven"]
+    assert cells(reading("a", ours), reading("b", key(by="Other"))) == ["reported", "reported"]
+    assert cells(reading("a", ours), reading("b", theirs)) == ["unproven", "unproven"]
+    wrong = key(digest=b"zzz", by="Other")
+    assert cells(reading("a", ours), reading("b", theirs), reading("c", theirs), reading("d", wrong)) == [
+        "unproven",
+        "reported",
+        "reported",
+        "different",
+    ]
+
+
+def test_how_a_key_came_to_a_token_is_compared_only_among_those_of_one_origin() -> None:
+    made, imported = key(attributes="token local"), key(attributes="token")
+
+    def on(name: str, held: Key, vendor: str) -> Reading:
+        return Reading(Replica(name=name), Ok(Inventory(keys=(held,), taken_at=NOW, user="u", vendor=vendor)))
+
+    assert compare([on("a", made, "x"), on("b", imported, "x")]).verdict is SyncVerdict.ATTRIBUTES_DIFFER
+    assert compare([on("a", made, "x"), on("b", imported, "y")]).verdict is SyncVerdict.NO_DIFFERENCE_SEEN
+
+
+def test_left_overs_of_one_material_are_paired_as_renamed() -> None:
+    old, new = key("old", digest=b"one"), key("new", digest=b"one")
+    report = compare([reading("a", old), reading("b", old), reading("c", new)])
+
+    assert report.verdict is SyncVerdict.NOT_IN_SYNC
+    assert {str(row.identity): str(row.renamed) for row in report.rows} == {"old": "new", "new": "old"}
+    twice = compare([reading("a", old), reading("b", new, key("newer", digest=b"one"))])
+    assert {row.renamed for row in twice.rows} == {None}
+
+
+def test_keys_of_a_session_are_counted_and_not_compared() -> None:
+    report = compare([reading("a", key(), key("tmp", session=True), total=1), reading("b", key(), total=1)])
+    assert (report.verdict, report.sessions, report.scope.full) == (SyncVerdict.NO_DIFFERENCE_SEEN, 1, True)
+    assert [str(row.identity) for row in report.rows] == ["db-kek"]
+
+
+def test_objects_out_of_sight_whose_numbers_differ_leave_the_check_incomplete() -> None:
+    report = compare([reading("a", key(), total=5), reading("b", key(), total=4)])
+    assert report.verdict is SyncVerdict.INCOMPLETE
+    assert report.words == "Incomplete: the visible keys match, but the numbers of hidden objects differ"
+
+
+def test_an_hsm_that_is_not_ready_is_said_to_be_so() -> None:
+    joining = Reading(Replica(name="c", absent="it is being created"), Failed(Unreachable("c", "joining")))
+    report = compare([reading("a", key()), reading("b", key()), joining])
+    assert report.words == "Incomplete: 1 of 3 tokens not ready"
+
+
+def test_fingerprints_of_different_kinds_are_unproven_and_never_different() -> None:
+    vendor = key(digest=b"\x09\x09", kind=MaterialKind.MODULUS)
+    assert cells(reading("a", key()), reading("b", key()), reading("c", vendor)) == ["reported", "reported", "unproven"]
+
+
+def test_duplicates_are_compared_as_a_multiset() -> None:
+    twice = (key(), key(digest=b"two"))
+    assert compare([reading("a", *twice), reading("b", *reversed(twice))]).differences == ()
+    assert cells(reading("a", *twice), reading("b", *twice), reading("c", key())) == [
+        "reported",
+        "reported",
+        "different",
+    ]
+
+
+def test_an_unreadable_replica_is_never_counted_as_agreeing() -> None:
+    report = compare([reading("a", key()), unreadable("b"), reading("c", key())])
+
+    assert report.verdict is SyncVerdict.INCOMPLETE
+    assert report.exit_code is ExitCode.PARTIAL
+    assert report.rows[0].cells[1] is Cell.UNREADABLE
+    assert report.words == "Incomplete: could not read 1 of 3 tokens"
+
+
+def test_a_difference_beats_an_unreadable_replica() -> None:
+    assert compare([reading("a", key()), unreadable("b"), reading("c")]).exit_code is ExitCode.NO
+
+
+def test_nothing_readable_is_unknown_and_denied_only_if_all_refused() -> None:
+    assert compare([unreadable("a"), unreadable("b")]).exit_code is ExitCode.UNKNOWN
+    assert compare([unreadable("a", Denied), unreadable("b")]).exit_code is ExitCode.UNKNOWN
+    assert compare([unreadable("a", Denied), unreadable("b", Denied)]).exit_code is ExitCode.DENIED
+
+
+def test_in_sync_is_said_only_when_all_is_proved_in_full_scope() -> None:
+    proved = key(proof=answer())
+    assert compare([reading("a", proved), reading("b", proved)]).verdict is SyncVerdict.IN_SYNC
+    assert compare([reading("a", key()), reading("b", key())]).words == "No differences found in 1 key on 2 tokens"
+    half = compare([reading("a", proved, total=2), reading("b", proved, total=2)])
+    assert half.words == "No differences found in 1 visible key on 2 tokens"
+    assert (half.scope.visible, half.scope.total, half.scope.full) == (1, 2, False)
+
+
+def test_one_replica_alone_is_never_in_sync() -> None:
+    report = compare([reading("a", key(proof=answer()))])
+    assert report.verdict is SyncVerdict.NO_DIFFERENCE_SEEN
+    assert report.words == "Nothing to compare: only a was read (1 key)"
+
+
+def test_replicas_without_any_key_are_not_called_in_sync() -> None:
+    assert compare([reading("a"), reading("b")]).verdict is SyncVerdict.NO_DIFFERENCE_SEEN
+
+
+def test_no_replica_at_all_is_unknown() -> None:
+    assert compare([]).verdict is SyncVerdict.UNKNOWN
+
+
+def test_a_key_that_answers_otherwise_is_different_whatever_it_lists() -> None:
+    same = key(proof=answer())
+    assert cells(reading("a", same), reading("b", key(proof=answer(b"else"))), reading("c", same)) == [
+        "proved",
+        "different",
+        "proved",
+    ]
+
+
+def test_a_check_that_uses_keys_sees_no_less_where_a_key_does_not_answer() -> None:
+    proved = reading("a", key(proof=answer())), reading("b", key(proof=answer()))
+    other = reading("c", key(digest=b"zzz", proof=silence()))
+    same = reading("c", key(proof=silence("C_SignInit failed (CKR_DEVICE_ERROR)")))
+
+    assert cells(*proved, other) == ["proved", "proved", "different"]
+    assert cells(*proved, same) == ["proved", "proved", "reported"]
+    assert cells(proved[0], same) == ["reported", "reported"]
+    assert compare([*proved, same]).reasons == {"C_SignInit failed (CKR_DEVICE_ERROR)": 1}
+
+
+def test_answers_of_different_mechanisms_are_not_compared() -> None:
+    readings = [reading("a", key(proof=answer())), reading("b", key(proof=answer(b"else", "sign")))]
+
+    assert cells(*readings) == ["reported", "reported"]
+    assert compare(readings).reasons == {"the HSMs or tokens used different mechanisms": 1}
+
+
+def test_the_reasons_of_keys_that_agree_are_counted_most_first() -> None:
+    held = [key(label, proof=silence()) for label in "ab"] + [key("c", proof=silence("it has no permitted uses"))]
+    report = compare([reading("a", *held, key("d", proof=answer())), reading("b", *held)])
+
+    assert list(report.reasons.items()) == [("it can only unwrap", 2), ("it has no permitted uses", 1)]
+    assert [row.reasons for row in report.rows] == [
+        (),
+        ("it can only unwrap",),
+        ("it can only unwrap",),
+        ("it has no permitted uses",),
+    ]
+
+
+def test_a_replica_that_cannot_be_read_is_no_reason_of_the_keys() -> None:
+    report = compare([reading("a", key(proof=answer())), unreadable("b"), reading("c", key(proof=answer()))])
+    assert (report.unproven, report.reasons) == (1, {})
