@@ -102,7 +102,8 @@ class Connection:
     def as_user(self, user: Login) -> Connection:
         """The same connection for services that log in to every token as this crypto user."""
         twin = copy(self)
-        twin._parts, twin._user = {}, user
+        twin._parts = {}
+        twin._user = user
         return twin
 
     @property
@@ -125,10 +126,13 @@ class Connection:
         if not cluster.startswith(ID_PREFIX):
             return for_cluster(self.context, "", cluster)
         if cluster not in self._cluster_names:
-            self._cluster_names[cluster] = self._name_tag(cluster) if depends_on_name(self.context, cluster) else ""
+            self._cluster_names[cluster] = self._name_for_settings(cluster)
         return for_cluster(self.context, cluster, self._cluster_names[cluster])
 
-    def _name_tag(self, cluster_id: str) -> str:
+    def _name_for_settings(self, cluster_id: str) -> str:
+        """The cluster's Name tag; empty, without a request, if no setting depends on it."""
+        if not depends_on_name(self.context, cluster_id):
+            return ""
         try:
             return self.account.anywhere(cluster_id).name
         except Conflict as error:
@@ -139,10 +143,12 @@ class Connection:
 
     def host_names(self, cluster: Cluster | str | None, among: Iterable[str] | None = None) -> tuple[str, ...]:
         """The client hosts that the context gives a cluster, in its order; by default among those with cloudhsm-cli."""
-        usable = self.consoles.names() if among is None else tuple(among)
+        if among is None:
+            among = self.consoles.names()
+        usable_names = tuple(among)
         if not self.context.cluster:
-            return usable
-        return tuple(entry.name for entry in self.context_of(cluster).clients if entry.name in usable)
+            return usable_names
+        return tuple(entry.name for entry in self.context_of(cluster).clients if entry.name in usable_names)
 
     @cached_property
     def clock(self) -> Clock:
@@ -158,15 +164,18 @@ class Connection:
         """
         from hsmctl.aws.session import Aws
 
-        context, key = self.context, self.context.secret_access_key
-        prompt = Prompt(PromptKind.PASSWORD, context.access_key_id or "AWS")
+        context = self.context
         check_endpoint(context)
+        secret_access_key = None
+        if context.secret_access_key is not None:
+            prompt = Prompt(PromptKind.PASSWORD, context.access_key_id or "AWS")
+            secret_access_key = self.secret(context.secret_access_key, prompt, None)
         return Aws(
             profile=context.profile,
             region=context.region,
             endpoint_url=context.endpoint_url,
             access_key_id=context.access_key_id,
-            secret_access_key=None if key is None else self.secret(key, prompt, None),
+            secret_access_key=secret_access_key,
             time_limit=self.time_limit,
         )
 
@@ -247,10 +256,12 @@ class Connection:
         from hsmctl.state.local_state import LocalState
 
         def machine() -> str:
-            return "" if isinstance(self.state, LocalState) else self.state.machine
+            if isinstance(self.state, LocalState):
+                return ""
+            return self.state.machine
 
-        names = ContextMeanings(self.context, self.context_of)
-        return Surroundings(machine=machine, client=names.client, token=names.token, setting=names.setting)
+        meanings = ContextMeanings(self.context, self.context_of)
+        return Surroundings(machine=machine, client=meanings.client, token=meanings.token, setting=meanings.setting)
 
     @cached_property
     def hosts(self) -> HostConnections:
@@ -295,8 +306,10 @@ class Connection:
         """
         from hsmctl.token.io.agent_tokens import Tokens
 
-        context, gate = self.context, self.breaker.gate
-        if context.kind is ContextKind.AWS and any(entry.remote or entry.name == "local" for entry in context.clients):
+        context = self.context
+        gate = self.breaker.gate
+        has_client_host = any(entry.remote or entry.name == "local" for entry in context.clients)
+        if context.kind is ContextKind.AWS and has_client_host:
             from hsmctl.host.login_check import LockedUserCheck
 
             gate = LockedUserCheck(lambda: self.console, gate, self.clock).gate
@@ -350,15 +363,19 @@ class Connection:
         """A plan about resources of this account and region, made now; the playbook of `noun` runs its steps."""
         from hsmctl.change.rules.plan import Plan, Precondition
 
-        state = () if cluster is None else (Precondition(what=f"{cluster.cluster_id} is {cluster.state}", holds=True),)
+        cluster_id = None
+        if cluster is not None:
+            cluster_id = cluster.cluster_id
+            cluster_state = Precondition(what=f"{cluster_id} is {cluster.state}", holds=True)
+            preconditions = (cluster_state, *preconditions)
         return Plan(
             title=title,
             region=self.account.region,
             account=self.account.caller().account,
             made_at=self.clock.now(),
-            cluster_id=None if cluster is None else cluster.cluster_id,
+            cluster_id=cluster_id,
             steps=steps,
-            preconditions=(*state, *preconditions),
+            preconditions=preconditions,
             noun=noun,
             subject=subject,
             warnings=warnings,
@@ -371,20 +388,25 @@ class Connection:
 
     def replica(self, name: str, cluster_id: str | None) -> Replica:
         """The replica of this name, among the context's tokens or in a cluster."""
-        outside = cluster_id is None or any(entry.name == name for entry in self.context.tokens)
-        known = self.token_replicas() if outside else self.replicas(self.account.cluster(cluster_id or ""))
-        for replica in known:
-            if replica.name == name and replica.cluster_id == (cluster_id or ""):
-                return replica
-            if replica.name == name:
-                planned, now = (each or "no cluster" for each in (cluster_id, replica.cluster_id))
-                why = f"the plan was made for {planned}, but it is now {now}"
-                raise Conflict(f"{name} now refers to a different token", why, "hsmctl config show")
-        raise Conflict(f"no HSM or token {name}", "it existed when the plan was made", "hsmctl key list")
+        if cluster_id is None or any(entry.name == name for entry in self.context.tokens):
+            replicas = self.token_replicas()
+        else:
+            replicas = self.replicas(self.account.cluster(cluster_id))
+        replica = next((replica for replica in replicas if replica.name == name), None)
+        if replica is None:
+            raise Conflict(f"no HSM or token {name}", "it existed when the plan was made", "hsmctl key list")
+        if replica.cluster_id != (cluster_id or ""):
+            planned_cluster = cluster_id or "no cluster"
+            current_cluster = replica.cluster_id or "no cluster"
+            why = f"the plan was made for {planned_cluster}, but it is now {current_cluster}"
+            raise Conflict(f"{name} now refers to a different token", why, "hsmctl config show")
+        return replica
 
     def stored_login(self, cluster: Cluster | str | None) -> Login | None:
         """The crypto user that checks keys; None if its password would have to be typed."""
-        return self.checking_login(cluster) if is_stored(self._checking_entry(cluster).password) else None
+        if is_stored(self._checking_entry(cluster).password):
+            return self.checking_login(cluster)
+        return None
 
     def replicas(self, cluster: Cluster) -> tuple[Replica, ...]:
         """Where the keys of a cluster can be asked: its HSMs in the lab, elsewhere the tokens of no other cluster.
@@ -395,7 +417,9 @@ class Connection:
         """
         from hsmctl.token.replicas import cluster_tokens, lab_replicas
 
-        return lab_replicas(cluster) if self.in_lab else cluster_tokens(self.context, cluster.cluster_id)
+        if self.in_lab:
+            return lab_replicas(cluster)
+        return cluster_tokens(self.context, cluster.cluster_id)
 
     def token_replicas(self) -> tuple[Replica, ...]:
         """The context's PKCS#11 tokens.
@@ -411,8 +435,9 @@ class Connection:
         """The context's tokens by their names and labels; empty where it names none."""
         if not self.context.tokens:
             return {}
-        found = {replica.name: replica for replica in self.token_replicas()}
-        return {**found, **{entry.label: found[entry.name] for entry in self.context.tokens if entry.label}}
+        by_name = {replica.name: replica for replica in self.token_replicas()}
+        by_label = {entry.label: by_name[entry.name] for entry in self.context.tokens if entry.label}
+        return by_name | by_label
 
     def token(self, name: str) -> Replica:
         """The context's token of this name."""
@@ -427,8 +452,10 @@ class Connection:
             return self._user
         owner = self.login_entry(replica)
         source = owner.password or Source(SourceKind.PROMPT)
-        # The username in a secret is compared with this name.
-        name = owner.user if owner.user and source.in_aws else self.login_name(replica)
+        if owner.user and source.in_aws:  # the username in a secret is compared with this name
+            name = owner.user
+        else:
+            name = self.login_name(replica)
         return _login(owner.user, self.secret(source, Prompt(PromptKind.PASSWORD, name), replica.cluster_id))
 
     def login_name(self, replica: Replica) -> str:
@@ -436,13 +463,18 @@ class Connection:
         owner = self.login_entry(replica)
         context = self.context
         name = owner.user or replica.name
-        realm = replica.cluster_id or replica.name
         if isinstance(owner, Context):
             return name
-        realms = {entry.cluster or entry.name for entry in context.tokens if (entry.user or entry.name) == name}
-        in_context = replica.cluster_id in (context.clusters or {realm})
-        is_shared = not in_context if name == context.user else len(realms) > 1
-        return f"{name} on {realm}" if is_shared else name
+        cluster_or_token = replica.cluster_id or replica.name
+        if name == context.user:
+            # The bare name is that of the context's own user, on the context's clusters.
+            is_ambiguous = replica.cluster_id not in (context.clusters or {cluster_or_token})
+        else:
+            same_name = [entry for entry in context.tokens if (entry.user or entry.name) == name]
+            is_ambiguous = len({entry.cluster or entry.name for entry in same_name}) > 1
+        if is_ambiguous:
+            return f"{name} on {cluster_or_token}"
+        return name
 
     def login_entry(self, replica: Replica) -> Context | TokenEntry:
         """The settings that name the crypto user of a replica: its token's, else its cluster's."""
@@ -464,7 +496,7 @@ class Connection:
         context = self.context_of(cluster)
         if context.user or not cluster:
             return context
-        cluster_id = cluster if isinstance(cluster, str) else cluster.cluster_id
+        cluster_id = _id_of(cluster)
         return next((token for token in context.tokens if token.cluster == cluster_id and token.user), context)
 
     def further_logins(self, cluster: Cluster | str | None) -> tuple[Login, ...]:
@@ -487,8 +519,9 @@ class Connection:
 
         The cluster is None only for a secret that belongs to none, such as the passphrase of a key file.
         """
-        known = prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD)
-        source = self.context_of(cluster).password_source(prompt.owner) if known else None
+        source = None
+        if prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD):
+            source = self.context_of(cluster).password_source(prompt.owner)
         secret = self._cached(self.answers, source or Source(SourceKind.PROMPT), prompt, cluster)
         if is_stored(source):
             _check_without_user(prompt.owner, secret)
@@ -507,14 +540,16 @@ class Connection:
             return self.passwords.of(source, prompt, self.ask)
         if source.kind is not SourceKind.PROMPT or not cluster:
             return cache.of(source, prompt, self._asker(source))
-        cluster_id = cluster if isinstance(cluster, str) else cluster.cluster_id
+        cluster_id = _id_of(cluster)
         return cache.of(_typed_for(cluster_id), prompt, lambda _: self.ask(self._naming_cluster(prompt, cluster_id)))
 
     def _naming_cluster(self, prompt: Prompt, cluster_id: str) -> Prompt:
         """The prompt with the cluster's id, where the operator could think of another cluster."""
-        listed = self.context.clusters or tuple(entry.cluster for entry in self.context.tokens)
-        others = {*self._cluster_names, *listed} - {cluster_id, ""}
-        if prompt.owner.endswith(cluster_id) or not (others or differs_by_cluster(self.context)):
+        if prompt.owner.endswith(cluster_id):
+            return prompt
+        context_clusters = self.context.clusters or tuple(entry.cluster for entry in self.context.tokens)
+        other_clusters = {*self._cluster_names, *context_clusters} - {cluster_id, ""}
+        if not other_clusters and not differs_by_cluster(self.context):
             return prompt
         return Prompt(prompt.kind, prompt.owner, again=prompt.again, cluster=cluster_id)
 
@@ -523,10 +558,13 @@ class Connection:
             return self.ask
         from hsmctl.aws.secrets import AwsPassword
 
-        without_user = {entry.name for entry in self.context.tokens if not entry.user}
-        return lambda prompt: AwsPassword(
-            self.aws, source, "" if prompt.owner in without_user else prompt.owner
-        ).required()
+        tokens_without_user = {entry.name for entry in self.context.tokens if not entry.user}
+
+        def read_from_aws(prompt: Prompt) -> Secret:
+            user = "" if prompt.owner in tokens_without_user else prompt.owner
+            return AwsPassword(self.aws, source, user).required()
+
+        return read_from_aws
 
     def check_may_write(self) -> str | None:
         """Refuse a change that the context forbids; else the reason given for changing a protected context, if any.
@@ -582,6 +620,12 @@ class Service:
 def is_stored(password: Source | None) -> bool:
     """Whether a password can be read without somebody who types it."""
     return password is not None and password.kind is not SourceKind.PROMPT
+
+
+def _id_of(cluster: Cluster | str) -> str:
+    if isinstance(cluster, str):
+        return cluster
+    return cluster.cluster_id
 
 
 def _typed_for(cluster: str) -> Source:
