@@ -34,7 +34,7 @@ _ERRNO = re.compile(r"\[Errno -?\d+\] ")
 """Begins the operating system's errors; the text after it says the same."""
 _WAIT = Fix.run("sync", "check", says="wait a minute, then check again")
 _KEEP_COPIES = Fix.run(
-    "sync", "check", says="Do not delete any copy. If it still differs in 15 min, save the evidence for AWS Support"
+    "sync", "check", says="Do not delete any copy; if this lasts, ask AWS Support. Check again in 15 min"
 )
 _TEST_CONNECTION = Fix.run("net", "probe", says="test the connection from the client hosts")
 
