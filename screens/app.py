@@ -304,9 +304,8 @@ class HsmctlApp(SessionApp):
         self._start_on = ""
         is_only_cluster = len(clusters) == 1 and not self.sessions.many
         screen = self.current_screen
-        going_elsewhere = (
-            len(self.screen_stack) > 1 or screen.query("CommandLine, FilterLine") or screen.navigation.leaves_later
-        )
+        is_typing = bool(screen.query("CommandLine, FilterLine"))
+        going_elsewhere = len(self.screen_stack) > 1 or is_typing or screen.navigation.leaves_later
         if is_only_cluster and not going_elsewhere:
             self.go(noun, clusters[0])
             self._previous_location = None

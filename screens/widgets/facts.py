@@ -22,14 +22,25 @@ from hsmctl.status.rules.problem import Problem
 Fact = tuple[str, str]
 
 
-_NAMES = 12
+_NAME_WIDTH = 12
 """Least width of the names in a section, so that the values of all sections line up."""
 
 
 def section(title: str, facts: Iterable[Fact], width: int) -> list[Spans]:
     """Show facts below a heading, then an empty line; nothing if no fact has a value."""
-    lines = fact_lines(((capital(name).ljust(_NAMES * bool(name)), value) for name, value in facts), width)
-    return [*((heading(title),) if title else ()), *lines, ()] if lines else []
+    lines = fact_lines(((_padded(name), value) for name, value in facts), width)
+    if not lines:
+        return []
+    if title:
+        lines.insert(0, heading(title))
+    return [*lines, ()]
+
+
+def _padded(name: str) -> str:
+    """Pad a name. An empty one stays empty, because it continues the line above."""
+    if not name:
+        return ""
+    return capital(name).ljust(_NAME_WIDTH)
 
 
 def muted_lines(text: str, width: int, margin: int = 1) -> list[Spans]:
@@ -40,18 +51,26 @@ def muted_lines(text: str, width: int, margin: int = 1) -> list[Spans]:
 def finding_lines(mark: Mark, title: str, says: str, width: int, *, fix: str = "", note: str = "") -> list[Spans]:
     """Show a finding as a block: what is wrong, why it matters, and what `f` does about it."""
     lines = [*wrap_spans((sign(mark), SPACE, (title, TextRole.STRONG)), width - 3)]
-    lines += wrap_spans((("  ", TextRole.PLAIN), (says, TextRole.PLAIN)), width - 3) if says else ()
-    if fix or note:
-        lines.append((("  ", TextRole.PLAIN), *(keycap("f", fix) if fix else ()), (note, TextRole.MUTED)))
+    if says:
+        lines += wrap_spans((("  ", TextRole.PLAIN), (says, TextRole.PLAIN)), width - 3)
+    if fix:
+        lines.append((("  ", TextRole.PLAIN), *keycap("f", fix), (note, TextRole.MUTED)))
+    elif note:
+        lines.append((("  ", TextRole.PLAIN), (note, TextRole.MUTED)))
     lines = [(SPACE, SPACE, *line) for line in lines]
-    tone = {Tone.BAD: TextRole.BAD, Tone.WARN: TextRole.WARN}.get(mark.tone)
-    return [*(tinted(lines, tone) if tone else lines), ()]
+    if tint := {Tone.BAD: TextRole.BAD, Tone.WARN: TextRole.WARN}.get(mark.tone):
+        lines = tinted(lines, tint)
+    return [*lines, ()]
 
 
 def command_lines(commands: Iterable[str], width: int) -> list[Spans]:
     """Show the section with the next steps; nothing if there is none."""
-    lines = [line for each in commands if each for line in wrap_spans((SPACE, (each, TextRole.ACCENT)), width)]
-    return [heading("Next"), *lines, ()] if lines else []
+    lines: list[Spans] = []
+    for command in filter(None, commands):
+        lines += wrap_spans((SPACE, (command, TextRole.ACCENT)), width)
+    if lines:
+        return [heading("Next"), *lines, ()]
+    return []
 
 
 def marked(parts: Iterable[tuple[Mark, str]]) -> Spans:
@@ -70,7 +89,10 @@ def cluster_facts(cluster: Cluster) -> Iterable[Fact]:
     yield "security group", cluster.security_group
     yield "subnets", ", ".join(f"{zone} {subnet}" for zone, subnet in sorted(cluster.subnets.items()))
     yield "created", instant(cluster.created)
-    yield "backup retention", f"{cluster.backup_retention_days} days" if cluster.backup_retention_days else ""
+    if cluster.backup_retention_days:
+        yield "backup retention", f"{cluster.backup_retention_days} days"
+    else:
+        yield "backup retention", ""
     yield "created from", cluster.source_backup_id or ""
     yield "certificates", _certificates(cluster.certificates)
     yield "tags", ", ".join(f"{name}={value}" for name, value in sorted(cluster.tags.items()))
@@ -107,10 +129,10 @@ def error_lines(error: HsmctlError, width: int) -> list[Spans]:
     ]
 
 
-def problem_lines(found: Iterable[Problem], width: int) -> list[Spans]:
+def problem_lines(problems: Iterable[Problem], width: int) -> list[Spans]:
     """Show each problem in full, with its next step."""
     lines: list[Spans] = []
-    for problem in found:
+    for problem in problems:
         lines += note_lines(sign(problem.mark), problem.says, width)
         if problem.details and problem.details.effect:
             lines += wrap_spans((("   ", TextRole.PLAIN), (problem.details.effect, TextRole.MUTED)), width - 1)
@@ -123,15 +145,17 @@ def problem_lines(found: Iterable[Problem], width: int) -> list[Spans]:
 def cluster_title(cluster: Cluster) -> str:
     """Return a cluster's name and id."""
     name = cluster_name(cluster)
-    return name if name == cluster.cluster_id else f"{name} · {cluster.cluster_id}"
+    if name == cluster.cluster_id:
+        return name
+    return f"{name} · {cluster.cluster_id}"
 
 
-def _certificates(held: Certificates) -> str:
+def _certificates(certificates: Certificates) -> str:
     documents = {
-        "signing request": held.csr,
-        "HSM": held.hsm,
-        "AWS hardware": held.aws_hardware,
-        "manufacturer hardware": held.manufacturer_hardware,
-        "cluster": held.cluster,
+        "signing request": certificates.csr,
+        "HSM": certificates.hsm,
+        "AWS hardware": certificates.aws_hardware,
+        "manufacturer hardware": certificates.manufacturer_hardware,
+        "cluster": certificates.cluster,
     }
     return ", ".join(name for name, document in documents.items() if document)

@@ -422,7 +422,10 @@ class Table(TableView[Item], can_focus=True):
     def mark(self, items: Iterable[Item]) -> None:
         """Mark these items, or unmark them if all are marked."""
         identities = frozenset(map(self._identity, items))
-        self.marked = self.marked - identities if identities <= self.marked else self.marked | identities
+        if identities <= self.marked:
+            self.marked -= identities
+        else:
+            self.marked |= identities
         self.redraw()
 
     @property
