@@ -72,7 +72,7 @@ class BackupsScreen(ClusterBaseScreen):
         self._copies: BackupCopies | None = None
         self._drills: Sequence[PastDrill] = ()
         self._calendar = Detail()
-        self.backups: Table[Backup] = Table(self._columns(), lambda it: it.backup_id, id="backups")
+        self.backups: Table[Backup] = Table(self._columns(), lambda backup: backup.backup_id, id="backups")
         self.own = OwnData(self, "the backups", self._ask, show=self._listed, judge=self._verdict, empty=_NONE)
         super().__init__(session, cluster, self.backups)
 
@@ -93,7 +93,7 @@ class BackupsScreen(ClusterBaseScreen):
 
     async def _ask(self) -> Sequence[Backup]:
         drills = await call(lambda: past_drills(self.session.connection.journal.records()))
-        self._drills = [each for each in drills if each.cluster_id == self.cluster.cluster_id]
+        self._drills = [drill for drill in drills if drill.cluster_id == self.cluster.cluster_id]
         return await self.session.backups(self.cluster)
 
     def _listed(self, backups: Sequence[Backup]) -> None:
@@ -114,13 +114,15 @@ class BackupsScreen(ClusterBaseScreen):
     def arguments(self, takes: ArgumentKind) -> Sequence[str]:
         """Offer the backups for completion, too."""
         if takes is ArgumentKind.BACKUP:
-            return [each.backup_id for each in self.backups.rows.items]
+            return [backup.backup_id for backup in self.backups.rows.items]
         return super().arguments(takes)
 
     def form_values(self, form: Form) -> FieldValues:
         """Fill in the selected backup."""
-        selected = {"backup": (self.selected_id,)} if self.selected_id and form.field("backup") else {}
-        return {**self.cluster_values(form), **selected}
+        values = dict(self.cluster_values(form))
+        if self.selected_id and form.field("backup"):
+            values["backup"] = (self.selected_id,)
+        return values
 
     def _verdict(self, _: Sequence[Backup], width: int) -> list[Spans]:
         return [*self._newest(width), marked((self._newest_copy(), self._last_drill()))]
@@ -128,10 +130,13 @@ class BackupsScreen(ClusterBaseScreen):
     def _newest_copy(self) -> tuple[Mark, str]:
         if self._copies is None:
             return Mark.PENDING, "Looking for copies"
-        own = (each for each in self._copies.copies if each.source_cluster == self.cluster.cluster_id)
-        ready = [(each.created, _region(each)) for each in own if each.state is BackupState.READY and each.created]
+        own_copies = (copy for copy in self._copies.copies if copy.source_cluster == self.cluster.cluster_id)
+        ready = [
+            (copy.created, _region(copy)) for copy in own_copies if copy.state is BackupState.READY and copy.created
+        ]
         if ready:
-            (created, region), now = max(ready), self.session.connection.clock.now()
+            (created, region) = max(ready)
+            now = self.session.connection.clock.now()
             mark = Mark.REPORTED if now - created <= OLDEST_COPY else Mark.ATTENTION
             return mark, f"Copy in {region}, {age(now, created)} old"
         if self._copies.unread:
@@ -139,67 +144,88 @@ class BackupsScreen(ClusterBaseScreen):
         return Mark.ATTENTION, "No copy in another region"
 
     def _last_drill(self) -> tuple[Mark, str]:
-        now, failed = self.session.connection.clock.now(), unresolved_failure(self.cluster.cluster_id, self._drills)
+        now = self.session.connection.clock.now()
+        failed = unresolved_failure(self.cluster.cluster_id, self._drills)
         if failed:
             return Mark.BAD, f"Restore test failed {age(now, failed.at)} ago"
-        if passed := next((each for each in self._drills if each.passed), None):
+        if passed := next((drill for drill in self._drills if drill.passed), None):
             mark = Mark.REPORTED if now - passed.at <= PROOF_AGE else Mark.ATTENTION
             return mark, f"Restore test passed {age(now, passed.at)} ago"
         return Mark.UNPROVEN, "No restore test in the journal"
 
     def _copies_of(self, backup: Backup) -> list[Backup]:
-        return [each for each in self._copies.copies if each.source_backup == backup.backup_id] if self._copies else []
+        if self._copies:
+            return [copy for copy in self._copies.copies if copy.source_backup == backup.backup_id]
+        return []
 
     def _drills_of(self, backup: Backup) -> list[PastDrill]:
-        names = {backup.backup_id, *(each.backup_id for each in self._copies_of(backup))}
-        return [each for each in self._drills if each.backup_id in names]
+        backup_ids = {backup.backup_id, *(copy.backup_id for copy in self._copies_of(backup))}
+        return [drill for drill in self._drills if drill.backup_id in backup_ids]
 
     def _newest(self, width: int) -> list[Spans]:
         status = self.fleet.statuses.get(self.cluster.cluster_id)
-        finding = status.on(StatusTopic.BACKUP) if status else None
-        kept = f"Kept for {self.cluster.backup_retention_days} days" if self.cluster.backup_retention_days else ""
-        if problem := self.problem:
-            return verdict_lines(problem.mark, problem_word(problem), sentence(problem.says), width, kept)
-        if finding:
-            return verdict_lines(finding.mark, "current", sentence(finding.says), width, kept)
+        finding = None
         if status:
-            return verdict_lines(Mark.UNPROVEN, "not due", "CloudHSM makes no backups in this state", width, kept)
+            finding = status.on(StatusTopic.BACKUP)
+        retention = ""
+        if self.cluster.backup_retention_days:
+            retention = f"Kept for {self.cluster.backup_retention_days} days"
+        if problem := self.problem:
+            return verdict_lines(problem.mark, problem_word(problem), sentence(problem.says), width, retention)
+        if finding:
+            return verdict_lines(finding.mark, "current", sentence(finding.says), width, retention)
+        if status:
+            return verdict_lines(Mark.UNPROVEN, "not due", "CloudHSM makes no backups in this state", width, retention)
         return verdict_lines(Mark.PENDING, "checking", "Reading the backups", width)
 
     def _expires(self, backup: Backup) -> str:
         days = self.cluster.backup_retention_days
-        end = backup.deleted or (backup.created + timedelta(days=days) if backup.created and days else None)
-        return "never" if backup.never_expires else f"{end:%Y-%m-%d}" if end else ""
+        if backup.never_expires:
+            return "never"
+        if backup.deleted:
+            return f"{backup.deleted:%Y-%m-%d}"
+        if backup.created and days:
+            return f"{backup.created + timedelta(days=days):%Y-%m-%d}"
+        return ""
 
     def _detail(self, room: Size) -> list[Spans]:
         backup = self.backups.current
         if backup is None:
             return []
+        expiry_label = "Gone after" if backup.deleted else "Expires"
+        copied_at = ""
+        if backup.copied:
+            copied_at = instant(backup.copied)
         facts = (
             ("State", backup.state.replace("_", " ")),
             ("Created", instant(backup.created)),
-            ("Gone after" if backup.deleted else "Expires", self._expires(backup)),
+            (expiry_label, self._expires(backup)),
             ("HSM type", f"{backup.hsm_type} {backup.mode}".strip()),
             ("Copied from", f"{backup.source_backup} {backup.source_region}".strip()),
-            ("Copied", instant(backup.copied) if backup.copied else ""),
+            ("Copied", copied_at),
             ("Tags", ", ".join(f"{name}={value}" for name, value in sorted(backup.tags.items()))),
         )
-        width, unread = room.width, self._copies.unread if self._copies else {}
+        width = room.width
         copies = [
-            (_region(each), f"{each.backup_id} {each.state.replace('_', ' ')}") for each in self._copies_of(backup)
+            (_region(copy), f"{copy.backup_id} {copy.state.replace('_', ' ')}") for copy in self._copies_of(backup)
         ]
-        copies += [("Not read", listed(list(unread), 3))] if unread else []
-        drills = [(f"{each.at:%Y-%m-%d}", f"{_result(each)}: {each.says}") for each in self._drills_of(backup)]
-        no_copy = [(SPACE, *keycap("+", "None yet; copy it"))] if self._copies else muted_lines("Reading", width)
-        return [
-            *section("Backup", facts, width),
-            *(section("Copies in other regions", copies, width) or [heading("Copies in other regions"), *no_copy, ()]),
-            *(
-                section("Restore tests", drills, width)
-                or [heading("Restore tests"), (SPACE, *keycap("T", "None yet; test it")), ()]
-            ),
-            *([heading("ARN"), *muted_lines(backup.arn, width)] if backup.arn else ()),
-        ]
+        if self._copies and self._copies.unread:
+            copies.append(("Not read", listed(list(self._copies.unread), 3)))
+        drills = [(f"{drill.at:%Y-%m-%d}", f"{_result(drill)}: {drill.says}") for drill in self._drills_of(backup)]
+        lines = [*section("Backup", facts, width)]
+        if copy_lines := section("Copies in other regions", copies, width):
+            lines += copy_lines
+        elif self._copies:
+            lines += [heading("Copies in other regions"), (SPACE, *keycap("+", "None yet; copy it")), ()]
+        else:
+            lines += [heading("Copies in other regions"), *muted_lines("Reading", width), ()]
+        if drill_lines := section("Restore tests", drills, width):
+            lines += drill_lines
+        else:
+            lines += [heading("Restore tests"), (SPACE, *keycap("T", "None yet; test it")), ()]
+        if backup.arn:
+            lines += [heading("ARN"), *muted_lines(backup.arn, width)]
+        return lines
 
     def _columns(self) -> tuple[TableColumn[Backup], ...]:
         def named(backup: Backup) -> Spans:
@@ -212,17 +238,19 @@ class BackupsScreen(ClusterBaseScreen):
         def copied(backup: Backup) -> str:
             return " ".join(map(_region, self._copies_of(backup)))
 
-        def old(backup: Backup) -> str:
+        def age_text(backup: Backup) -> str:
             return age(self.session.connection.clock.now(), backup.created)
 
-        def made(backup: Backup) -> datetime:
+        def created(backup: Backup) -> datetime:
             return backup.created or self.session.connection.clock.now()
 
         return (
             TableColumn(heading=("BACKUP",), text=lambda backup: backup.backup_id, draw=named, width=20),
-            TableColumn(heading=("CREATED",), text=lambda it: f"{made(it):%Y-%m-%d %H:%M}", width=16, from_width=100),
-            TableColumn(heading=("AGE",), text=old, sort_key=made, width=6, align_right=True),
-            TableColumn(heading=("STATE",), text=lambda it: it.state.replace("_", " "), width=5, grows=True),
+            TableColumn(
+                heading=("CREATED",), text=lambda backup: f"{created(backup):%Y-%m-%d %H:%M}", width=16, from_width=100
+            ),
+            TableColumn(heading=("AGE",), text=age_text, sort_key=created, width=6, align_right=True),
+            TableColumn(heading=("STATE",), text=lambda backup: backup.state.replace("_", " "), width=5, grows=True),
             TableColumn(heading=("EXPIRES",), text=self._expires, role=TextRole.MUTED, width=10),
             TableColumn(heading=("COPIES",), text=copied, width=9, grows=True),
             TableColumn(heading=("TEST",), text=tested, width=6),
@@ -231,20 +259,25 @@ class BackupsScreen(ClusterBaseScreen):
 
 def _calendar_lines(backups: Sequence[Backup], today: date) -> Iterator[Spans]:
     """Show a line for this month and the three before, with a sign for each day."""
-    made = {each.created.date() for each in backups if each.created and each.state is BackupState.READY}
+    backup_days = {backup.created.date() for backup in backups if backup.created and backup.state is BackupState.READY}
     first = (today.replace(day=1) - timedelta(days=80)).replace(day=1)
-    yield (
-        (
-            " " * 9 + "".join(f"{day:>2} " if day % 5 == 0 or day == 1 else "   " for day in range(1, 32)),
-            TextRole.MUTED,
-        ),
-    )
+    day_scale = "".join(map(_day_label, range(1, 32)))
+    yield ((" " * 9 + day_scale, TextRole.MUTED),)
     days = (first + timedelta(days=count) for count in range((today - first).days + 1))
-    for month, its in groupby(days, key=lambda day: f" {day:%b %Y}"):
-        yield (
-            (month, TextRole.MUTED),
-            *((" ■ ", TextRole.GOOD) if day in made else (" · ", TextRole.LINE) for day in its),
-        )
+    for month, days_of_month in groupby(days, key=lambda day: f" {day:%b %Y}"):
+        yield (month, TextRole.MUTED), *(_day_sign(day, backup_days) for day in days_of_month)
+
+
+def _day_label(day: int) -> str:
+    if day == 1 or day % 5 == 0:
+        return f"{day:>2} "
+    return "   "
+
+
+def _day_sign(day: date, backup_days: set[date]) -> tuple[str, TextRole]:
+    if day in backup_days:
+        return " ■ ", TextRole.GOOD
+    return " · ", TextRole.LINE
 
 
 def _copies_elsewhere(connection: Connection) -> BackupCopies:

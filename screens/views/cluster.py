@@ -58,10 +58,13 @@ _NO_HSM = (
     (("Its keys cannot be used until you add one with +. Without HSMs it costs nothing.", TextRole.MUTED),),
 )
 
+
+def _total_if_number(word: str) -> str:
+    return "total" if word.isdecimal() else ""
+
+
 FORMS = (
-    form_command("scale", "set the number of HSMs", "cluster", "scale")._replace(
-        shorthand=lambda word: "total" if word.isdecimal() else ""
-    ),
+    form_command("scale", "set the number of HSMs", "cluster", "scale")._replace(shorthand=_total_if_number),
     form_command("reset_login", "allow refused PINs to be tried again", "login", "reset", changes=False),
     form_command("modify", "change backup retention or HSM type", "cluster", "modify"),
     form_command("delete_cluster", "delete the cluster; it must have no HSM", "cluster", "delete"),
@@ -99,16 +102,18 @@ class ClusterScreen(ClusterBaseScreen):
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line."""
-        return (
-            (CEREMONY, ADD, DESCRIBE)
-            if needs_initialization(self)
-            else (*((FIX,) if self.problem else ()), *self.main_commands)
-        )
+        if needs_initialization(self):
+            return (CEREMONY, ADD, DESCRIBE)
+        if self.problem:
+            return FIX, *self.main_commands
+        return self.main_commands
 
     @property
     def problem(self) -> Problem | None:
         """The worst problem of the selected HSM, or else of the cluster."""
-        return next((each for each in self.cluster_problems() if self.selected_id in each.hsms), super().problem)
+        return next(
+            (problem for problem in self.cluster_problems() if self.selected_id in problem.hsms), super().problem
+        )
 
     def body(self) -> ComposeResult:
         """The verdict, the HSMs, the selected one beside the cluster, and the load."""
@@ -119,15 +124,25 @@ class ClusterScreen(ClusterBaseScreen):
 
     def show(self) -> None:
         """Show the current data."""
-        cluster, status = self.cluster, self.fleet.statuses.get(self.cluster.cluster_id)
-        self._figures = {each.hsm_id: each for zone in figures_by_zone(cluster, self.fleet).values() for each in zone}
+        cluster = self.cluster
+        status = self.fleet.statuses.get(self.cluster.cluster_id)
+        self._figures = {
+            figures.hsm_id: figures for zone in figures_by_zone(cluster, self.fleet).values() for figures in zone
+        }
         facts = status.facts if status else None
         if facts and isinstance(facts.sessions, Failed):
             self._busiest.show_words(Mark.UNREADABLE, str(facts.sessions.error))
         elif facts:
             sessions = facts.sessions.value if isinstance(facts.sessions, Ok) else {}
-            samples = sorted((one for each in sessions.values() for one in each), key=lambda it: (it.at, it.value))
-            self._busiest.show(samples, samples[0].at if samples else facts.at, facts.at)
+            samples = sorted(
+                (sample for of_hsm in sessions.values() for sample in of_hsm),
+                key=lambda sample: (sample.at, sample.value),
+            )
+            if samples:
+                since = samples[0].at
+            else:
+                since = facts.at
+            self._busiest.show(samples, since, facts.at)
         self.hsms.show(worst_hsms_first(cluster, self.fleet))
         self.verdict.draw(self._verdict)
         self._facts.draw(self._cluster_lines)
@@ -135,7 +150,10 @@ class ClusterScreen(ClusterBaseScreen):
 
     def describe(self, width: int) -> Description | None:
         """What is wrong with the selected HSM, its facts, and those of the cluster."""
-        title = self.hsms.current.hsm_id if self.hsms.current else cluster_title(self.cluster)
+        if self.hsms.current:
+            title = self.hsms.current.hsm_id
+        else:
+            title = cluster_title(self.cluster)
         return title, [*self._detail(Size(width, 0)), heading("Cluster"), *self._cluster_lines(Size(width, 0))]
 
     def action_open(self) -> None:
@@ -151,7 +169,7 @@ class ClusterScreen(ClusterBaseScreen):
         mark, count = next(area_marks(cluster, self.fleet))
         problems = problems_of(cluster, self.fleet)
         worst = next((problem for problem in problems if screen_of(problem) in ("hsm", "cluster")), None)
-        troubled = [each.mark for each in self._figures.values() if rank(each.mark) < rank(Mark.PENDING)]
+        troubled = [figures.mark for figures in self._figures.values() if rank(figures.mark) < rank(Mark.PENDING)]
         if worst:
             return verdict_lines(worst.mark, problem_word(worst), sentence(worst.says), room.width)
         if troubled:
@@ -160,13 +178,17 @@ class ClusterScreen(ClusterBaseScreen):
         if mark is None or not cluster.hsms:
             return verdict_lines(*cluster_verdict(cluster, self.fleet), room.width)
         zones = counted(len({hsm.zone for hsm in cluster.hsms}), "AZ")
-        return verdict_lines(mark, "checking" if mark is Mark.PENDING else "active", f"{count} in {zones}", room.width)
+        word = "checking" if mark is Mark.PENDING else "active"
+        return verdict_lines(mark, word, f"{count} in {zones}", room.width)
 
     def _detail(self, room: Size) -> list[Spans]:
         """Changes in progress, and the selected HSM."""
-        cluster, hsm = self.cluster, self.hsms.current
+        cluster = self.cluster
+        hsm = self.hsms.current
         lines = list(change_lines(self.session.fleet.runs, cluster))
-        return [*lines, *(hsm_description(cluster, hsm, self.fleet, room.width) if hsm else ())]
+        if hsm:
+            lines += hsm_description(cluster, hsm, self.fleet, room.width)
+        return lines
 
     def _cluster_lines(self, room: Size) -> list[Spans]:
         facts = [fact for fact in cluster_facts(self.cluster) if fact[0] not in ("HSMs", "region", "certificates")]
@@ -181,9 +203,9 @@ class ClusterScreen(ClusterBaseScreen):
         def zone(hsm: Hsm) -> str:
             return zone_names(self.cluster.subnets or (hsm.zone,)).get(hsm.zone, hsm.zone)
 
-        def count(title: str, of: Callable[[HsmFigures], float | None], from_width: int = 0) -> TableColumn[Hsm]:
+        def count(title: str, number_of: Callable[[HsmFigures], float | None], from_width: int = 0) -> TableColumn[Hsm]:
             def text(hsm: Hsm) -> str:
-                return count_text(of(self._figures[hsm.hsm_id]))
+                return count_text(number_of(self._figures[hsm.hsm_id]))
 
             width = max(6, len(title))
             return TableColumn(heading=(title,), text=text, width=width, align_right=True, from_width=from_width)
@@ -191,8 +213,15 @@ class ClusterScreen(ClusterBaseScreen):
         def keys(figures: HsmFigures) -> int | None:
             """The count of a check that read the HSM is newer than CloudWatch's."""
             reading = self.fleet.check(self.cluster).reading(figures.hsm_id)
-            listed = reading.outcome.value if reading and isinstance(reading.outcome, Ok) else None
-            return listed.total or len(listed.keys) if listed else figures.keys
+            if reading and isinstance(reading.outcome, Ok) and reading.outcome.value:
+                listing = reading.outcome.value
+                return listing.total or len(listing.keys)
+            return figures.keys
+
+        def sessions(figures: HsmFigures) -> float | None:
+            if figures.sessions:
+                return figures.sessions[-1]
+            return None
 
         def why(hsm: Hsm) -> str:
             return hsm_problem(self.cluster, hsm.hsm_id, self.fleet)
@@ -209,7 +238,7 @@ class ClusterScreen(ClusterBaseScreen):
                 heading=("INTERFACE",), text=lambda hsm: hsm.eni_id, role=TextRole.MUTED, width=21, from_width=150
             ),
             count("KEYS", keys),
-            count("USERS", lambda each: each.users, 100),
-            count("SESSIONS", lambda each: each.sessions[-1] if each.sessions else None),
+            count("USERS", lambda figures: figures.users, 100),
+            count("SESSIONS", sessions),
             TableColumn(heading=("PROBLEM",), text=why, draw=drawn_why, width=8, fills=True),
         )

@@ -14,23 +14,38 @@ from hsmctl.base.marks import Mark
 
 def certificate_lines(cluster: Cluster) -> Iterator[Spans]:
     """Show each certificate chain. The symbol means that AWS shows the certificate, not that it is verified."""
-    held = cluster.certificates
-    if not any((held.csr, held.hsm, held.cluster, held.aws_hardware, held.manufacturer_hardware)):
+    certificates = cluster.certificates
+    if not any(
+        (
+            certificates.csr,
+            certificates.hsm,
+            certificates.cluster,
+            certificates.aws_hardware,
+            certificates.manufacturer_hardware,
+        )
+    ):
         return
     yield ((" Certificates", TextRole.HEADING),)
-    if held.hsm or held.aws_hardware or held.manufacturer_hardware:
-        yield from _chain("AWS", ("HSM", held.hsm), ("AWS hardware", held.aws_hardware), "AWS root")
-        made = ("manufacturer hardware", held.manufacturer_hardware)
-        yield from _chain("Vendor", ("HSM", held.hsm), made, "manufacturer root")
-    request = ("signing request", held.csr) if held.csr and not held.cluster else ("cluster", held.cluster)
+    if certificates.hsm or certificates.aws_hardware or certificates.manufacturer_hardware:
+        yield from _chain("AWS", ("HSM", certificates.hsm), ("AWS hardware", certificates.aws_hardware), "AWS root")
+        manufacturer = ("manufacturer hardware", certificates.manufacturer_hardware)
+        yield from _chain("Vendor", ("HSM", certificates.hsm), manufacturer, "manufacturer root")
+    request: tuple[str, str | None]
+    if certificates.csr and not certificates.cluster:
+        request = ("signing request", certificates.csr)
+    else:
+        request = ("cluster", certificates.cluster)
     yield from _chain("Yours", request, "customer CA")
 
 
 def change_lines(runs: Sequence[RunningChange], cluster: Cluster) -> Iterator[Spans]:
     """Running changes of this cluster that were started here."""
-    mine = [run for run in runs if run.running and run.plan.cluster_id == cluster.cluster_id]
-    for run in mine:
-        says = run.messages[-1][1] if run.messages else "starting"
+    cluster_runs = [run for run in runs if run.running and run.plan.cluster_id == cluster.cluster_id]
+    for run in cluster_runs:
+        if run.messages:
+            says = run.messages[-1][1]
+        else:
+            says = "starting"
         yield from note_lines(
             sign(Mark.PENDING), f"{run.plan.title}: step {run.number} of {len(run.plan.steps)}, {says}"
         )
@@ -46,5 +61,6 @@ def _chain(name: str, *links: tuple[str, str | None] | str) -> Iterator[Spans]:
             spans.append((link, TextRole.MUTED))
         else:
             label, document = link
-            spans += [sign(Mark.REPORTED if document else Mark.UNPROVEN), (f" {label}", TextRole.PLAIN)]
+            mark = Mark.REPORTED if document else Mark.UNPROVEN
+            spans += [sign(mark), (f" {label}", TextRole.PLAIN)]
     yield tuple(spans)

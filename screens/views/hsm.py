@@ -56,9 +56,9 @@ from hsmctl.status.rules.event_groups import EventGroup
 from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.timeline import Importance, TimelineEvent, of_stream
 
-_LATE = timedelta(minutes=15)
+_DELIVERY_DELAY = timedelta(minutes=15)
 """How far each further reading of the audit log goes back, because entries can be delivered late."""
-_KEPT = 5_000
+_MOST_ENTRIES = 5_000
 """Largest number of entries shown."""
 
 
@@ -79,21 +79,25 @@ class AuditTail(NamedTuple):
             HsmctlError: CloudWatch Logs cannot be read.
         """
         now = connection.clock.now()
-        found = connection.use(AwsAuditLog).entries(cluster_id, hsm_id, max(since, (self.until or since) - _LATE), now)
-        known = dict.fromkeys((*self.entries, *found.entries))
-        entries = list(known)[-_KEPT:]
-        events = sorted(of_stream(hsm_id, entries, now), key=lambda event: event.at)[::-1]
-        gap = f"the audit log has {counted(found.unreadable, 'unreadable event')}" if found.unreadable else ""
-        return AuditTail(
-            entries, events, now, f"only the newest {_KEPT:,} entries are shown" if len(known) >= _KEPT else gap
+        reading = connection.use(AwsAuditLog).entries(
+            cluster_id, hsm_id, max(since, (self.until or since) - _DELIVERY_DELAY), now
         )
+        distinct_entries = dict.fromkeys((*self.entries, *reading.entries))
+        entries = list(distinct_entries)[-_MOST_ENTRIES:]
+        events = sorted(of_stream(hsm_id, entries, now), key=lambda event: event.at)[::-1]
+        gap = ""
+        if len(distinct_entries) >= _MOST_ENTRIES:
+            gap = f"only the newest {_MOST_ENTRIES:,} entries are shown"
+        elif reading.unreadable:
+            gap = f"the audit log has {counted(reading.unreadable, 'unreadable event')}"
+        return AuditTail(entries, events, now, gap)
 
 
 LONGEST = timedelta(days=15)
 """CloudWatch keeps values of one minute for this time."""
 TAIL_SECONDS = 5.0
-_OWN = (CHECK, SINCE, SESSIONS, REMOVE, REPLACE)
-_ASKING: tuple[Spans, ...] = ((sign(Mark.PENDING), (" Reading the audit log", TextRole.MUTED)),)
+_HSM_COMMANDS = (CHECK, SINCE, SESSIONS, REMOVE, REPLACE)
+_READING: tuple[Spans, ...] = ((sign(Mark.PENDING), (" Reading the audit log", TextRole.MUTED)),)
 _NONE: tuple[Spans, ...] = (
     (("No audit log entry in this period. e shows logins, :since 24h goes further back.", TextRole.MUTED),),
 )
@@ -103,18 +107,20 @@ _COLUMNS = tuple(column for column in EVENT_COLUMNS if column.name in ("TIME", "
 class HsmScreen(ClusterBaseScreen):
     """The screen of one HSM."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_HSM_COMMANDS)
     reload_seconds = 120.0
 
     def __init__(self, session: ContextSession, cluster: Cluster, hsm_id: str) -> None:
-        self._hsm_id, self._span, self._sessions = hsm_id, USUAL_SPAN, False
+        self._hsm_id = hsm_id
+        self._span = USUAL_SPAN
+        self._shows_logins = False
         self._history: HsmHistory | HsmctlError | None = None
         self._paths: Reachability | HsmctlError | None = None
         self._tail = AuditTail()
         self._plots = {name: MeasurePanel(name.capitalize(), id=name) for name in ("keys", "sessions")}
         self._peers = Detail()
         self._figures: Sequence[HsmFigures] = ()
-        self.entries: Table[TimelineRow] = Table(_COLUMNS, lambda row: row.identity, id="audit", empty=_ASKING)
+        self.entries: Table[TimelineRow] = Table(_COLUMNS, lambda row: row.identity, id="audit", empty=_READING)
         super().__init__(session, cluster, self.entries)
 
     @property
@@ -145,12 +151,15 @@ class HsmScreen(ClusterBaseScreen):
     @property
     def problem(self) -> Problem | None:
         """The HSM's worst problem."""
-        return next((each for each in self.cluster_problems() if self._hsm_id in each.hsms), None)
+        return next((problem for problem in self.cluster_problems() if self._hsm_id in problem.hsms), None)
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line."""
-        return *((FIX,) if self.problem else ()), CHECK, REPLACE, REMOVE, SESSIONS, SINCE
+        commands = (CHECK, REPLACE, REMOVE, SESSIONS, SINCE)
+        if self.problem:
+            return FIX, *commands
+        return commands
 
     def body(self) -> ComposeResult:
         """The verdict, keys and sessions beside those of the peers, and the audit log beside the details."""
@@ -168,7 +177,7 @@ class HsmScreen(ClusterBaseScreen):
     def show(self) -> None:
         """Show the current data."""
         self.verdict.draw(self._verdict)
-        self._figures = [each for zone in figures_by_zone(self.cluster, self.fleet).values() for each in zone]
+        self._figures = [figures for zone in figures_by_zone(self.cluster, self.fleet).values() for figures in zone]
         self._peers.draw(partial(peer_lines, self._figures, self._hsm_id))
         self._show_plots()
         self.detail.draw(self._detail)
@@ -186,7 +195,9 @@ class HsmScreen(ClusterBaseScreen):
 
     def describe(self, width: int) -> Description | None:
         """What is wrong with the HSM, and its facts."""
-        return (self._hsm_id, hsm_description(self.cluster, self.hsm, self.fleet, width)) if self.hsm else None
+        if self.hsm:
+            return (self._hsm_id, hsm_description(self.cluster, self.hsm, self.fleet, width))
+        return None
 
     def action_open(self) -> None:
         """Show the selected entry of the audit log."""
@@ -200,7 +211,7 @@ class HsmScreen(ClusterBaseScreen):
 
     def action_sessions(self) -> None:
         """Show or hide logins and logouts."""
-        self._sessions = not self._sessions
+        self._shows_logins = not self._shows_logins
         self._fill()
 
     def action_since(self, wanted: str = "") -> None:
@@ -212,7 +223,8 @@ class HsmScreen(ClusterBaseScreen):
             self.warn(error_text(error))
             return
         if timedelta(minutes=1) <= span <= LONGEST:
-            self._span, self._tail = span, AuditTail()
+            self._span = span
+            self._tail = AuditTail()
             self.reload()
         else:
             self.warn(f"choose a period from 1m to {LONGEST.days}d")
@@ -251,19 +263,24 @@ class HsmScreen(ClusterBaseScreen):
         self._fill()
 
     def _fill(self) -> None:
-        events = (each for each in self._tail.events if self._sessions or each.weight is not Importance.SESSION)
-        self.entries.set_empty_text(((),) if self._tail.gap else _NONE)
-        self.entries.show([TimelineRow(fold=EventGroup((each,))) for each in events])
+        events = (event for event in self._tail.events if self._shows_logins or event.weight is not Importance.SESSION)
+        if self._tail.gap:  # entries may be missing, so do not say that there is none
+            self.entries.set_empty_text(((),))
+        else:
+            self.entries.set_empty_text(_NONE)
+        self.entries.show([TimelineRow(fold=EventGroup((event,))) for event in events])
         self.verdict.update()
 
     def _verdict(self, room: Size) -> list[Spans]:
-        hsm, cluster = self.hsm, self.cluster
+        hsm = self.hsm
+        cluster = self.cluster
         if hsm is None:
             says = f"{self._hsm_id} is no longer in the cluster. Press 8 to see why."
             return verdict_lines(Mark.ATTENTION, "deleted", says, room.width)
-        mark, found = hsm_marks(cluster, self.fleet)[hsm.hsm_id], problems_of_hsm(cluster, hsm.hsm_id, self.fleet)
-        if found:
-            verdict = found[0].mark, problem_word(found[0]), f"{counted(len(found), 'problem')} on this HSM"
+        mark = hsm_marks(cluster, self.fleet)[hsm.hsm_id]
+        problems = problems_of_hsm(cluster, hsm.hsm_id, self.fleet)
+        if problems:
+            verdict = problems[0].mark, problem_word(problems[0]), f"{counted(len(problems), 'problem')} on this HSM"
         elif cut_off := self._cut_off():
             verdict = Mark.BAD, "blocked", f"{', '.join(cut_off)} cannot reach this HSM. Press 5 to see why."
         elif mark.tone is Tone.GOOD:
@@ -271,40 +288,42 @@ class HsmScreen(ClusterBaseScreen):
         else:
             verdict = mark, state_word(hsm.state), "Its health is not known yet"
         lines = verdict_lines(*verdict, room.width, f"{hsm.zone} · {hsm.hsm_type or cluster.hsm_type}")
-        return lines + (
-            note_lines(sign(Mark.UNREADABLE), capital(self._tail.gap), room.width) if self._tail.gap else []
-        )
+        if self._tail.gap:
+            lines += note_lines(sign(Mark.UNREADABLE), capital(self._tail.gap), room.width)
+        return lines
 
     def _cut_off(self) -> list[str]:
         """The clients whose path to this HSM is blocked."""
         status = self.fleet.statuses.get(self.cluster.cluster_id)
-        reach = status.facts.reach if status and status.facts else None
-        blocked = reach.value.blocked if isinstance(reach, Ok) else {}
+        if not (status and status.facts and isinstance(status.facts.reach, Ok)):
+            return []
+        blocked = status.facts.reach.value.blocked
         return [client for client, hsms in blocked.items() if self._hsm_id in hsms]
 
     def _show_plots(self) -> None:
         history = self._history
-        most = max((each.keys for each in self._figures if each.keys and each.hsm_id != self._hsm_id), default=0)
+        most_keys = max((peer.keys for peer in self._figures if peer.keys and peer.hsm_id != self._hsm_id), default=0)
         for name, plot in self._plots.items():
             if isinstance(history, HsmctlError):
                 plot.show_words(Mark.UNREADABLE, str(history))
             elif history:
-                series = next(each for each in history.series if each.name == name)
-                behind = name == "keys" and series.samples and series.samples[-1].value < most
+                series = next(series for series in history.series if series.name == name)
+                behind = name == "keys" and series.samples and series.samples[-1].value < most_keys
                 if series.error:
                     plot.show_words(Mark.UNREADABLE, str(series.error))
                 else:
-                    plot.show(series.samples, history.since, history.until, f", peers {most:,}" if behind else "")
+                    peers_note = ""
+                    if behind:
+                        peers_note = f", peers {most_keys:,}"
+                    plot.show(series.samples, history.since, history.until, peers_note)
 
     def _detail(self, room: Size) -> list[Spans]:
         if self.hsm is None:
             return []
         facts = [fact for fact in hsm_facts(self.hsm) if fact[0] not in ("ID", "state", "type", "zone")]
         facts += [("VPC", self.cluster.vpc_id), ("security group", self.cluster.security_group)]
-        return [
-            *hsm_findings(self.cluster, self._hsm_id, self.fleet, room.width),
-            *(health_lines(self._history, room.width) if isinstance(self._history, HsmHistory) else ()),
-            *client_lines(self._paths, self._hsm_id, room.width),
-            (),
-            *section("Network", facts, room.width),
-        ]
+        lines = list(hsm_findings(self.cluster, self._hsm_id, self.fleet, room.width))
+        if isinstance(self._history, HsmHistory):
+            lines += health_lines(self._history, room.width)
+        lines += client_lines(self._paths, self._hsm_id, room.width)
+        return [*lines, (), *section("Network", facts, room.width)]

@@ -25,31 +25,36 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
 
-_NAME, _VALUE = 15, 7
+_NAME = 15
+_VALUE = 7
 """Widths of the texts beside a plot of one line."""
 
 
 def hsm_findings(cluster: Cluster, hsm_id: str, fleet: FleetState, width: int) -> Iterator[Spans]:
     """Show what is wrong with an HSM; `f` fixes the first problem."""
     for index, problem in enumerate(problems_of_hsm(cluster, hsm_id, fleet)):
-        fix = None if index else fix_action(problem.next_step)
+        fix_title = ""
+        if index == 0 and (fix := fix_action(problem.next_step)):
+            fix_title = fix.title
         effect = problem.details.effect if problem.details else ""
         says = effect or f"Next: {next_step_text(problem.next_step)}"
-        yield from finding_lines(problem.mark, capital(problem.says), says, width, fix=fix.title if fix else "")
+        yield from finding_lines(problem.mark, capital(problem.says), says, width, fix=fix_title)
 
 
 def hsm_description(cluster: Cluster, hsm: Hsm, fleet: FleetState, width: int) -> list[Spans]:
     """Show what is wrong with an HSM and what to do, then AWS's description."""
     return [
         *hsm_findings(cluster, hsm.hsm_id, fleet, width),
-        *section("", (each for each in hsm_facts(hsm) if each[0] != "ID"), width),
+        *section("", (fact for fact in hsm_facts(hsm) if fact[0] != "ID"), width),
     ]
 
 
 def health_lines(history: HsmHistory, width: int) -> Iterator[Spans]:
     """Show a line for each measure that has no plot of its own."""
     yield heading("Health", f"last {age(history.until, history.since)}")
-    for series in (each for each in history.series if each.name not in ("keys", "sessions")):
+    for series in history.series:
+        if series.name in ("keys", "sessions"):
+            continue
         name = f" {series.name.capitalize()}".ljust(_NAME), TextRole.MUTED
         if series.error:
             yield name, sign(Mark.UNREADABLE), (f" {series.error}", TextRole.PLAIN)
@@ -62,46 +67,66 @@ def health_lines(history: HsmHistory, width: int) -> Iterator[Spans]:
 
 
 def _latest(series: HsmSeries) -> Span:
-    last, unit = series.samples[-1].value, " °C" if series.name == "temperature" else ""
-    words = ("no", "yes") if series.name == "unhealthy" else ("passed", "failed")
-    value = words[bool(last)] if series.alarm else f"{last:,.0f}{unit}"
-    return value.ljust(_VALUE), TextRole.BAD if series.alarm and last else TextRole.PLAIN
+    last = series.samples[-1].value
+    if not series.alarm:
+        unit = " °C" if series.name == "temperature" else ""
+        return f"{last:,.0f}{unit}".ljust(_VALUE), TextRole.PLAIN
+    if last:
+        word = "yes" if series.name == "unhealthy" else "failed"
+        return word.ljust(_VALUE), TextRole.BAD
+    word = "no" if series.name == "unhealthy" else "passed"
+    return word.ljust(_VALUE), TextRole.PLAIN
 
 
 def peer_lines(hsms: Sequence[HsmFigures], hsm_id: str, room: Size) -> Iterator[Spans]:
     """Show the keys and sessions of this HSM, then of the others, worst first."""
 
-    def figures(keys: str, sessions: str, its: TextRole) -> Spans:
-        return (f"{keys:>6}", its), (f"{sessions:>10}", TextRole.MUTED if its is TextRole.MUTED else TextRole.PLAIN)
+    def figures(keys: str, sessions: str, keys_role: TextRole, sessions_role: TextRole) -> Spans:
+        return (f"{keys:>6}", keys_role), (f"{sessions:>10}", sessions_role)
 
-    yield apart((SPACE,), figures("Keys", "Sessions", TextRole.MUTED), room.width)
-    ordered = sorted(hsms, key=lambda each: (each.hsm_id != hsm_id, rank(each.mark)))
-    shown = ordered if len(ordered) < room.height else ordered[: max(1, room.height - 2)]
-    for each in shown:
-        name = SPACE, sign(each.mark), (f" {each.hsm_id}", TextRole.STRONG if each.hsm_id == hsm_id else TextRole.MUTED)
-        keys, sessions = count_text(each.keys), count_text(each.sessions[-1] if each.sessions else None)
-        yield apart(name, figures(keys, sessions, TextRole.BAD if each.behind else TextRole.PLAIN), room.width)
+    yield apart((SPACE,), figures("Keys", "Sessions", TextRole.MUTED, TextRole.MUTED), room.width)
+    ordered = sorted(hsms, key=lambda hsm: (hsm.hsm_id != hsm_id, rank(hsm.mark)))
+    if len(ordered) < room.height:
+        shown = ordered
+    else:
+        shown = ordered[: max(1, room.height - 2)]
+    for hsm in shown:
+        name_role = TextRole.STRONG if hsm.hsm_id == hsm_id else TextRole.MUTED
+        name = SPACE, sign(hsm.mark), (f" {hsm.hsm_id}", name_role)
+        keys = count_text(hsm.keys)
+        latest_sessions = None
+        if hsm.sessions:
+            latest_sessions = hsm.sessions[-1]
+        sessions = count_text(latest_sessions)
+        keys_role = TextRole.BAD if hsm.behind else TextRole.PLAIN
+        yield apart(name, figures(keys, sessions, keys_role, TextRole.PLAIN), room.width)
     if len(shown) < len(ordered):
         yield ((f"   and {len(ordered) - len(shown)} more; 2 lists all", TextRole.MUTED),)
 
 
 def count_text(number: float | None) -> str:
     """Show a count; one that is not known is never 0."""
-    return "?" if number is None else f"{number:,.0f}"
+    if number is None:
+        return "?"
+    return f"{number:,.0f}"
 
 
-def client_lines(known: Reachability | HsmctlError | None, hsm_id: str, width: int) -> Iterator[Spans]:
+def client_lines(reachability: Reachability | HsmctlError | None, hsm_id: str, width: int) -> Iterator[Spans]:
     """Show whether each client reaches the HSM, worst first."""
     yield heading("Clients", "by configuration; :probe tests")
-    if known is None:
+    if reachability is None:
         yield from note_lines(sign(Mark.PENDING), "Reading the network")
-    elif isinstance(known, HsmctlError):
-        yield from note_lines(sign(Mark.UNREADABLE), f"Could not read the network: {known}", width)
+    elif isinstance(reachability, HsmctlError):
+        yield from note_lines(sign(Mark.UNREADABLE), f"Could not read the network: {reachability}", width)
     else:
-        pairs = sorted((pair for pair in known.pairs if pair.hsm == hsm_id), key=lambda pair: rank(known.mark(pair)))
+        pairs = sorted(
+            (pair for pair in reachability.pairs if pair.hsm == hsm_id), key=lambda pair: rank(reachability.mark(pair))
+        )
         for pair in pairs:
-            why = f": {pair.primary.sentence}" if pair.primary else ""
-            says = f"{known.client_name(pair)}  tcp/{pair.port} IPv{pair.family}  {pair.verdict}{why}"
-            yield from note_lines(sign(known.mark(pair)), says, width)
+            why = ""
+            if pair.primary:
+                why = f": {pair.primary.sentence}"
+            says = f"{reachability.client_name(pair)}  tcp/{pair.port} IPv{pair.family}  {pair.verdict}{why}"
+            yield from note_lines(sign(reachability.mark(pair)), says, width)
         if not pairs:
             yield from note_lines(sign(Mark.UNPROVEN), "No path is known; 5 shows the network", width)

@@ -72,10 +72,10 @@ class InitializationScreen(BaseScreen):
 
     def __init__(self, session: ContextSession, cluster: Cluster | None) -> None:
         """Without a cluster it shows the last new one that is unfinished, or the steps of one that is still to come."""
-        self._given = cluster
-        self._known: ClusterProgress | None = None
+        self._given_cluster = cluster
+        self._last_progress: ClusterProgress | None = None
         self._error: HsmctlError | None = None
-        self._seen: object = None
+        self._clusters_and_runs: object = None
         """The clusters and changes at the time of the last reading."""
         self._put_aside = ""
         """The operation that is not shown, because the user wants another cluster."""
@@ -86,28 +86,32 @@ class InitializationScreen(BaseScreen):
             TableColumn[Stage](heading=("RESULT",), text=lambda stage: summary(stage, self._progress), width=30),
         )
         self.steps = StepList(columns, self._in_list)
-        self._count, self._bar = Detail(id="count"), ProgressBar(len(Stage), show_eta=False, show_percentage=False)
-        self._exposure, self._ways = Detail(id="exposure", classes="-warn"), Detail(id="ways")
+        self._count = Detail(id="count")
+        self._bar = ProgressBar(len(Stage), show_eta=False, show_percentage=False)
+        self._exposure = Detail(id="exposure", classes="-warn")
+        self._next_keys = Detail(id="ways")
         super().__init__(session, self.steps)
-        self._step_panel = Panel("", self.detail, self._exposure, self._ways, id="step")
+        self._step_panel = Panel("", self.detail, self._exposure, self._next_keys, id="step")
 
     @property
     def cluster(self) -> Cluster | None:
         """The cluster, once it exists."""
-        return self._progress.cluster or self._given
+        return self._progress.cluster or self._given_cluster
 
     @property
     def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
         """The cluster's name, once it has one."""
-        if self._given:
-            return (cluster_name(self._given), OVERVIEW), *super().crumbs
+        if self._given_cluster:
+            return (cluster_name(self._given_cluster), OVERVIEW), *super().crumbs
         operation = self._progress.operation
-        return ((f"New cluster: {operation.plan.confirmed_by}" if operation else "New cluster", self.opened_by),)
+        if operation:
+            return ((f"New cluster: {operation.plan.confirmed_by}", self.opened_by),)
+        return (("New cluster", self.opened_by),)
 
     @property
     def data_time(self) -> datetime | None:
         """When the progress was read."""
-        return self._known.at if self._known else None
+        return self._last_progress.at if self._last_progress else None
 
     @property
     def selected_id(self) -> str | None:
@@ -120,7 +124,9 @@ class InitializationScreen(BaseScreen):
         """The commands in the key line."""
         if self._under_way:
             return OPERATION, DESCRIBE, BACK
-        return (PROCEED, DESCRIBE, BACK) if self._progress.current else (OVERVIEW, KEY, BEGIN, DESCRIBE)
+        if self._progress.current:
+            return (PROCEED, DESCRIBE, BACK)
+        return (OVERVIEW, KEY, BEGIN, DESCRIBE)
 
     def body(self) -> ComposeResult:
         """The verdict, the steps with their progress, and the selected step."""
@@ -136,15 +142,19 @@ class InitializationScreen(BaseScreen):
     def update_data(self, fleet: FleetState) -> None:
         """Read the progress again when a cluster or a running change has changed."""
         super().update_data(fleet)
-        seen = fleet.clusters, [(run.operation_id, run.number, run.done, run.running) for run in fleet.runs]
-        if seen != self._seen:
-            self._seen = seen
+        clusters_and_runs = (
+            fleet.clusters,
+            [(run.operation_id, run.number, run.done, run.running) for run in fleet.runs],
+        )
+        if clusters_and_runs != self._clusters_and_runs:
+            self._clusters_and_runs = clusters_and_runs
             self.reload()
 
     def reload(self) -> None:
         """Read the progress again; a reading that is under way ends first."""
         self._stale = True
-        if not any(each.node is self and each.group == "progress" and not each.is_finished for each in self.workers):
+        readers = (worker for worker in self.workers if worker.node is self and worker.group == "progress")
+        if all(reader.is_finished for reader in readers):
             self._read()
 
     def describe(self, width: int) -> Description | None:
@@ -157,22 +167,27 @@ class InitializationScreen(BaseScreen):
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the cluster, and 1 as the number of HSMs to create."""
         if form.path == UP.form:
-            unfinished = self.cluster if self._given or self._progress.current else None
-            return {"name": (self._name_of(unfinished),)} if unfinished else {}
-        known = dict(super().form_values(form) or {})
-        return known | ({"count": ("1",)} if form.path == ("hsm", "add") else {})
+            if self.cluster and (self._given_cluster or self._progress.current):
+                return {"name": (self._name_of(self.cluster),)}
+            return {}
+        values = dict(super().form_values(form) or {})
+        if form.path == ("hsm", "add"):
+            values["count"] = ("1",)
+        return values
 
     async def action_begin(self) -> None:
         """Open the form for a new cluster, unless an unfinished one is shown for the first time."""
-        operation, unfinished = self._progress.operation, self._progress.open_operation
-        if self._given:
+        operation = self._progress.operation
+        unfinished = self._progress.open_operation
+        if self._given_cluster:
             self.hsmctl_app.action_new()
         elif unfinished and self._reminded_of != unfinished.operation_id:
             self._reminded_of = unfinished.operation_id
             self.notify("This cluster is not finished. To begin another one anyway, press + again.")
         else:
             if operation:
-                self._put_aside, self._known = operation.operation_id, None
+                self._put_aside = operation.operation_id
+                self._last_progress = None
                 self.reload()
             await self.perform(UP)
 
@@ -187,8 +202,9 @@ class InitializationScreen(BaseScreen):
 
     def action_open(self) -> None:
         """Do the current step alone if it can be, else all that is left. After the last one, open the cluster."""
-        progress, stage = self._progress, self.steps.current
-        if self._known is None or self._under_way or (self._single_step and stage is not progress.current):
+        progress = self._progress
+        stage = self.steps.current
+        if self._last_progress is None or self._under_way or (self._single_step and stage is not progress.current):
             self.action_describe()
         elif progress.current is None:
             self.hsmctl_app.go(OVERVIEW.name, self.cluster)
@@ -207,34 +223,42 @@ class InitializationScreen(BaseScreen):
     @work(group="progress", description="")
     async def _read(self) -> None:
         while self._stale:
-            self._stale, before = False, self._known.current if self._known else Stage.PREPARE
-            name, here = self._given.cluster_id if self._given else "", [run.operation_id for run in self.fleet.runs]
+            self._stale = False
+            previous_stage = self._last_progress.current if self._last_progress else Stage.PREPARE
+            name = self._given_cluster.cluster_id if self._given_cluster else ""
+            local_operation_ids = [run.operation_id for run in self.fleet.runs]
             try:
-                found, self._error = await call(partial(read_progress, self.session.connection, name, here)), None
-                aside = found.operation is not None and found.operation.operation_id == self._put_aside
-                self._known = ClusterProgress(at=found.at) if aside else found
+                progress = await call(partial(read_progress, self.session.connection, name, local_operation_ids))
+                self._error = None
+                aside = progress.operation is not None and progress.operation.operation_id == self._put_aside
+                if aside:
+                    self._last_progress = ClusterProgress(at=progress.at)
+                else:
+                    self._last_progress = progress
             except HsmctlError as error:
                 self._error = error
-            if self._progress.current is not before or not self.steps.current:
+            if self._progress.current is not previous_stage or not self.steps.current:
                 self.steps.select(self._progress.current or Stage.MORE_HSMS)
             self._draw()
 
     @property
     def _progress(self) -> ClusterProgress:
-        return self._known or ClusterProgress()
+        return self._last_progress or ClusterProgress()
 
     @property
     def _run(self) -> RunningChange | None:
         """The last change of this cluster that was started here."""
-        operation, cluster = self._progress.operation, self.cluster
-        for run in reversed(self.fleet.runs):
-            if (operation and run.operation_id == operation.operation_id) or (
-                run.plan.cluster_id == cluster.cluster_id
-                if cluster
-                else run.plan.noun == NOUN and not (self._put_aside and run.operation_id == self._put_aside)
-            ):
-                return run
-        return None
+        return next((run for run in reversed(self.fleet.runs) if self._is_of_this_cluster(run)), None)
+
+    def _is_of_this_cluster(self, run: RunningChange) -> bool:
+        operation = self._progress.operation
+        if operation and run.operation_id == operation.operation_id:
+            return True
+        if self.cluster:
+            return run.plan.cluster_id == self.cluster.cluster_id
+        if self._put_aside and run.operation_id == self._put_aside:
+            return False
+        return run.plan.noun == NOUN
 
     @property
     def _under_way(self) -> bool:
@@ -246,9 +270,10 @@ class InitializationScreen(BaseScreen):
         progress = self._progress
         if progress.open_operation or progress.status is None:
             return ""
+        after_csr = "verify" if progress.initialization.csr_sha256 else "csr"
         return {
             InitializationStep.NO_HSM: "first_hsm",
-            InitializationStep.CSR: "verify" if progress.initialization.csr_sha256 else "csr",
+            InitializationStep.CSR: after_csr,
             InitializationStep.CHANGED: "csr",
             InitializationStep.VERIFIED: "sign",
             InitializationStep.SIGNED: "submit",
@@ -261,10 +286,12 @@ class InitializationScreen(BaseScreen):
 
     def _draw(self) -> None:
         progress = self._progress
-        left = progress.usually_left
-        rest = f"about {lasting(left)} left " if left and not self.session.lab else ""
+        time_left = progress.usually_left
+        estimate = ""
+        if time_left and not self.session.lab:
+            estimate = f"about {lasting(time_left)} left "
         done = f" {sum(mark is not Mark.UNPROVEN for mark in progress.passed.values())} of {len(Stage)} done"
-        self._count.draw(lambda room: [apart(((done, TextRole.PLAIN),), ((rest, TextRole.MUTED),), room.width)])
+        self._count.draw(lambda room: [apart(((done, TextRole.PLAIN),), ((estimate, TextRole.MUTED),), room.width)])
         self._bar.update(progress=len(progress.passed))
         self._exposure.display = progress.sources is not None
         self._exposure.draw(lambda room: exposure_lines(progress, room.width))
@@ -274,14 +301,20 @@ class InitializationScreen(BaseScreen):
         self.update_header()
 
     def _verdict(self) -> tuple[Mark, str, str]:
-        progress, run = self._progress, self._run
-        status, cluster, unfinished = progress.status, progress.cluster, progress.open_operation
+        progress = self._progress
+        run = self._run
+        status = progress.status
+        cluster = progress.cluster
+        unfinished = progress.open_operation
         if run and run.running:
-            says = run.plan.steps[run.number - 1].says if run.number else "starting"
+            if run.number:
+                says = run.plan.steps[run.number - 1].says
+            else:
+                says = "starting"
             return Mark.PENDING, "running", capital(says)
         if self._error:
             return Mark.UNREADABLE, "unknown", error_text(self._error)
-        if self._known is None:
+        if self._last_progress is None:
             return Mark.PENDING, "loading", "Reading how far the cluster is"
         if run and run.error:
             return Mark.BAD, "stopped", error_text(run.error)
@@ -316,15 +349,20 @@ class InitializationScreen(BaseScreen):
 
     def _sign(self, stage: Stage) -> Span:
         progress = self._progress
-        if stage is not progress.current or self._known is None:
-            return sign(progress.passed[stage]) if stage in progress.passed else TO_DO
+        if stage is not progress.current or self._last_progress is None:
+            if stage in progress.passed:
+                return sign(progress.passed[stage])
+            return TO_DO
         failed = (progress.status and progress.status.critical) or (self._run and self._run.error)
-        return sign(Mark.BAD if failed and not self._under_way else Mark.PENDING)
+        mark = Mark.BAD if failed and not self._under_way else Mark.PENDING
+        return sign(mark)
 
     def _in_list(self, stage: Stage) -> Sequence[Spans]:
         progress = self._progress
         role = TextRole.STRONG if stage is progress.current else TextRole.PLAIN
-        line = (" │" if stage < len(Stage) else "  ", TextRole.GOOD if stage in progress.passed else TextRole.LINE)
+        stroke = " │" if stage < len(Stage) else "  "
+        stroke_role = TextRole.GOOD if stage in progress.passed else TextRole.LINE
+        line = stroke, stroke_role
         title = SPACE, self._sign(stage), (f" {stage:>2} {TEXTS[stage].title}", role)
         return title, (line, (f"    {summary(stage, progress)}", TextRole.MUTED)), (line,)
 
@@ -332,30 +370,46 @@ class InitializationScreen(BaseScreen):
         return list(step_lines(stage, self._progress, self.session.connection.context, width))
 
     def _transcript(self, width: int) -> list[Spans]:
-        said = (wrap_spans((SPACE, (line, TextRole.MUTED)), width) for line in self._progress.transcript)
-        return [(), heading("Transcript"), *chain.from_iterable(said)] if self._progress.transcript else []
+        wrapped_lines = (wrap_spans((SPACE, (line, TextRole.MUTED)), width) for line in self._progress.transcript)
+        if self._progress.transcript:
+            return [(), heading("Transcript"), *chain.from_iterable(wrapped_lines)]
+        return []
 
     def _detail(self, room: Size) -> list[Spans]:
         stage = self.steps.current
-        self._step_panel.entitle(f"Step {stage}: {TEXTS[stage].title}" if stage else "")
-        self._ways.show(self._ways_on(stage) if stage else ())
-        lines = self._in_full(stage, room.width) if stage else []
-        whole = [*lines, *self._transcript(room.width)] if self.has_class("-wide") else lines
-        return whole if len(whole) <= room.height else lines
+        if stage:
+            self._step_panel.entitle(f"Step {stage}: {TEXTS[stage].title}")
+            self._next_keys.show(self._next_key_lines(stage))
+            lines = self._in_full(stage, room.width)
+        else:
+            self._step_panel.entitle("")
+            self._next_keys.show(())
+            lines = []
+        if self.has_class("-wide"):
+            with_transcript = [*lines, *self._transcript(room.width)]
+            if len(with_transcript) <= room.height:
+                return with_transcript
+        return lines
 
-    def _ways_on(self, stage: Stage) -> list[Spans]:
+    def _next_key_lines(self, stage: Stage) -> list[Spans]:
         """Show the commands of the step alone, and the keys that lead on."""
-        progress, names = self._progress, "  ".join(f":{name}" for name in TEXTS[stage].commands)
+        progress = self._progress
+        names = "  ".join(f":{name}" for name in TEXTS[stage].commands)
         alone: Spans = ((" This step alone  ", TextRole.MUTED), (names, TextRole.ACCENT))
         if self._under_way:
             return [(), ((" Each step is saved. You can leave this view.", TextRole.MUTED),)]
         if progress.current is None:
             keys = (*keycap("enter", "Open the cluster"), *keycap("3", "Keys"))
         elif single := self._single_step:
-            keys = (
-                *keycap("^j", "Plan all that is left"),
-                *(keycap("enter", f":{single}") * (stage is progress.current)),
-            )
+            keys = keycap("^j", "Plan all that is left")
+            if stage is progress.current:
+                keys += keycap("enter", f":{single}")
+        elif progress.open_operation:
+            keys = keycap("enter", "Resume")
+        elif progress.cluster:
+            keys = keycap("enter", "Continue")
         else:
-            keys = keycap("enter", "Resume" if progress.open_operation else "Continue" if progress.cluster else "Begin")
-        return [alone if names and not (stage in progress.passed or progress.open_operation) else (), (SPACE, *keys)]
+            keys = keycap("enter", "Begin")
+        if names and stage not in progress.passed and not progress.open_operation:
+            return [alone, (SPACE, *keys)]
+        return [(), (SPACE, *keys)]

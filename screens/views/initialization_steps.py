@@ -102,27 +102,47 @@ TEXTS: Mapping[Stage, StepText] = {
 
 def summary(stage: Stage, progress: ClusterProgress) -> str:
     """Return the result of a step in a few words, or what it is going to do."""
-    cluster, stored, mark = progress.cluster, progress.initialization, progress.passed.get(stage)
+    cluster = progress.cluster
+    stored = progress.initialization
+    mark = progress.passed.get(stage)
     if cluster is None or mark is None:
         return TEXTS[stage].brief
     if mark is Mark.UNPROVEN:
         return "no record here"
-    hsms, anchor = cluster.active_hsms, progress.certificates.get(ANCHOR)
-    said = {
-        Stage.PREPARE: f"{counted(len(cluster.subnets), 'subnet')} in one VPC",
-        Stage.CLUSTER: ", ".join(filter(None, (cluster.hsm_type, cluster.mode))),
-        Stage.FIRST_HSM: f"{hsms[0].zone}, {hsms[0].address or hsms[0].address6}" if len(hsms) == 1 else "created",
-        Stage.VERIFY: f"UNVERIFIED: {stored.unverified}" if stored.unverified else "both chains are valid",
-        Stage.SIGN: f"by {anchor.subject.removeprefix('CN=')}" if anchor else "signed elsewhere",
-        Stage.CLIENT: f"{progress.operation.found.get('client', '') if progress.operation else ''} is set up",
-        Stage.INITIALIZE: f"{stored.submitted_at:%Y-%m-%d %H:%M} UTC" if stored.submitted_at else "initialized",
-        Stage.ACTIVATE: "the admin has a password",
-        Stage.USERS: ", ".join(
-            dict.fromkeys(each.step.inputs["name"] for each in progress.records.get(Stage.USERS, ()))
-        ),
-        Stage.MORE_HSMS: f"{counted(len(hsms), 'HSM')} in {counted(len({hsm.zone for hsm in hsms}), 'AZ')}",
-    }
-    return said[stage]
+    hsms = cluster.active_hsms
+    match stage:
+        case Stage.PREPARE:
+            return f"{counted(len(cluster.subnets), 'subnet')} in one VPC"
+        case Stage.CLUSTER:
+            return ", ".join(filter(None, (cluster.hsm_type, cluster.mode)))
+        case Stage.FIRST_HSM:
+            if len(hsms) == 1:
+                return f"{hsms[0].zone}, {hsms[0].address or hsms[0].address6}"
+            return "created"
+        case Stage.VERIFY:
+            if stored.unverified:
+                return f"UNVERIFIED: {stored.unverified}"
+            return "both chains are valid"
+        case Stage.SIGN:
+            if anchor := progress.certificates.get(ANCHOR):
+                return f"by {anchor.subject.removeprefix('CN=')}"
+            return "signed elsewhere"
+        case Stage.CLIENT:
+            client = ""
+            if progress.operation:
+                client = progress.operation.found.get("client", "")
+            return f"{client} is set up"
+        case Stage.INITIALIZE:
+            if stored.submitted_at:
+                return f"{stored.submitted_at:%Y-%m-%d %H:%M} UTC"
+            return "initialized"
+        case Stage.ACTIVATE:
+            return "the admin has a password"
+        case Stage.USERS:
+            names = (record.step.inputs["name"] for record in progress.records.get(Stage.USERS, ()))
+            return ", ".join(dict.fromkeys(names))
+        case Stage.MORE_HSMS:
+            return f"{counted(len(hsms), 'HSM')} in {counted(len({hsm.zone for hsm in hsms}), 'AZ')}"
 
 
 def step_lines(stage: Stage, progress: ClusterProgress, context: Context, width: int) -> Iterator[Spans]:
@@ -150,7 +170,8 @@ def exposure_lines(progress: ClusterProgress, width: int) -> list[Spans]:
 def _sections(
     stage: Stage, progress: ClusterProgress, context: Context, width: int
 ) -> Iterator[tuple[str, Iterator[Spans]]]:
-    cluster, stored = progress.cluster, progress.initialization
+    cluster = progress.cluster
+    stored = progress.initialization
     if cluster is None:
         if stage is Stage.PREPARE:
             yield f"Context {context.name}".strip(), _context_lines(context, width)
@@ -170,32 +191,52 @@ def _sections(
         yield "Checks", _statements(progress, width)
     elif stage in (Stage.SIGN, Stage.CLIENT, Stage.INITIALIZE):
         for title, file in (("Your CA (trust anchor)", ANCHOR), ("Cluster certificate", SIGNED)):
-            if found := progress.certificates.get(file):
-                facts = {"Subject": found.subject, "Expires": f"{found.expires:%Y-%m-%d}"}
-                compare = "Compare this fingerprint with a second person." if file == ANCHOR else ""
-                yield title, iter((*_facts(facts, width), *_fingerprint(found.sha256), *_facts({"": compare}, width)))
+            if certificate := progress.certificates.get(file):
+                facts = {"Subject": certificate.subject, "Expires": f"{certificate.expires:%Y-%m-%d}"}
+                compare = ""
+                if file == ANCHOR:
+                    compare = "Compare this fingerprint with a second person."
+                yield (
+                    title,
+                    iter((*_facts(facts, width), *_fingerprint(certificate.sha256), *_facts({"": compare}, width))),
+                )
 
 
 def _context_lines(context: Context, width: int) -> Iterator[Spans]:
     """Show what the context supplies, what the form asks for, and what must be added to the configuration first."""
     lab = context.kind is ContextKind.LAB
-    user = ", ".join(dict.fromkeys(own.user for own in every_variant(context) if own.user and own.password))
+    user = ", ".join(
+        dict.fromkeys(variant.user for variant in every_variant(context) if variant.user and variant.password)
+    )
+    changes = "" if context.read_only or not context.name else "allowed after you confirm"
+    client_host = ""
+    if context.clients:
+        client_host = context.clients[0].name
     needed = (
-        ("Changes", "" if context.read_only or not context.name else "allowed after you confirm", _WRITABLE),
-        ("Client host", context.clients[0].name if context.clients else "", ADD_CLIENT),
+        ("Changes", changes, _WRITABLE),
+        ("Client host", client_host, ADD_CLIENT),
         ("Crypto user", user, ADD_CRYPTO_USER),
     )
-    asked = {
+    your_ca = "the lab's own" if lab else ""
+    roots = ""
+    if context.hardware_roots:
+        roots = "of AWS and of the manufacturer"
+    optional = {
         "Subnets": ", ".join(context.subnets),
-        "Your CA": "the lab's own" if lab else "",
-        "Roots": "of AWS and of the manufacturer" if context.hardware_roots else "",
-        "Passwords": "in the lab's folder" if lab else "as in the context" if "admin" in context.passwords else "",
+        "Your CA": your_ca,
+        "Roots": roots,
+        "Passwords": _passwords_text(context),
     }
     for name, value, fix in needed:
-        said = value or f"To fix: {fix}".replace("context.NAME", f"context.{context.name or 'NAME'}")
-        yield from _checked(sign(Mark.REPORTED if value else Mark.BAD), name, said, width)
-    for name, value in asked.items():
-        yield from _checked(sign(Mark.REPORTED) if value else TO_DO, name, value or "the form asks", width)
+        text = value or f"To fix: {fix}".replace("context.NAME", f"context.{context.name or 'NAME'}")
+        mark = Mark.REPORTED if value else Mark.BAD
+        yield from _checked(sign(mark), name, text, width)
+    for name, value in optional.items():
+        if value:
+            bullet = sign(Mark.REPORTED)
+        else:
+            bullet = TO_DO
+        yield from _checked(bullet, name, value or "the form asks", width)
 
 
 _WRITABLE = "use a context with read_only = false"
@@ -216,12 +257,21 @@ def _statements(progress: ClusterProgress, width: int) -> Iterator[Spans]:
 
 def _plan(stage: Stage, progress: ClusterProgress, width: int) -> Iterator[Spans]:
     for record in progress.records.get(stage, ()):
-        step, done = record.step, record.state is StepState.DONE
-        begun = sign(Mark.PENDING) if record.state is StepState.UNCERTAIN else TO_DO
-        usual = f" (usually {lasting(step.usual)})" if step.usual and not done else ""
-        grave = "; cannot be undone" if step.effect is Effect.DESTROY and not done else ""
-        mark = sign(Mark.REPORTED) if done else sign(Mark.BAD) if record.error else begun
-        yield from note_lines(mark, f"{capital(step.says)}{usual}{grave}", width)
+        step = record.step
+        done = record.state is StepState.DONE
+        usual = ""
+        if step.usual and not done:
+            usual = f" (usually {lasting(step.usual)})"
+        irreversible = "; cannot be undone" if step.effect is Effect.DESTROY and not done else ""
+        if done:
+            mark = sign(Mark.REPORTED)
+        elif record.error:
+            mark = sign(Mark.BAD)
+        elif record.state is StepState.UNCERTAIN:
+            mark = sign(Mark.PENDING)
+        else:
+            mark = TO_DO
+        yield from note_lines(mark, f"{capital(step.says)}{usual}{irreversible}", width)
 
 
 def _facts(facts: Mapping[str, str], width: int) -> Iterator[Spans]:
@@ -236,4 +286,13 @@ def _fingerprint(digest: str) -> Iterator[Spans]:
     digits = digest.replace(":", "").upper()
     for start in range(0, len(digits), 32):
         groups = (digits[index : index + 4] for index in range(start, start + 32, 4))
-        yield (f" {'' if start else 'SHA-256':<{_LABEL}}", TextRole.MUTED), (" ".join(groups), TextRole.STRONG)
+        label = "" if start else "SHA-256"
+        yield (f" {label:<{_LABEL}}", TextRole.MUTED), (" ".join(groups), TextRole.STRONG)
+
+
+def _passwords_text(context: Context) -> str:
+    if context.kind is ContextKind.LAB:
+        return "in the lab's folder"
+    if "admin" in context.passwords:
+        return "as in the context"
+    return ""

@@ -57,7 +57,13 @@ _FORMS = (
 
 
 def _keys(checked: CheckedIntegration) -> str:
-    return ", ".join(key.label for key in checked.integration.keys) if checked.integration else ""
+    if checked.integration:
+        return ", ".join(key.label for key in checked.integration.keys)
+    return ""
+
+
+def _product(checked: CheckedIntegration) -> str:
+    return checked.integration.product if checked.integration else ""
 
 
 def _rank(checked: CheckedIntegration) -> int:
@@ -65,13 +71,13 @@ def _rank(checked: CheckedIntegration) -> int:
 
 
 COLUMNS: tuple[TableColumn[CheckedIntegration], ...] = (
-    TableColumn(heading=("NAME",), text=lambda each: each.name or "–", width=10, grows=True),
-    TableColumn(heading=("HOST",), text=lambda each: each.host, width=8, grows=True),
-    TableColumn(heading=("PRODUCT",), text=lambda each: each.integration.product if each.integration else "", width=8),
+    TableColumn(heading=("NAME",), text=lambda checked: checked.name or "–", width=10, grows=True),
+    TableColumn(heading=("HOST",), text=lambda checked: checked.host, width=8, grows=True),
+    TableColumn(heading=("PRODUCT",), text=_product, width=8),
     TableColumn(
         heading=("CHECK",),
-        text=lambda each: summary(each.findings),
-        draw=lambda each: (sign(worst(each.findings).mark), (f" {summary(each.findings)}", TextRole.PLAIN)),
+        text=lambda checked: summary(checked.findings),
+        draw=lambda checked: (sign(worst(checked.findings).mark), (f" {summary(checked.findings)}", TextRole.PLAIN)),
         sort_key=_rank,
         width=24,
         grows=True,
@@ -90,7 +96,9 @@ class IntegrationScreen(BaseScreen):
     own: OwnData[Sequence[CheckedIntegration]]
 
     def __init__(self, session: ContextSession) -> None:
-        self.integrations: Table[CheckedIntegration] = Table(COLUMNS, lambda it: (it.host, it.name), id="integrations")
+        self.integrations: Table[CheckedIntegration] = Table(
+            COLUMNS, lambda checked: (checked.host, checked.name), id="integrations"
+        )
         self.own = OwnData(
             self, "the client hosts", self._ask, show=self.integrations.show, judge=_verdict, empty=_NONE
         )
@@ -99,26 +107,34 @@ class IntegrationScreen(BaseScreen):
     @property
     def selected_id(self) -> str | None:
         """The first fix for the selected integration, else its name."""
-        found = self.integrations.current
-        return next((each.fix for each in found.worst_first if each.fix), found.name) if found else None
+        checked = self.integrations.current
+        if checked:
+            return next((finding.fix for finding in checked.worst_first if finding.fix), checked.name)
+        return None
 
     @property
     def detail_title(self) -> str:
         """The selected integration."""
-        found = self.integrations.current
-        return found.name or found.host if found else "Details"
+        checked = self.integrations.current
+        if checked:
+            return checked.name or checked.host
+        return "Details"
 
     @property
     def selected_fix(self) -> Fix:
         """The fix of the worst finding of the selected integration that has one."""
-        found = self.integrations.current
-        first = next((each for each in found.worst_first if each.fix), None) if found else None
-        return finding_fix(first.fix) if first else NO_FIX
+        if checked := self.integrations.current:
+            for finding in checked.worst_first:
+                if finding.fix:
+                    return finding_fix(finding.fix)
+        return NO_FIX
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the selected integration. Its cluster is left out, because the record has it."""
-        found = self.integrations.current
-        return {"name": (found.name,), "host": (found.host,)} if found and form.field("name") else {}
+        checked = self.integrations.current
+        if checked and form.field("name"):
+            return {"name": (checked.name,), "host": (checked.host,)}
+        return {}
 
     async def _ask(self) -> Sequence[CheckedIntegration]:
         connection = self.session.connection
@@ -126,19 +142,29 @@ class IntegrationScreen(BaseScreen):
         return sorted(checked, key=_rank)
 
     def _detail(self, room: Size) -> list[Spans]:
-        found, width, fix = self.integrations.current, room.width, fix_title(self.selected_fix)
-        if found is None:
+        checked = self.integrations.current
+        width = room.width
+        fix = fix_title(self.selected_fix)
+        if checked is None:
             return []
         lines: list[Spans] = []
-        for each in (each for each in found.worst_first if each.level is not FindingLevel.OK):
-            says = f"{capital(each.says)}. Fix: {each.fix}" if each.fix else capital(each.says)
-            lines += finding_lines(each.level.mark, capital(each.what), says, width, fix=fix if each.fix else "")
-            fix = "" if each.fix else fix
-        if passed := [each for each in found.worst_first if each.level is FindingLevel.OK]:
-            told = (note_lines(sign(Mark.REPORTED), f"{capital(each.what)}: {each.says}", width) for each in passed)
-            lines += [heading("Passed"), *(line for part in told for line in part), ()]
-        if one := found.integration:
-            facts = ("Library", one.library), ("Keys in", one.cluster_id or one.token), ("Files", one.path())
+        for finding in checked.worst_first:
+            if finding.level is FindingLevel.OK:
+                continue
+            mark = finding.level.mark
+            says = capital(finding.says)
+            if finding.fix:
+                lines += finding_lines(mark, capital(finding.what), f"{says}. Fix: {finding.fix}", width, fix=fix)
+                fix = ""  # the key runs only the first fix
+            else:
+                lines += finding_lines(mark, capital(finding.what), says, width)
+        if passed := [finding for finding in checked.worst_first if finding.level is FindingLevel.OK]:
+            lines.append(heading("Passed"))
+            for finding in passed:
+                lines += note_lines(sign(Mark.REPORTED), f"{capital(finding.what)}: {finding.says}", width)
+            lines.append(())
+        if setup := checked.integration:
+            facts = ("Library", setup.library), ("Keys in", setup.cluster_id or setup.token), ("Files", setup.path())
             lines += section("Setup", facts, width)
         return lines
 
@@ -147,7 +173,12 @@ def _verdict(checked: Sequence[CheckedIntegration], width: int) -> list[Spans]:
     """`checked` is sorted, worst first."""
     if not checked:
         return verdict_lines(Mark.UNPROVEN, "not used", "No integrations on the client hosts", width)
-    level, wrong = worst(checked[0].findings), sum(worst(each.findings) is not FindingLevel.OK for each in checked)
+    level = worst(checked[0].findings)
+    not_passed = sum(worst(integration.findings) is not FindingLevel.OK for integration in checked)
     word = dict(zip(FindingLevel, ("failed", "unknown", "warning", "passed"), strict=True))[level]
     total = counted(len(checked), "integration")
-    return verdict_lines(level.mark, word, f"{wrong} of {total} did not pass" if wrong else f"{total} checked", width)
+    if not_passed:
+        says = f"{not_passed} of {total} did not pass"
+    else:
+        says = f"{total} checked"
+    return verdict_lines(level.mark, word, says, width)

@@ -69,14 +69,18 @@ class KmsLine:
 def kms_lines(stores: Sequence[KeyStore], entries: Sequence[KmsKeyEntry]) -> Iterator[KmsLine]:
     """The rows, with failed key stores first."""
     keys = [_key_line(entry, entry.key) for entry in entries if entry.key]
-    for store in sorted(stores, key=lambda each: (each.state != FAILED, each.name)):
+    for store in sorted(stores, key=lambda store: (store.state != FAILED, store.name)):
         yield _store_line(store)
         yield from (line for line in keys if line.store == store.name)
     yield from (line for line in keys if not line.store)
 
 
 def _store_line(store: KeyStore) -> KmsLine:
-    known = KEY_STORE_ERRORS.get(store.error)
+    known_error = KEY_STORE_ERRORS.get(store.error)
+    problem = cause(store.error)
+    if not problem and store.state in _NEXT:
+        problem = f"the key store is {store.state.lower()}"
+    advice = known_error.next if known_error else ""
     return KmsLine(
         identity=store.store_id,
         kind="key store",
@@ -84,8 +88,8 @@ def _store_line(store: KeyStore) -> KmsLine:
         state=store.state,
         note=store.error or store.cluster_id,
         facts=_facts({"cluster": store.cluster_id, "ID": store.store_id}),
-        problem=cause(store.error) or (f"the key store is {store.state.lower()}" if store.state in _NEXT else ""),
-        advice=known.next if known else "",
+        problem=problem,
+        advice=advice,
         fix=_NEXT.get(store.state, ""),
         store=store.name,
     )
@@ -100,12 +104,17 @@ def _key_line(entry: KmsKeyEntry, key: KmsKey) -> KmsLine:
         "about": key.description,
         "ARN": key.arn,
     }
+    kind = "key" if entry.store else "imported"
+    if entry.ends:
+        note = f"ends {entry.ends}"
+    else:
+        note = entry.problem or key.description
     return KmsLine(
         identity=key.arn,
-        kind="key" if entry.store else "imported",
+        kind=kind,
         mark=entry.mark,
         state=key.state,
-        note=f"ends {entry.ends}" if entry.ends else entry.problem or key.description,
+        note=note,
         facts=_facts(facts),
         store=entry.store or "",
         key=key.name,
@@ -123,7 +132,9 @@ def _state(line: KmsLine) -> Spans:
 
 
 def _name(line: KmsLine) -> str:
-    return f"  {line.name}" if line.store and line.key else line.name
+    if line.store and line.key:
+        return f"  {line.name}"
+    return line.name
 
 
 COLUMNS: tuple[TableColumn[KmsLine], ...] = (
@@ -193,13 +204,17 @@ class KmsScreen(BaseScreen):
     def selected_fix(self) -> Fix:
         """The fix of the selected key store or key."""
         line = self.lines.current
-        return finding_fix(line.fix) if line else NO_FIX
+        if line:
+            return finding_fix(line.fix)
+        return NO_FIX
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the selected key store and key."""
         line = self.lines.current
-        known = {"store": line.store, "kms_key": line.key, "compare": "yes"} if line else {}
-        return {name: (value,) for name, value in known.items() if value and form.field(name)}
+        values = {}
+        if line:
+            values = {"store": line.store, "kms_key": line.key, "compare": "yes"}
+        return {name: (value,) for name, value in values.items() if value and form.field(name)}
 
     def form_subject(self, form: Form) -> Sequence[Spans]:
         """Name the key store or key that the form is about."""
@@ -214,30 +229,35 @@ class KmsScreen(BaseScreen):
         return await call(lambda: connection.use(KmsKeyReader).list(self._stores, imported=True), seconds=SECONDS)
 
     def _fill(self, keys: KmsKeyList | None) -> None:
-        self.lines.show(list(kms_lines(self._stores, keys.entries if keys else ())))
+        entries = keys.entries if keys else ()
+        self.lines.show(list(kms_lines(self._stores, entries)))
 
     def _verdict(self, keys: KmsKeyList, width: int) -> Iterator[Spans]:
         """How much there is, how much of it needs attention, and what could not be read."""
-        wrong = [line.mark for line in self.lines.rows.items if line.mark in (Mark.BAD, Mark.ATTENTION)]
+        problem_marks = [line.mark for line in self.lines.rows.items if line.mark in (Mark.BAD, Mark.ATTENTION)]
         counts = f"{counted(len(self._stores), 'key store')}, {counted(len(keys.entries), 'KMS key')}"
-        if wrong:
-            word = "failed" if Mark.BAD in wrong else "warning"
-            yield from verdict_lines(min(wrong, key=rank), word, f"{counted(len(wrong), 'problem')} in {counts}", width)
+        if problem_marks:
+            word = "failed" if Mark.BAD in problem_marks else "warning"
+            yield from verdict_lines(
+                min(problem_marks, key=rank), word, f"{counted(len(problem_marks), 'problem')} in {counts}", width
+            )
         elif keys.unknown:
             yield from verdict_lines(Mark.UNREADABLE, "incomplete", counts, width)
         else:
-            yield from verdict_lines(Mark.REPORTED, "healthy" if self.lines.rows.items else "not used", counts, width)
+            word = "healthy" if self.lines.rows.items else "not used"
+            yield from verdict_lines(Mark.REPORTED, word, counts, width)
         for unknown in keys.unknown:
             yield from note_lines(sign(Mark.UNREADABLE), unknown, width)
 
     def _detail(self, room: Size) -> list[Spans]:
-        line, width = self.lines.current, room.width
+        line = self.lines.current
+        width = room.width
         if line is None:
             return []
         fix = fix_title(self.selected_fix)
-        found = (
-            finding_lines(line.mark, capital(line.problem), capital(line.advice), width, fix=fix)
-            if line.problem
-            else []
-        )
-        return [*found, *command_lines(() if fix else (line.fix,), width), *section("", line.facts, width)]
+        lines: list[Spans] = []
+        if line.problem:
+            lines += finding_lines(line.mark, capital(line.problem), capital(line.advice), width, fix=fix)
+        if not fix:
+            lines += command_lines((line.fix,), width)
+        return [*lines, *section("", line.facts, width)]

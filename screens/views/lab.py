@@ -63,18 +63,26 @@ class LabState:
 
 def node_mark(node: LabNode) -> Mark:
     """Return the symbol of an HSM: its process state, or a fault."""
-    return Mark.BAD if node.faults else _STATES.get(node.state, Mark.BAD)
+    if node.faults:
+        return Mark.BAD
+    return _STATES.get(node.state, Mark.BAD)
 
 
 def topology_lines(world: LabState, width: int) -> Iterator[Spans]:
     """Draw the client host on the left, the network, and a line for each zone on the right."""
-    host, options = world.status.client_host, world.status.options
+    host = world.status.client_host
+    options = world.status.options
     network = options.network if options else "network"
     client = host.name if host else "no client host"
-    well = Mark.UNPROVEN if host is None else Mark.REPORTED if host.state == "running" else Mark.BAD
+    if host is None:
+        host_mark = Mark.UNPROVEN
+    elif host.state == "running":
+        host_mark = Mark.REPORTED
+    else:
+        host_mark = Mark.BAD
     head: list[Span] = [
         (" ", TextRole.PLAIN),
-        *_station(world, client, well, _CLIENT),
+        *_station(world, client, host_mark, _CLIENT),
         (" ── ", TextRole.MUTED),
         *_station(world, network, Mark.REPORTED, _NETWORK),
         (" ─", TextRole.MUTED),
@@ -82,15 +90,19 @@ def topology_lines(world: LabState, width: int) -> Iterator[Spans]:
     margin = sum(cell_len(text) for text, _ in head)
     rows = list(_zones(world.status.nodes, max(20, width - margin - 10)))
     for index, (zone, tiles) in enumerate(rows):
-        lead = head if index == 0 else [(" " * margin, TextRole.PLAIN)]
+        if index == 0:
+            lead = head
+        else:
+            lead = [(" " * margin, TextRole.PLAIN)]
         yield *lead, (_branch(zone, index, rows), TextRole.MUTED), *tiles
     if not rows:
         yield *head, (" no HSM yet", TextRole.MUTED)
     address = world.status.endpoint_url or "not running"
     yield ()
+    aws_mark = Mark.REPORTED if world.status.running else Mark.BAD
     yield (
         (" AWS  ", TextRole.MUTED),
-        *_station(world, address, Mark.REPORTED if world.status.running else Mark.BAD, _CLOUD),
+        *_station(world, address, aws_mark, _CLOUD),
     )
 
 
@@ -102,10 +114,17 @@ def active_fault_lines(world: LabState, now: datetime) -> Iterator[Spans]:
         return
     says_of = {kind.name: kind.says for kind in world.kinds}
     for fault in reversed(world.faults):
-        since = age(now, datetime.fromtimestamp(fault.since, UTC)) if fault.since else ""
+        since = ""
+        if fault.since:
+            since = age(now, datetime.fromtimestamp(fault.since, UTC))
         about = " ".join(filter(None, (fault.hsm, fault.key, fault.user, fault.region)))
-        told = f" {fault.name:<18} {since:>6}  {about}"
-        yield (" ", TextRole.PLAIN), sign(Mark.BAD), (f" {fault.fault_id:<3}", TextRole.ACCENT), (told, TextRole.STRONG)
+        description = f" {fault.name:<18} {since:>6}  {about}"
+        yield (
+            (" ", TextRole.PLAIN),
+            sign(Mark.BAD),
+            (f" {fault.fault_id:<3}", TextRole.ACCENT),
+            (description, TextRole.STRONG),
+        )
         if fault.name in says_of:
             yield ((f"       {says_of[fault.name]}", TextRole.MUTED),)
 
@@ -124,14 +143,20 @@ def fault_kind_lines(world: LabState, room: Size) -> Iterator[Spans]:
         yield (f" {kind.name:<20}", TextRole.PLAIN), (kind.says, TextRole.MUTED)
 
 
-def _station(world: LabState, name: str, well: Mark, families: Sequence[str]) -> Iterator[Span]:
+def _station(world: LabState, name: str, mark_without_fault: Mark, families: Sequence[str]) -> Iterator[Span]:
     """Show a part of the lab with its faults."""
-    upon = [fault.name for fault in world.faults if fault.name.startswith(tuple(f"{each}-" for each in families))]
-    mark = Mark.BAD if upon else well
+    fault_names = [
+        fault.name for fault in world.faults if fault.name.startswith(tuple(f"{family}-" for family in families))
+    ]
+    mark = Mark.BAD if fault_names else mark_without_fault
     yield sign(mark)
-    yield f" {name}", role(mark) if mark is Mark.BAD else TextRole.STRONG
-    if upon:
-        yield f" {' '.join(upon)}", TextRole.BAD
+    if mark is Mark.BAD:
+        name_role = role(mark)
+    else:
+        name_role = TextRole.STRONG
+    yield f" {name}", name_role
+    if fault_names:
+        yield f" {' '.join(fault_names)}", TextRole.BAD
 
 
 def _zones(nodes: Sequence[LabNode], width: int) -> Iterator[tuple[str, list[Span]]]:
@@ -142,13 +167,16 @@ def _zones(nodes: Sequence[LabNode], width: int) -> Iterator[tuple[str, list[Spa
         groups.setdefault((node.cluster_id, node.zone), []).append(node)
     for (_, zone), members in groups.items():
         line: list[Span] = []
-        word, used = names[zone], 0
+        word = names[zone]
+        used = 0
         for node in members:
             tile = _tile(node)
             size = sum(cell_len(text) for text, _ in tile)
             if line and used + size > width:
                 yield word, line
-                line, word, used = [], "", 0
+                line = []
+                word = ""
+                used = 0
             line += tile
             used += size
         yield word, line
@@ -156,18 +184,27 @@ def _zones(nodes: Sequence[LabNode], width: int) -> Iterator[tuple[str, list[Spa
 
 def _tile(node: LabNode) -> list[Span]:
     mark = node_mark(node)
-    amiss = " ".join(node.faults) or ("" if mark in (Mark.REPORTED, Mark.PENDING) else node.state)
-    told = [(f" {amiss}", role(mark))] if amiss else []
-    return [sign(mark), (f" {node.hsm_id}", role(mark) if amiss else TextRole.PLAIN), *told, ("  ", TextRole.PLAIN)]
+    trouble = " ".join(node.faults)
+    if not trouble and mark not in (Mark.REPORTED, Mark.PENDING):
+        trouble = node.state
+    name = f" {node.hsm_id}"
+    gap = "  ", TextRole.PLAIN
+    if trouble:
+        return [sign(mark), (name, role(mark)), (f" {trouble}", role(mark)), gap]
+    return [sign(mark), (name, TextRole.PLAIN), gap]
 
 
 def _branch(zone: str, index: int, rows: Sequence[tuple[str, list[Span]]]) -> str:
     """Return the line that connects the network to a zone."""
-    more = any(name for name, _ in rows[index + 1 :])
+    zones_follow = any(name for name, _ in rows[index + 1 :])
     if not zone:
-        return f"{'│' if more else ' '}       "
-    first, last = ("┬", "─") if index == 0 else ("├", "└")
-    return f"{first if more else last} az {zone:<3}"
+        stroke = "│" if zones_follow else " "
+        return f"{stroke}       "
+    if index == 0:
+        stroke = "┬" if zones_follow else "─"
+    else:
+        stroke = "├" if zones_follow else "└"
+    return f"{stroke} az {zone:<3}"
 
 
 LAB_SECONDS = 30.0
@@ -196,7 +233,7 @@ class LabScreen(BaseScreen):
     own: OwnData[LabState]
 
     def __init__(self, session: ContextSession) -> None:
-        self._said: tuple[str, ...] = ()
+        self._scenario_messages: tuple[str, ...] = ()
         """Messages of the running scenario."""
         self._kinds = Detail()
         self.nodes: Table[LabNode] = Table(self._columns(), lambda node: node.hsm_id, id="nodes")
@@ -207,7 +244,9 @@ class LabScreen(BaseScreen):
     def cluster(self) -> Cluster | None:
         """The cluster of the selected HSM."""
         node = self.nodes.current
-        return self.session.fleet.cluster(node.cluster_id) if node else None
+        if node:
+            return self.session.fleet.cluster(node.cluster_id)
+        return None
 
     @property
     def selected_id(self) -> str | None:
@@ -238,19 +277,22 @@ class LabScreen(BaseScreen):
 
     def cluster_values(self, form: Form) -> FieldValues:
         """Fill in nothing for a fault that is typed with options: not every fault concerns an HSM."""
-        return {} if form.path[0] == "lab" else super().cluster_values(form)
+        if form.path[0] == "lab":
+            return {}
+        return super().cluster_values(form)
 
     def describe(self, width: int) -> Description | None:
         """The lab's folder, address and options, and all kinds of faults."""
         if self.own.value is None:
             return None
         status = self.own.value.status
-        told = [("folder", status.folder), ("endpoint", status.endpoint_url or ""), ("process", str(status.pid or ""))]
+        facts = [("folder", status.folder), ("endpoint", status.endpoint_url or ""), ("process", str(status.pid or ""))]
         host = status.client_host
-        told += [("client host", f"{host.name} {host.state} {host.address}:{host.port}")] if host else []
-        told += sorted(status.env.items())
+        if host:
+            facts.append(("client host", f"{host.name} {host.state} {host.address}:{host.port}"))
+        facts += sorted(status.env.items())
         kinds = [(kind.name, kind.says) for kind in self.own.value.kinds]
-        return "lab", [*fact_lines(told, width), (), heading("Faults"), *fact_lines(kinds)]
+        return "lab", [*fact_lines(facts, width), (), heading("Faults"), *fact_lines(kinds)]
 
     def action_refresh(self) -> None:
         """Read the lab and its emulated AWS again."""
@@ -270,7 +312,10 @@ class LabScreen(BaseScreen):
         if kind is None:
             await self.prompt.open("inject ")
         else:
-            fault = self._fault(kind, about[0] if about else None)
+            subject = None
+            if about:
+                subject = about[0]
+            fault = self._fault(kind, subject)
             self._run_in_lab(lambda: f"injected {self.session.connection.use(LabProgram).inject(fault, None).name}")
 
     async def action_clear(self, fault_id: str = "") -> None:
@@ -278,9 +323,9 @@ class LabScreen(BaseScreen):
         if not fault_id:
             await self.prompt.open("clear ")
             return
-        wanted = None if fault_id == "all" else fault_id
+        only_id = None if fault_id == "all" else fault_id
         self._run_in_lab(
-            lambda: f"cleared {counted(len(self.session.connection.use(LabProgram).clear(wanted)), 'fault')}"
+            lambda: f"cleared {counted(len(self.session.connection.use(LabProgram).clear(only_id)), 'fault')}"
         )
 
     async def action_play(self, name: str = "") -> None:
@@ -301,21 +346,27 @@ class LabScreen(BaseScreen):
 
     async def _play(self, name: str, app: SessionApp) -> None:
         """Play a scenario and show its messages as they arrive. It continues when this screen is closed."""
-        self._said = ()
+        self._scenario_messages = ()
         try:
             async for batch in stream(lambda: self._played(name)):
-                self._said = (*self._said, *(line for text in batch for line in text.splitlines()))
+                self._scenario_messages = (
+                    *self._scenario_messages,
+                    *(line for text in batch for line in text.splitlines()),
+                )
                 app.look_anew()
         except HsmctlError as error:
             app.notify(error_text(error), severity="warning", markup=False)
 
     async def _ask(self) -> LabState:
         """Read the lab. The kinds of faults and the scenarios never change, so they are read once."""
-        lab, known = self.session.connection.use(LabRunner), self.own.value
+        lab = self.session.connection.use(LabRunner)
+        if previous := self.own.value:
+            status = await call(lab.status, seconds=LAB_SECONDS)
+            return LabState(status=status, faults=status.faults, kinds=previous.kinds, scenarios=previous.scenarios)
         status, kinds, names = await asyncio.gather(
             call(lab.status, seconds=LAB_SECONDS),
-            call(lambda: known.kinds if known else lab.use(LabProgram).kinds(), seconds=LAB_SECONDS),
-            call(lambda: known.scenarios if known else tuple(lab.use(LabProgram).scenarios()), seconds=LAB_SECONDS),
+            call(lambda: lab.use(LabProgram).kinds(), seconds=LAB_SECONDS),
+            call(lambda: tuple(lab.use(LabProgram).scenarios()), seconds=LAB_SECONDS),
         )
         return LabState(status=status, faults=status.faults, kinds=kinds, scenarios=names)
 
@@ -330,16 +381,19 @@ class LabScreen(BaseScreen):
 
     def _fault(self, kind: LabFaultKind, about: str | None) -> LabFault:
         node = self.nodes.current
+        hsm_id = node.hsm_id if node and "hsm" in kind.takes else None
+        subjects = {name: about for name in ("key", "user", "region") if name in kind.takes}
         return LabFault(
             name=kind.name,
-            hsm=node.hsm_id if node and "hsm" in kind.takes else None,
-            key=about if "key" in kind.takes else None,
-            user=about if "user" in kind.takes else None,
-            region=about if "region" in kind.takes else None,
+            hsm=hsm_id,
+            key=subjects.get("key"),
+            user=subjects.get("user"),
+            region=subjects.get("region"),
         )
 
     def _show(self, world: LabState) -> None:
-        self.nodes.set_empty_text(_EMPTY if world.status.running else _NONE)
+        empty_text = _EMPTY if world.status.running else _NONE
+        self.nodes.set_empty_text(empty_text)
         self.nodes.show(sorted(world.status.nodes, key=lambda node: (rank(node_mark(node)), node.zone, node.hsm_id)))
         self._kinds.draw(partial(fault_kind_lines, world))
 
@@ -349,8 +403,8 @@ class LabScreen(BaseScreen):
         if world is None:
             return []
         lines = [*active_fault_lines(world, self.session.connection.clock.now()), ()]
-        if self._said:
-            lines += [heading("Scenario"), *(((f" {text}", TextRole.PLAIN),) for text in self._said), ()]
+        if self._scenario_messages:
+            lines += [heading("Scenario"), *(((f" {text}", TextRole.PLAIN),) for text in self._scenario_messages), ()]
         return [*lines, heading("Network"), *topology_lines(world, room.width)]
 
     def _columns(self) -> tuple[TableColumn[LabNode], ...]:
@@ -359,7 +413,7 @@ class LabScreen(BaseScreen):
 
         def zone(node: LabNode) -> str:
             nodes = self.own.value.status.nodes if self.own.value else ()
-            return zone_names(each.zone for each in nodes).get(node.zone, node.zone)
+            return zone_names(peer.zone for peer in nodes).get(node.zone, node.zone)
 
         return (
             TableColumn(heading=("HSM",), text=lambda node: node.hsm_id, draw=mark, width=19),
@@ -393,7 +447,8 @@ def _verdict(world: LabState, width: int) -> list[Spans]:
     if world.faults:
         return verdict_lines(Mark.ATTENTION, "faults", f"{counted(len(world.faults), 'fault')} injected, {says}", width)
     mark = min(map(node_mark, status.nodes), key=rank, default=Mark.REPORTED)
-    return verdict_lines(mark, "failed" if mark is Mark.BAD else "running", f"{says}, no fault is active", width)
+    word = "failed" if mark is Mark.BAD else "running"
+    return verdict_lines(mark, word, f"{says}, no fault is active", width)
 
 
 def _process(node: LabNode) -> str:
@@ -401,4 +456,6 @@ def _process(node: LabNode) -> str:
 
 
 def _memory(node: LabNode) -> str:
-    return f"{node.pss_kib / 1024:.1f} MiB" if node.pss_kib else "–"
+    if node.pss_kib:
+        return f"{node.pss_kib / 1024:.1f} MiB"
+    return "–"

@@ -29,11 +29,11 @@ from hsmctl.base.pem import from_hex
 from hsmctl.base.text_format import age, counted, instant
 from hsmctl.token.rules.key import text
 
-_CHAIN = ("v", "kind", "at", "previous", "caller", "os_user", "sudo_user", "source", "pid", "operation", "plan")
+_HIDDEN_FIELDS = ("v", "kind", "at", "previous", "caller", "os_user", "sudo_user", "source", "pid", "operation", "plan")
 """Fields that the table already shows, or that say nothing to an operator."""
-_INNER = ("number", "action", "before")
+_STEP_FIELDS = ("number", "action", "before")
 """Fields of a step that its description already contains."""
-_AMISS = ("-refused", "-failed", "-hindered")
+_FAILURE_ENDINGS = ("-refused", "-failed", "-hindered")
 """Endings of record kinds that mean a failure."""
 _HEX_LABELS = ("key-generated", "key-not-generated", "key-generate-unknown")
 """Kinds of records that hold a label as hexadecimal bytes."""
@@ -79,16 +79,19 @@ class Record:
     @property
     def mark(self) -> Mark | None:
         """The symbol of a failure or of an abandoned operation; None otherwise."""
-        if self.fields.get("error") or self.kind.endswith(_AMISS):
+        if self.fields.get("error") or self.kind.endswith(_FAILURE_ENDINGS):
             return Mark.BAD
         return Mark.UNPROVEN if self.kind.endswith("-abandoned") else None
 
     @property
     def what(self) -> str:
         """The operation, its step, or the fields of the record."""
-        words = [self._step or self._title] if self._step or self._title else []
-        hidden = (*_CHAIN, *(_INNER if words else ()))
-        words += [f"{name} {value}" for name, value in self.fields.items() if name not in hidden and _short(value)]
+        words = []
+        hidden = set(_HIDDEN_FIELDS)
+        if subject := self._step or self._title:
+            words.append(subject)
+            hidden.update(_STEP_FIELDS)
+        words += [f"{name} {value}" for name, value in self.fields.items() if name not in hidden and _is_short(value)]
         return "  ".join(words)
 
     @property
@@ -103,8 +106,11 @@ class Record:
     @property
     def _step(self) -> str:
         """Number and description of the step."""
-        number, steps = self.fields.get("number"), self.steps
-        return f"{number} {steps[number - 1]}" if isinstance(number, int) and 0 < number <= len(steps) else ""
+        number = self.fields.get("number")
+        steps = self.steps
+        if isinstance(number, int) and 0 < number <= len(steps):
+            return f"{number} {steps[number - 1]}"
+        return ""
 
 
 class LogScreen(BaseScreen):
@@ -125,7 +131,9 @@ class LogScreen(BaseScreen):
     def selected_id(self) -> str | None:
         """The id of the operation."""
         record = self.records.current
-        return str(record.fields["operation"]) if record and "operation" in record.fields else None
+        if record and "operation" in record.fields:
+            return str(record.fields["operation"])
+        return None
 
     def tick(self) -> None:
         """Update the ages in the table too."""
@@ -145,11 +153,12 @@ class LogScreen(BaseScreen):
         return await call(lambda: _records(self.session.connection.journal.records())[::-1])
 
     def _listed(self, records: Sequence[Record]) -> None:
-        self._failed = sum(each.mark is Mark.BAD for each in records)
+        self._failed = sum(record.mark is Mark.BAD for record in records)
         self.records.show(records)
 
     def _verdict(self, records: Sequence[Record], width: int) -> list[Spans]:
-        says, note = counted(len(records), "record"), ":verify_journal checks their hashes"
+        says = counted(len(records), "record")
+        note = ":verify_journal checks their hashes"
         if self._failed:
             return verdict_lines(Mark.ATTENTION, "failures", f"{says}, {self._failed:,} about a failure", width, note)
         return verdict_lines(Mark.REPORTED, "no failures", says, width, note)
@@ -159,18 +168,23 @@ class LogScreen(BaseScreen):
         record = self.records.current
         if record is None:
             return super().describe(width)
-        told = [fact for name, value in record.fields.items() for fact in _facts(name, value)]
-        return f"record {record.number}: {record.kind}", fact_lines(told, width)
+        facts = [fact for name, value in record.fields.items() for fact in _facts(name, value)]
+        return f"record {record.number}: {record.kind}", fact_lines(facts, width)
 
     def _detail(self, room: Size) -> list[Spans]:
         record = self.records.current
         if record is None:
             return []
-        told = [("time", instant(record.at)), ("by", record.caller), ("operation", record.operation)]
-        told += [("from", str(record.fields.get("source") or ""))]
-        told += [fact for name, value in record.fields.items() if name not in _CHAIN for fact in _facts(name, value)]
+        facts = [("time", instant(record.at)), ("by", record.caller), ("operation", record.operation)]
+        facts += [("from", str(record.fields.get("source") or ""))]
+        facts += [
+            fact for name, value in record.fields.items() if name not in _HIDDEN_FIELDS for fact in _facts(name, value)
+        ]
         steps = [_step(number, says, record) for number, says in enumerate(record.steps, 1)]
-        return [*section("", told, room.width), *((heading("Steps"), *steps) if steps else ())]
+        lines = list(section("", facts, room.width))
+        if steps:
+            lines += [heading("Steps"), *steps]
+        return lines
 
     def _columns(self) -> tuple[TableColumn[Record], ...]:
         return (
@@ -195,16 +209,21 @@ class LogScreen(BaseScreen):
 
 def _records(lines: Iterable[Mapping[str, Any]]) -> list[Record]:
     """Pair each record with the first record of its operation."""
-    begun: dict[str, Mapping[str, Any]] = {}
-    found = []
+    first_records: dict[str, Mapping[str, Any]] = {}
+    records = []
     for number, fields in enumerate(lines, 1):
         operation = str(fields.get("operation") or "")
         if fields.get("kind") == "operation-started":
-            begun[operation] = fields
-        label = from_hex(str(fields.get("label", ""))) if fields.get("kind") in _HEX_LABELS else b""
-        shown = {**fields, "label": text(label)} if label else fields
-        found.append(Record(number=number, fields=shown, started=begun.get(operation, {})))
-    return found
+            first_records[operation] = fields
+        if fields.get("kind") in _HEX_LABELS:
+            label = from_hex(str(fields.get("label", "")))
+        else:
+            label = b""
+        shown = fields
+        if label:
+            shown = {**fields, "label": text(label)}
+        records.append(Record(number=number, fields=shown, started=first_records.get(operation, {})))
+    return records
 
 
 def _plan(started: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -218,19 +237,20 @@ def _who(record: Record) -> str:
 
 def _step(number: int, says: str, record: Record) -> Spans:
     """Show a step of the operation; the record's own step is highlighted."""
-    its = number == record.fields.get("number")
-    return (f" {number:>3}  ", TextRole.MUTED), (says, TextRole.STRONG if its else TextRole.MUTED)
+    is_own_step = number == record.fields.get("number")
+    says_role = TextRole.STRONG if is_own_step else TextRole.MUTED
+    return (f" {number:>3}  ", TextRole.MUTED), (says, says_role)
 
 
 def _drawn(record: Record) -> Spans:
     mark = record.mark
-    return sign(mark) if mark else (" ", TextRole.PLAIN), (
-        f" {capital(record.kind.replace('-', ' '))}",
-        role(mark) if mark else TextRole.PLAIN,
-    )
+    kind = f" {capital(record.kind.replace('-', ' '))}"
+    if mark:
+        return sign(mark), (kind, role(mark))
+    return (" ", TextRole.PLAIN), (kind, TextRole.PLAIN)
 
 
-def _short(value: object) -> bool:
+def _is_short(value: object) -> bool:
     """Return whether the value is short enough for the table."""
     return isinstance(value, str | int | float) and value != "" and len(str(value)) < 80 and "\n" not in str(value)
 
@@ -238,9 +258,11 @@ def _short(value: object) -> bool:
 def _facts(name: str, value: object) -> Iterator[Fact]:
     """Yield the name and value of a field; nested fields get their own lines."""
     if isinstance(value, Mapping):
-        for inner, each in value.items():
-            yield from _facts(str(inner), each)
-    elif isinstance(value, Sequence) and all(isinstance(each, str | int) for each in value):
-        yield name.replace("_", " "), value if isinstance(value, str) else ", ".join(map(str, value))
+        for inner_name, inner_value in value.items():
+            yield from _facts(str(inner_name), inner_value)
+    elif isinstance(value, str):
+        yield name.replace("_", " "), value
+    elif isinstance(value, Sequence) and all(isinstance(element, str | int) for element in value):
+        yield name.replace("_", " "), ", ".join(map(str, value))
     elif value is not None:
         yield name.replace("_", " "), json.dumps(value, ensure_ascii=False, default=str)

@@ -25,11 +25,9 @@ class MeasurePanel(Panel):
     """The newest value, a Sparkline, and a time axis. Sparkline has no gaps, so the axis has a dot for each."""
 
     def __init__(self, title: str, *, id: str) -> None:
-        self._head, self._plot, self._axis = (
-            Detail(classes="head"),
-            Sparkline(summary_function=max),
-            Detail(classes="axis"),
-        )
+        self._head = Detail(classes="head")
+        self._plot = Sparkline(summary_function=max)
+        self._axis = Detail(classes="axis")
         super().__init__(title, self._head, self._plot, self._axis, note="CloudWatch", id=id)
         self.show_words(Mark.PENDING, "Reading")
 
@@ -44,8 +42,12 @@ class MeasurePanel(Panel):
         if not samples:
             self.show_words(Mark.UNPROVEN, "No value in this period")
             return
-        low, high = min(each.value for each in samples), max(each.value for each in samples)
-        floor = max(0.0, low - (high - low) / 2) if low < high else 0.0
+        low = min(sample.value for sample in samples)
+        high = max(sample.value for sample in samples)
+        if low < high:
+            floor = max(0.0, low - (high - low) / 2)
+        else:
+            floor = 0.0
         bars = over_time(samples, since, until, _COLUMNS)
         self._plot.visible = True
         self._plot.data = [floor, *(floor if value is None else value for value in bars)]
@@ -53,12 +55,16 @@ class MeasurePanel(Panel):
             (f" {samples[-1].value:,.0f}", TextRole.STRONG),
             (f" at {samples[-1].at:%H:%M}{beside}", TextRole.PLAIN),
         )
-        span = f"{low:,.0f} to {high:,.0f}" if low < high else "constant"
+        if low < high:
+            span = f"{low:,.0f} to {high:,.0f}"
+        else:
+            span = "constant"
         self._head.draw(lambda room: [apart(latest, ((span, TextRole.MUTED),), room.width)])
 
         def axis(room: Size) -> list[Spans]:
-            line = "".join("·" if each is None else "─" for each in over_time(samples, since, until, room.width - 1))
-            ends = (f" {age(until, since)} ago", TextRole.MUTED), ("   · no value" * ("·" in line), TextRole.MUTED)
+            line = "".join("·" if value is None else "─" for value in over_time(samples, since, until, room.width - 1))
+            legend = "   · no value" if "·" in line else ""
+            ends = (f" {age(until, since)} ago", TextRole.MUTED), (legend, TextRole.MUTED)
             return [(SPACE, (line, TextRole.MUTED)), apart(ends, (("now", TextRole.MUTED),), room.width)]
 
         self._axis.draw(axis)

@@ -53,25 +53,37 @@ class AlertCondition:
         """Its symbol."""
         if any(finding.severity is StatusSeverity.CRITICAL for _, finding in self.met):
             return Mark.BAD
-        return Mark.ATTENTION if self.met else Mark.UNREADABLE if self.unknown else Mark.REPORTED
+        if self.met:
+            return Mark.ATTENTION
+        if self.unknown:
+            return Mark.UNREADABLE
+        return Mark.REPORTED
 
     @property
     def state(self) -> str:
         """Whether the condition is met."""
-        return counted(len(self.met), "finding") if self.met else "unknown" if self.unknown else "not met"
+        if self.met:
+            return counted(len(self.met), "finding")
+        if self.unknown:
+            return "unknown"
+        return "not met"
 
 
 COLUMNS: tuple[TableColumn[AlertCondition], ...] = (
-    TableColumn(heading=("ALERT",), text=lambda each: each.alert.name, width=25),
+    TableColumn(heading=("ALERT",), text=lambda condition: condition.alert.name, width=25),
     TableColumn(
         heading=("CONDITION",),
-        text=lambda each: each.state,
-        draw=lambda each: (sign(each.mark), (f" {each.state}", TextRole.PLAIN)),
-        sort_key=lambda each: _WORST_FIRST.index(each.mark),
+        text=lambda condition: condition.state,
+        draw=lambda condition: (sign(condition.mark), (f" {condition.state}", TextRole.PLAIN)),
+        sort_key=lambda condition: _WORST_FIRST.index(condition.mark),
         width=13,
     ),
     TableColumn(
-        heading=("FIRES IF",), text=lambda each: capital(each.alert.summary), role=TextRole.MUTED, width=24, fills=True
+        heading=("FIRES IF",),
+        text=lambda condition: capital(condition.alert.summary),
+        role=TextRole.MUTED,
+        width=24,
+        fills=True,
     ),
 )
 
@@ -84,7 +96,7 @@ class MetricsScreen(BaseScreen):
     has_verdict = True
 
     def __init__(self, session: ContextSession) -> None:
-        self.alerts: Table[AlertCondition] = Table(COLUMNS, lambda each: each.alert.name, id="alerts")
+        self.alerts: Table[AlertCondition] = Table(COLUMNS, lambda condition: condition.alert.name, id="alerts")
         super().__init__(session, self.alerts)
 
     @property
@@ -99,15 +111,16 @@ class MetricsScreen(BaseScreen):
 
     def show(self) -> None:
         """Show the alerts, worst first."""
-        found = (_condition(alert, self.fleet) for alert in FINDING_ALERTS)
-        self.alerts.show(sorted(found, key=lambda each: _WORST_FIRST.index(each.mark)))
+        conditions = (_condition(alert, self.fleet) for alert in FINDING_ALERTS)
+        self.alerts.show(sorted(conditions, key=lambda condition: _WORST_FIRST.index(condition.mark)))
         self.list_panel.entitle("Alerts for Prometheus")
         self.verdict.draw(self._verdict)
         self.detail.update()
 
     def _verdict(self, room: Size) -> list[Spans]:
         alerts = self.alerts.rows.items
-        met, unknown = sum(bool(each.met) for each in alerts), sum(each.unknown and not each.met for each in alerts)
+        met = sum(bool(condition.met) for condition in alerts)
+        unknown = sum(condition.unknown and not condition.met for condition in alerts)
         if met:
             says = f"The conditions of {met} of {counted(len(alerts), 'alert')} are met"
             return verdict_lines(alerts[0].mark, "would fire", says, room.width)
@@ -118,19 +131,24 @@ class MetricsScreen(BaseScreen):
         return verdict_lines(Mark.REPORTED, "quiet", f"None of {counted(len(alerts), 'alert')} would fire", room.width)
 
     def _detail(self, room: Size) -> list[Spans]:
-        found, width = self.alerts.current, room.width
-        if found is None:
+        condition = self.alerts.current
+        width = room.width
+        if condition is None:
             return []
-        now = (finding_lines(found.mark, name, capital(finding.says), width) for name, finding in found.met)
-        return [*(line for block in now for line in block), *section("Alert", _facts(found.alert), width)]
+        blocks = (finding_lines(condition.mark, name, capital(finding.says), width) for name, finding in condition.met)
+        return [*(line for block in blocks for line in block), *section("Alert", _facts(condition.alert), width)]
 
 
 def _condition(alert: FindingAlert, fleet: FleetState) -> AlertCondition:
-    found = [(cluster_name(each.cluster), finding) for each in fleet.statuses.values() for finding in each.findings]
-    found += [(problem.where or "operation", problem) for problem in unfinished_beside_clusters(fleet)]
-    unread = fleet.clusters is None or any(each.cluster_id not in fleet.statuses for each in fleet.clusters)
-    unknown = any(each.topic in alert.topics and each.severity is StatusSeverity.UNKNOWN for _, each in found)
-    met = tuple((name, finding) for name, finding in found if alert.matches(finding))
+    findings = [
+        (cluster_name(status.cluster), finding) for status in fleet.statuses.values() for finding in status.findings
+    ]
+    findings += [(problem.where or "operation", problem) for problem in unfinished_beside_clusters(fleet)]
+    unread = fleet.clusters is None or any(cluster.cluster_id not in fleet.statuses for cluster in fleet.clusters)
+    unknown = any(
+        finding.topic in alert.topics and finding.severity is StatusSeverity.UNKNOWN for _, finding in findings
+    )
+    met = tuple((name, finding) for name, finding in findings if alert.matches(finding))
     return AlertCondition(alert, met, unread or unknown or bool(fleet.error or fleet.status_error))
 
 

@@ -43,92 +43,123 @@ _PITCHES = (18, 14, 12, 3, 2)
 """Widths of an HSM's column, from wide to narrow; else 1."""
 _NAMED = 12
 """From this width on, a column has the HSM's id and a word beside each sign."""
-_LINK, _PORT = 16, 9
+_LINK = 16
+_PORT = 9
 
 
 def client_columns(
-    known: Reachability, zones: Mapping[str, str], chosen: str, width: int
+    reachability: Reachability, zones: Mapping[str, str], chosen_hsm: str, width: int
 ) -> tuple[TableColumn[ClientPaths], ...]:
     """Return the columns for this width; none before the first result. `zones` gives the zone of each HSM."""
-    if not known.pairs:
+    if not reachability.pairs:
         return ()
-    client = min(28, max(len("Client"), *(len(known.client_name(pair)) for pair in known.pairs)) + 2)
-    groups = [(zone, list(hsms)) for zone, hsms in groupby(known.hsms, key=lambda hsm: zones.get(hsm, ""))]
+    client_width = min(
+        28, max(len("Client"), *(len(reachability.client_name(pair)) for pair in reachability.pairs)) + 2
+    )
+    groups = [(zone, list(hsms)) for zone, hsms in groupby(reachability.hsms, key=lambda hsm: zones.get(hsm, ""))]
     port = TableColumn(heading=("PORT",), text=_port, role=TextRole.MUTED, width=_PORT)
-    ports = (port,) if len({(pair.port, pair.family) for pair in known.pairs}) > 1 else ()
-    room = (width - client - _LINK - (_PORT + 2) * len(ports) - 4 - 2 * len(groups)) // len(known.hsms)
+    ports = (port,) if len({(pair.port, pair.family) for pair in reachability.pairs}) > 1 else ()
+    room = (width - client_width - _LINK - (_PORT + 2) * len(ports) - 4 - 2 * len(groups)) // len(reachability.hsms)
     pitch = next((pitch for pitch in _PITCHES if pitch <= room), 1)
     return (
         TableColumn(
             heading=("CLIENT",),
-            text=lambda ways: ways.name,
-            draw=lambda ways: (sign(known.mark(known.worst(ways))), (f" {ways.name}", TextRole.STRONG)),
-            width=client,
+            text=lambda paths: paths.name,
+            draw=lambda paths: (
+                sign(reachability.mark(reachability.worst(paths))),
+                (f" {paths.name}", TextRole.STRONG),
+            ),
+            width=client_width,
         ),
         TableColumn(heading=("CONNECTS THROUGH",), text=_link, role=TextRole.MUTED, width=_LINK),
         *ports,
-        *(_zone(known, zone, hsms, chosen, pitch) for zone, hsms in groups),
+        *(_zone(reachability, zone, hsms, chosen_hsm, pitch) for zone, hsms in groups),
     )
 
 
-def _zone(known: Reachability, zone: str, hsms: Sequence[str], chosen: str, pitch: int) -> TableColumn[ClientPaths]:
+def _zone(
+    reachability: Reachability, zone: str, hsms: Sequence[str], chosen_hsm: str, pitch: int
+) -> TableColumn[ClientPaths]:
     """Return the column for the HSMs of one zone."""
     width = pitch * len(hsms)
     ids = "".join(f" {shortened(hsm, pitch - 2)}".ljust(pitch) for hsm in hsms)
-    title = f" AZ {zone[-2:]}" if width > 5 else zone[-min(2, width) :]
-    return TableColumn(
-        heading=(title, ids) if pitch >= _NAMED else (title,),
-        text=lambda ways: " ".join(_searched(known, ways.pairs[hsm]) for hsm in hsms if hsm in ways.pairs),
-        draw=lambda ways: tuple(span for hsm in hsms for span in _cell(known, ways.pairs.get(hsm), chosen, pitch)),
-        width=width,
-        sortable=False,
-        saved=lambda ways: {hsm: str(ways.pairs[hsm].verdict) for hsm in hsms if hsm in ways.pairs},
-    )
+    if width > 5:
+        title = f" AZ {zone[-2:]}"
+    else:
+        title = zone[-min(2, width) :]
+
+    def text(paths: ClientPaths) -> str:
+        return " ".join(_searched(reachability, paths.pairs[hsm]) for hsm in hsms if hsm in paths.pairs)
+
+    def draw(paths: ClientPaths) -> Spans:
+        return tuple(span for hsm in hsms for span in _cell(reachability, paths.pairs.get(hsm), chosen_hsm, pitch))
+
+    def saved(paths: ClientPaths) -> dict[str, str]:
+        return {hsm: str(paths.pairs[hsm].verdict) for hsm in hsms if hsm in paths.pairs}
+
+    heading_lines = (title, ids) if pitch >= _NAMED else (title,)
+    return TableColumn(heading=heading_lines, text=text, draw=draw, width=width, sortable=False, saved=saved)
 
 
-def _searched(known: Reachability, pair: PairResult) -> str:
-    return f"{known.word(pair)} {pair.primary.code if pair.primary else ''}"
+def _searched(reachability: Reachability, pair: PairResult) -> str:
+    code = pair.primary.code if pair.primary else ""
+    return f"{reachability.word(pair)} {code}"
 
 
-def _cell(known: Reachability, pair: PairResult | None, chosen: str, pitch: int) -> Iterator[Span]:
+def _cell(reachability: Reachability, pair: PairResult | None, chosen_hsm: str, pitch: int) -> Iterator[Span]:
     """Draw the result of a path; an arrow marks the chosen HSM."""
     if pair is None:
         return fit_spans((), pitch)
-    mark = known.mark(pair)
-    arrow: Span = ("›" if pair.hsm == chosen else " ") * (pitch > 1), TextRole.ACCENT
-    word: Span = f" {known.word(pair)}" * (pitch >= _NAMED), TextRole.MUTED if mark.tone is Tone.GOOD else role(mark)
-    return fit_spans((arrow, sign(mark), word), pitch)
+    mark = reachability.mark(pair)
+    arrow = ""
+    if pitch > 1:
+        arrow = "›" if pair.hsm == chosen_hsm else " "
+    word = ""
+    if pitch >= _NAMED:
+        word = f" {reachability.word(pair)}"
+    word_role = TextRole.MUTED if mark.tone is Tone.GOOD else role(mark)
+    return fit_spans(((arrow, TextRole.ACCENT), sign(mark), (word, word_role)), pitch)
 
 
-def _port(ways: ClientPaths) -> str:
-    return f"{ways.port} IPv{ways.family}"
+def _port(paths: ClientPaths) -> str:
+    return f"{paths.port} IPv{paths.family}"
 
 
-def _link(ways: ClientPaths) -> str:
-    return next((pair.link for pair in ways.pairs.values() if pair.link), "")
+def _link(paths: ClientPaths) -> str:
+    return next((pair.link for pair in paths.pairs.values() if pair.link), "")
 
 
-def target_lines(known: Reachability, ways: ClientPaths, cluster: Cluster, room: Size) -> Iterator[Spans]:
+def target_lines(reachability: Reachability, paths: ClientPaths, cluster: Cluster, room: Size) -> Iterator[Spans]:
     """Show the client's path to each HSM with its address and its connection test, worst first."""
     hsms = {hsm.hsm_id: hsm for hsm in cluster.hsms}
-    pairs = sorted((pair for pair in ways.pairs.values() if pair.hsm in hsms), key=lambda pair: rank(known.mark(pair)))
-    shown = pairs if len(pairs) < room.height else pairs[: max(0, room.height - 2)]
-    addresses = {name: (hsm.address6 if ways.family == 6 else hsm.address) or "" for name, hsm in hsms.items()}
-    named, wide = max(map(len, hsms), default=0), max(7, *map(len, addresses.values()), 0)
-    yield ((f" {'HSM':<{named + 2}}  AZ  {'Address':<{wide}}  Test", TextRole.MUTED),)
+    pairs = sorted(
+        (pair for pair in paths.pairs.values() if pair.hsm in hsms), key=lambda pair: rank(reachability.mark(pair))
+    )
+    if len(pairs) < room.height:
+        shown = pairs
+    else:
+        shown = pairs[: max(0, room.height - 2)]
+    if paths.family == 6:
+        addresses = {name: hsm.address6 or "" for name, hsm in hsms.items()}
+    else:
+        addresses = {name: hsm.address or "" for name, hsm in hsms.items()}
+    name_width = max(map(len, hsms), default=0)
+    address_width = max(7, *map(len, addresses.values()), 0)
+    yield ((f" {'HSM':<{name_width + 2}}  AZ  {'Address':<{address_width}}  Test", TextRole.MUTED),)
     for pair in shown:
-        where = f"  {hsms[pair.hsm].zone[-2:]}  {addresses[pair.hsm]:<{wide}}  ", TextRole.MUTED
-        test = probe_words(known, pair), TextRole.PLAIN if known.answer(pair) else TextRole.MUTED
-        yield SPACE, sign(known.mark(pair)), (f" {pair.hsm:<{named}}", TextRole.PLAIN), where, test
+        where = f"  {hsms[pair.hsm].zone[-2:]}  {addresses[pair.hsm]:<{address_width}}  ", TextRole.MUTED
+        test_role = TextRole.PLAIN if reachability.answer(pair) else TextRole.MUTED
+        test = probe_words(reachability, pair), test_role
+        yield SPACE, sign(reachability.mark(pair)), (f" {pair.hsm:<{name_width}}", TextRole.PLAIN), where, test
     if rest := pairs[len(shown) :]:
-        yield SPACE, sign(known.mark(rest[0])), (f" {counted(len(rest), 'more HSM')}", TextRole.MUTED)
+        yield SPACE, sign(reachability.mark(rest[0])), (f" {counted(len(rest), 'more HSM')}", TextRole.MUTED)
 
 
 PROBE_SECONDS = 20.0
 """Time limit for the client hosts to try all HSMs."""
 
 _NO_HSM: tuple[Spans, ...] = ((("This cluster has no active HSM.", TextRole.STRONG),),)
-_NOBODY: tuple[Spans, ...] = (
+_NO_CLIENT: tuple[Spans, ...] = (
     (("This context has no clients.", TextRole.STRONG),),
     (
         (
@@ -151,19 +182,22 @@ class NetScreen(ClusterBaseScreen):
     reload_seconds = 120.0
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        self._asked: tuple[str, ...] = ()
+        self._added_clients: tuple[str, ...] = ()
         """Clients added here, besides those of the context."""
-        self._known = Reachability()
+        self._reachability = Reachability()
         self._at: datetime | None = None
-        self._busy = ""
-        self._probed_in, self._probed_at = session.epoch, session.connection.clock.now()
+        self._activity = ""
+        self._probed_in = session.epoch
+        self._probed_at = session.connection.clock.now()
         self._error: HsmctlError | None = None
         self._hsm = ""
         """The HSM chosen by the operator; empty shows the worst path of each client."""
-        self.matrix: Table[ClientPaths] = Table((), lambda ways: (ways.client, ways.port, ways.family), id="net")
+        self.matrix: Table[ClientPaths] = Table((), lambda paths: (paths.client, paths.port, paths.family), id="net")
         self._verdict: tuple[Mark, str, str] | None = None
         super().__init__(session, cluster, self.matrix)
-        self._path, self._targets, self.detail = TintedDetail(), Detail(), TintedDetail(id="detail")
+        self._path = TintedDetail()
+        self._targets = Detail()
+        self.detail = TintedDetail(id="detail")
         self._path_panel = Panel("Path", self._path, note="from the AWS configuration", id="path")
         self._cause_panel = Panel("Notes", self.detail, id="cause")
         self._targets_panel = Panel("HSMs", self._targets, id="targets")
@@ -177,8 +211,10 @@ class NetScreen(ClusterBaseScreen):
     @property
     def pair(self) -> PairResult | None:
         """The path shown in detail: from the selected client to the chosen HSM, or its worst one."""
-        ways = self.matrix.current
-        return self._known.shown_path(ways, self._hsm) if ways else None
+        paths = self.matrix.current
+        if paths:
+            return self._reachability.shown_path(paths, self._hsm)
+        return None
 
     @property
     def selected_id(self) -> str | None:
@@ -188,9 +224,15 @@ class NetScreen(ClusterBaseScreen):
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line."""
-        fix = (FIX._replace(label="copy fix"),) if any(pair.primary for pair in self._known.pairs) else ()
-        more = (DESCRIBE,) if self.has_class("-narrow") else (SHELL, DESCRIBE)
-        return (*fix, PROBE._replace(label="test"), NEXT_HSM, *more) if self._known.pairs else (CLIENT,)
+        if not self._reachability.pairs:
+            return (CLIENT,)
+        commands = []
+        if any(pair.primary for pair in self._reachability.pairs):
+            commands.append(FIX._replace(label="copy fix"))
+        commands += [PROBE._replace(label="test"), NEXT_HSM]
+        if not self.has_class("-narrow"):
+            commands.append(SHELL)
+        return *commands, DESCRIBE
 
     def body(self) -> ComposeResult:
         """The verdict, clients by HSMs, one path, and its cause and fix beside the client's other paths."""
@@ -199,7 +241,9 @@ class NetScreen(ClusterBaseScreen):
 
     def list_note(self, shown: int, total: int) -> str:
         """Count the rows only if they are filtered, or too many to be seen at once."""
-        return super().list_note(shown, total) if shown < total or total > 2 else ""
+        if shown < total or total > 2:
+            return super().list_note(shown, total)
+        return ""
 
     def on_mount(self) -> None:
         """Read the network."""
@@ -209,11 +253,14 @@ class NetScreen(ClusterBaseScreen):
 
     def describe(self, width: int) -> Description | None:
         """The whole path with its cause and fix, or the error."""
-        pair, room = self.pair, Size(width, 100)
+        pair = self.pair
+        room = Size(width, 100)
         if pair is None:
-            return error_details(self._error) if self._error else None
-        title = f"Path {self._known.client_name(pair)} → {pair.hsm}"
-        return title, [*path_lines(self._known, pair, room), (), *self._detail(room)]
+            if self._error:
+                return error_details(self._error)
+            return None
+        title = f"Path {self._reachability.client_name(pair)} → {pair.hsm}"
+        return title, [*path_lines(self._reachability, pair, room), (), *self._detail(room)]
 
     def action_refresh(self) -> None:
         """Read the network again."""
@@ -225,7 +272,7 @@ class NetScreen(ClusterBaseScreen):
 
     def action_next_hsm(self) -> None:
         """Show the path to the next HSM."""
-        hsms = self._known.hsms
+        hsms = self._reachability.hsms
         if self.pair:
             self._hsm = hsms[(hsms.index(self.pair.hsm) + 1) % len(hsms)]
             self._fill()
@@ -246,7 +293,7 @@ class NetScreen(ClusterBaseScreen):
         except UsageError as error:
             self.warn(f"{error}; {error.hint}")
         else:
-            self._asked = (*self._asked, word)
+            self._added_clients = (*self._added_clients, word)
             self.read()
 
     def action_probe(self) -> None:
@@ -259,29 +306,36 @@ class NetScreen(ClusterBaseScreen):
     @work(group="net", exclusive=True)
     async def read(self) -> None:
         """Read and explain the network in the background; the old result stays until then."""
-        self._tell("reading")
+        self._show_activity("reading")
         try:
-            found = await read_paths(self.session.connection, self.cluster, self._asked)
-            same = self._probed_in == self.session.epoch and set(_verdicts(self._known)) <= set(_verdicts(found))
-            self._known = replace(found, answers=self._known.answers if same else {})
-            self._error, self._at = None, self.session.connection.clock.now()
-            self.matrix.set_empty_text(_NOBODY if self.cluster.active_hsms else _NO_HSM)
+            reachability = await read_paths(self.session.connection, self.cluster, self._added_clients)
+            answers_still_hold = self._probed_in == self.session.epoch and set(_verdicts(self._reachability)) <= set(
+                _verdicts(reachability)
+            )
+            answers = self._reachability.answers if answers_still_hold else {}
+            self._reachability = replace(reachability, answers=answers)
+            self._error = None
+            self._at = self.session.connection.clock.now()
+            empty_text = _NO_CLIENT if self.cluster.active_hsms else _NO_HSM
+            self.matrix.set_empty_text(empty_text)
         except HsmctlError as error:
             self._error = error
             self.matrix.set_empty_text(error_lines(error, self.size.width))
         finally:
-            self._tell("")
+            self._show_activity("")
             self._fill()
 
     @work(group="probe", exclusive=True)
     async def probe(self) -> None:
         """Probe in the background and show results as they arrive."""
-        connection, cluster = self.session.connection, self.cluster
+        connection = self.session.connection
+        cluster = self.cluster
         clients = [entry.name for entry in connection.context_of(cluster).clients if entry.remote]
         targets = probe_targets(cluster, (2223,))
-        self._known = replace(self._known, answers={})
-        self._probed_in, self._probed_at = self.session.epoch, connection.clock.now()
-        self._tell("testing")
+        self._reachability = replace(self._reachability, answers={})
+        self._probed_in = self.session.epoch
+        self._probed_at = connection.clock.now()
+        self._show_activity("testing")
         try:
             until = connection.clock.monotonic() + PROBE_SECONDS
             async for batch in stream(
@@ -289,12 +343,12 @@ class NetScreen(ClusterBaseScreen):
             ):
                 for pair, outcome in batch:
                     answer = outcome.error if isinstance(outcome, Failed) else outcome.value
-                    self._known = self._known.with_answer(pair.client, pair.target.hsm_id, answer)
+                    self._reachability = self._reachability.with_answer(pair.client, pair.target.hsm_id, answer)
                 self._fill()
         except HsmctlError as error:
             self.warn(f"{error}; {error.hint}")
         finally:
-            self._tell("")
+            self._show_activity("")
             self._fill()
         await self.session.read_stored(cluster)
 
@@ -302,54 +356,84 @@ class NetScreen(ClusterBaseScreen):
         """Make the columns for the new width."""
         self._fill()
 
-    def _tell(self, busy: str) -> None:
-        self._busy = busy
+    def _show_activity(self, busy: str) -> None:
+        self._activity = busy
         self.verdict.update()
         self.update_header()
 
     def _fill(self) -> None:
         """Show the result. The panels get their height here, so that moving the cursor needs no layout."""
-        known, size = self._known, self.app.size
+        reachability = self._reachability
+        size = self.app.size
         zones = {hsm.hsm_id: hsm.zone for hsm in self.cluster.hsms}
-        self._verdict = known.verdict(zones) if known.pairs else None
-        self.matrix.show(known.ways, client_columns(known, zones, self._hsm, size.width - 2))
-        self.set_class(not known.pairs, "-empty")
-        quiet, tall = all(known.mark(pair).tone is Tone.GOOD for pair in known.pairs), size.height >= 36
+        self._verdict = reachability.verdict(zones) if reachability.pairs else None
+        self.matrix.show(reachability.ways, client_columns(reachability, zones, self._hsm, size.width - 2))
+        self.set_class(not reachability.pairs, "-empty")
+        quiet = all(reachability.mark(pair).tone is Tone.GOOD for pair in reachability.pairs)
+        tall = size.height >= 36
         self.set_class(quiet, "-quiet")
-        hops = max((len(hop_lines(pair.forward, pair.reply)) for pair in known.pairs), default=0)
-        most = size.height // 2 - 2 if tall else size.height // 4 - 1
-        self._explained.display = bool(known.pairs) and (tall or not quiet)
-        self._path_panel.styles.height = min(hops + 3, most) if self._explained.display else "1fr"
+        hops = max((len(hop_lines(pair.forward, pair.reply)) for pair in reachability.pairs), default=0)
+        if tall:
+            max_height = size.height // 2 - 2
+        else:
+            max_height = size.height // 4 - 1
+        self._explained.display = bool(reachability.pairs) and (tall or not quiet)
+        if self._explained.display:
+            self._path_panel.styles.height = min(hops + 3, max_height)
+        else:
+            self._path_panel.styles.height = "1fr"
         self.verdict.update()
         self.update_header()
 
     def _verdict_lines(self, room: Size) -> list[Spans]:
-        known, now = self._known, self.session.connection.clock.now()
+        reachability = self._reachability
+        now = self.session.connection.clock.now()
         if self._error:
             return verdict_lines(Mark.UNREADABLE, "unknown", f"Could not read the network: {self._error}", room.width)
         if self._verdict is None:
             if self._at is None:
                 return verdict_lines(Mark.PENDING, "checking", "Reading the network configuration", room.width)
             return verdict_lines(Mark.UNPROVEN, "not checked", "There is no path to check", room.width)
-        note = " and ".join(sorted({f"TCP {pair.port} · IPv{pair.family}" for pair in known.pairs}))
-        summary = wrap_spans((SPACE, (known.summary(age(now, self._probed_at)), TextRole.MUTED)), room.width)
-        return [*verdict_lines(*self._verdict, room.width, f"{self._busy}…" if self._busy else note), *summary]
+        note = " and ".join(sorted({f"TCP {pair.port} · IPv{pair.family}" for pair in reachability.pairs}))
+        summary = wrap_spans((SPACE, (reachability.summary(age(now, self._probed_at)), TextRole.MUTED)), room.width)
+        if self._activity:
+            shown_note = f"{self._activity}…"
+        else:
+            shown_note = note
+        return [*verdict_lines(*self._verdict, room.width, shown_note), *summary]
 
     @on(Table.Moved)
     def _show_path(self) -> None:
-        known, ways, pair = self._known, self.matrix.current, self.pair
-        self._path_panel.entitle(f"Path {ways.name} → {pair.hsm}" if ways and pair else "Path")
-        self._path.draw(lambda room: path_lines(known, pair, room) if pair else ())
-        self._targets_panel.entitle(f"From {ways.name}" if ways else "HSMs")
-        self._targets.draw(lambda room: target_lines(known, ways, self.cluster, room) if ways else ())
-        self._cause_panel.entitle("Cause and fix" if pair and pair.primary else "Notes")
-        self._cause_panel.note(pair.primary.code if pair and pair.primary else "")
+        reachability = self._reachability
+        paths = self.matrix.current
+        pair = self.pair
+        if paths and pair:
+            self._path_panel.entitle(f"Path {paths.name} → {pair.hsm}")
+            self._path.draw(lambda room: path_lines(reachability, pair, room))
+        else:
+            self._path_panel.entitle("Path")
+            self._path.draw(lambda _: ())
+        if paths:
+            self._targets_panel.entitle(f"From {paths.name}")
+            self._targets.draw(lambda room: target_lines(reachability, paths, self.cluster, room))
+        else:
+            self._targets_panel.entitle("HSMs")
+            self._targets.draw(lambda _: ())
+        if pair and pair.primary:
+            self._cause_panel.entitle("Cause and fix")
+            self._cause_panel.note(pair.primary.code)
+        else:
+            self._cause_panel.entitle("Notes")
+            self._cause_panel.note("")
 
     def _detail(self, room: Size) -> list[Spans]:
-        ways, pair = self.matrix.current, self.pair
-        return cause_lines(self._known, ways, pair, room) if ways and pair else []
+        paths = self.matrix.current
+        pair = self.pair
+        if paths and pair:
+            return cause_lines(self._reachability, paths, pair, room)
+        return []
 
 
-def _verdicts(known: Reachability) -> Iterator[tuple[str, str, str]]:
+def _verdicts(reachability: Reachability) -> Iterator[tuple[str, str, str]]:
     """What probe results were compared with; when it changes, they are dropped."""
-    return ((pair.client, pair.hsm, pair.verdict) for pair in known.pairs)
+    return ((pair.client, pair.hsm, pair.verdict) for pair in reachability.pairs)

@@ -43,6 +43,7 @@ _HOPS = {
 }
 """The name of each kind of hop, and what is said if it lets the packet pass."""
 _IN_VPC = (HopKind.CLIENT, HopKind.HSM, HopKind.SECURITY_GROUP, HopKind.NETWORK_ACL, HopKind.ROUTE_TABLE)
+_ENDS = (HopKind.CLIENT, HopKind.HSM)
 _TO_SITE = (HopKind.VPN, HopKind.DIRECT_CONNECT)
 _FAULTS = {
     FindingCode.SG_EGRESS_NO_MATCH: "no outbound rule",
@@ -72,49 +73,58 @@ class HopLine(NamedTuple):
     @property
     def passes(self) -> bool:
         """Whether it lets both through."""
-        return all(each.verdict is NetVerdict.REACHABLE for each in (self.request, self.reply) if each)
+        return all(hop.verdict is NetVerdict.REACHABLE for hop in (self.request, self.reply) if hop)
 
 
 @lru_cache(maxsize=1024)
 def hop_lines(forward: NetPath, reply: NetPath) -> Sequence[HopLine]:
     """Join both directions, in the order of the request."""
-    there, back = forward.hops, reply.hops[::-1]
-    matcher = SequenceMatcher(None, [hop[:2] for hop in there], [hop[:2] for hop in back], autojunk=False)
+    request_hops = forward.hops
+    reply_hops = reply.hops[::-1]
+    matcher = SequenceMatcher(None, [hop[:2] for hop in request_hops], [hop[:2] for hop in reply_hops], autojunk=False)
     lines: list[HopLine] = []
     for what, start, end, first, last in matcher.get_opcodes():
         if what == "equal":
-            lines += (HopLine(one, one, other) for one, other in zip(there[start:end], back[first:last], strict=True))
+            both_ways = zip(request_hops[start:end], reply_hops[first:last], strict=True)
+            lines += (HopLine(request_hop, request_hop, reply_hop) for request_hop, reply_hop in both_ways)
         else:
-            own = [HopLine(hop, hop, None) for hop in there[start:end]]
-            other = [HopLine(hop, None, hop) for hop in back[first:last]]
-            lines += (*other, *own) if end == len(there) - 1 else (*own, *other)
+            only_request = [HopLine(hop, hop, None) for hop in request_hops[start:end]]
+            only_reply = [HopLine(hop, None, hop) for hop in reply_hops[first:last]]
+            if end == len(request_hops) - 1:  # just before the HSM
+                lines += [*only_reply, *only_request]
+            else:
+                lines += [*only_request, *only_reply]
     return lines
 
 
-def path_lines(known: Reachability, pair: PairResult, room: Size) -> list[Spans]:
+def path_lines(reachability: Reachability, pair: PairResult, room: Size) -> list[Spans]:
     """Show a line for each hop. If not all fit, those that let both directions pass are counted."""
     hops = hop_lines(pair.forward, pair.reply)
-    rows = [(side, line, _cells(known, pair, line)) for side, line in zip(_sides(hops), hops, strict=True)]
-    fold = len(rows) >= room.height
-    shown = [row for row in rows if not (fold and row[1].passes and row[1].hop.kind not in _IN_VPC[:2])]
-    shown = [row for row in shown if not row[1].passes] if fold and len(shown) + 2 > room.height else shown
+    rows = list(zip(_sides(hops), hops, strict=True))
+    shown = rows
+    if len(rows) >= room.height:
+        shown = [(side, line) for side, line in rows if not line.passes or line.hop.kind in _ENDS]
+        if len(shown) + 2 > room.height:
+            shown = [(side, line) for side, line in shown if not line.passes]
     head = [((text, TextRole.MUTED),) for text in ("", "Hop", "Resource", "Request ↓", "Reply ↑")]
     table: list[Sequence[Spans]] = [head]
-    for index, (side, _, cells) in enumerate(shown):
-        table.append([(("" if index and shown[index - 1][0] == side else side, TextRole.HEADING),), *cells])
-    table = table if room.width >= 96 else [cells[1:] for cells in table]
+    previous_side = ""
+    for side, line in shown:
+        label = "" if side == previous_side else side
+        table.append([((label, TextRole.HEADING),), *_cells(reachability, pair, line)])
+        previous_side = side
+    if room.width < 96:
+        table = [cells[1:] for cells in table]
     wanted = [max(sum(len(text) for text, _ in cell) for cell in column) for column in zip(*table, strict=True)]
-    widths = share_room([min(12, each) for each in wanted], wanted, room.width - 2 * len(wanted))
+    widths = share_room([min(12, width) for width in wanted], wanted, room.width - 2 * len(wanted))
     gap = " " * max(2, min(8, (room.width - sum(widths)) // len(widths))), TextRole.PLAIN
-    lines: list[Spans] = [
-        (SPACE, *(span for cell, width in zip(cells, widths, strict=True) for span in (*fit_spans(cell, width), gap)))[
-            :-1
-        ]
-        for cells in table
-    ]
-    for index, (_, line, _) in enumerate(shown, 1):
+    lines: list[Spans] = []
+    for cells in table:
+        spans = [span for cell, width in zip(cells, widths, strict=True) for span in (*fit_spans(cell, width), gap)]
+        lines.append((SPACE, *spans[:-1]))  # no gap after the last cell
+    for index, (_, line) in enumerate(shown, 1):
         if not line.passes:
-            worst = min((each.verdict.mark for each in (line.request, line.reply) if each), key=rank)
+            worst = min((hop.verdict.mark for hop in (line.request, line.reply) if hop), key=rank)
             lines[index : index + 1] = tinted([lines[index]], role(worst))
     if folded := len(rows) - len(shown):
         lines.append((SPACE, sign(Mark.REPORTED), (f" {counted(folded, 'other hop')}; d lists all", TextRole.MUTED)))
@@ -135,19 +145,26 @@ def _sides(lines: Sequence[HopLine]) -> Iterator[str]:
             yield "Link" if index <= between[-1] else "HSM VPC"
 
 
-def _cells(known: Reachability, pair: PairResult, line: HopLine) -> Sequence[Spans]:
+def _cells(reachability: Reachability, pair: PairResult, line: HopLine) -> Sequence[Spans]:
     kind = line.hop.kind
-    name = known.client_name(pair) if kind is HopKind.CLIENT else line.hop.id
+    if kind is HopKind.CLIENT:
+        name = reachability.client_name(pair)
+    else:
+        name = line.hop.id
     sent = {HopKind.CLIENT: (f"to port {pair.port}", "receives"), HopKind.HSM: ("receives", "replies")}
     request, reply = sent.get(kind, (_HOPS[kind][1],) * 2)
     stateful = kind is HopKind.SECURITY_GROUP
+    kind_role = TextRole.PLAIN if line.passes else TextRole.STRONG
+    reply_cell: Spans
+    if stateful:
+        reply_cell = (sign(Mark.REPORTED), (" stateful", TextRole.PLAIN))
+    else:
+        reply_cell = _outcome(line.reply, pair.reply, pair, reply)
     return (
-        ((_HOPS[kind][0], TextRole.PLAIN if line.passes else TextRole.STRONG),),
+        ((_HOPS[kind][0], kind_role),),
         ((name.replace("|", ", "), TextRole.MUTED),),
         _outcome(line.request, pair.forward, pair, request),
-        (sign(Mark.REPORTED), (" stateful", TextRole.PLAIN))
-        if stateful
-        else _outcome(line.reply, pair.reply, pair, reply),
+        reply_cell,
     )
 
 
@@ -158,109 +175,146 @@ def _outcome(hop: Hop | None, path: NetPath, pair: PairResult, passed: str) -> S
     mark = hop.verdict.mark
     if hop.verdict is not NetVerdict.REACHABLE:
         return sign(mark), (f" {_fault(hop, pair)}", role(mark))
-    if hop.kind in _IN_VPC[:2] and (path is pair.reply or hop.kind is HopKind.HSM):
-        way = (*pair.forward.hops, *(path.hops if hop is pair.reply.hops[-1] else ()))
-        if any(each.verdict is NetVerdict.BLOCKED for each in way):
+    if hop.kind in _ENDS and (path is pair.reply or hop.kind is HopKind.HSM):
+        route = list(pair.forward.hops)
+        if hop is pair.reply.hops[-1]:
+            route += path.hops
+        verdicts = {earlier.verdict for earlier in route}
+        if NetVerdict.BLOCKED in verdicts:
             return (("– not reached", TextRole.MUTED),)
-        if any(each.verdict is NetVerdict.UNKNOWN for each in way):
+        if NetVerdict.UNKNOWN in verdicts:
             return sign(Mark.UNPROVEN), (" not known", TextRole.MUTED)
-    route = "local route" if hop.leads_to == "local" else f"to {hop.leads_to}"
-    return sign(mark), (f" {route if hop.leads_to else passed}", TextRole.PLAIN)
+    if hop.leads_to == "local":
+        words = "local route"
+    elif hop.leads_to:
+        words = f"to {hop.leads_to}"
+    else:
+        words = passed
+    return sign(mark), (f" {words}", TextRole.PLAIN)
 
 
 def _fault(hop: Hop, pair: PairResult) -> str:
-    code = next((each.code for each in pair.findings if each.decides and each.code in hop.codes), hop.codes[0])
+    code = next(
+        (finding.code for finding in pair.findings if finding.decides and finding.code in hop.codes), hop.codes[0]
+    )
     words = _FAULTS.get(code) or code.partition("_")[2].replace("_", " ").lower()
-    said = " ".join(each.sentence for each in pair.findings if each.code is code)
-    rule = re.search(rf"rule (\d+) of {re.escape(hop.id)} denies", said)
-    return f"rule {rule[1]} {words}" if rule else words
+    sentences = " ".join(finding.sentence for finding in pair.findings if finding.code is code)
+    rule = re.search(rf"rule (\d+) of {re.escape(hop.id)} denies", sentences)
+    if rule:
+        return f"rule {rule[1]} {words}"
+    return words
 
 
-def cause_lines(known: Reachability, ways: ClientPaths, pair: PairResult, room: Size) -> list[Spans]:
+def cause_lines(reachability: Reachability, paths: ClientPaths, pair: PairResult, room: Size) -> list[Spans]:
     """Show what decides the path with its fix, the connection test, and the remarks."""
     blocks: list[Sequence[Spans]] = []
-    deciding = sorted((each for each in pair.findings if each.decides), key=lambda each: each is not pair.primary)
+    deciding = sorted(
+        (finding for finding in pair.findings if finding.decides), key=lambda finding: finding is not pair.primary
+    )
     for finding in deciding:
         blocks.append(_labelled("Cause", _sentence(finding), TextRole.STRONG, room.width))
         blocks.append(_fix(finding.fix, room.width))
         if finding is pair.primary and finding.fix and room.height > _LOW:
             blocks.append(
-                [((" " * _MARGIN, TextRole.PLAIN), *keycap("f", "Copy"), (_helps(ways, pair), TextRole.MUTED))]
+                [((" " * _MARGIN, TextRole.PLAIN), *keycap("f", "Copy"), (_helps(paths, pair), TextRole.MUTED))]
             )
     untested = "Not tested. c connects from the client hosts, which also shows firewalls that AWS cannot see."
-    if (tested := _tested(known, pair)) or not deciding:
+    tested = _tested(reachability, pair)
+    if tested or not deciding:
         blocks.append(_labelled("Test", tested or untested, TextRole.PLAIN, room.width))
     blocks += (
-        _labelled("Note", _sentence(each), TextRole.PLAIN, room.width) for each in pair.findings if not each.decides
+        _labelled("Note", _sentence(finding), TextRole.PLAIN, room.width)
+        for finding in pair.findings
+        if not finding.decides
     )
-    for other in _other_causes(ways, pair):
+    for other in _other_causes(paths, pair):
         block = list(_cause_of(other, room.width))
-        if sum(len(each) + 1 for each in blocks) + len(block) > room.height:
+        if sum(len(earlier) + 1 for earlier in blocks) + len(block) > room.height:
             break
         blocks.append(block)
-    spaced = sum(len(block) + 1 for block in blocks) <= room.height + 1
-    return [line for block in blocks if block for line in (*[()] * spaced, *block)][spaced:]
+    room_for_blank_lines = sum(len(block) + 1 for block in blocks) <= room.height + 1
+    lines: list[Spans] = []
+    for part in filter(None, blocks):
+        if lines and room_for_blank_lines:
+            lines.append(())
+        lines += part
+    return lines
 
 
-def _other_causes(ways: ClientPaths, pair: PairResult) -> Iterable[Sequence[PairResult]]:
+def _other_causes(paths: ClientPaths, pair: PairResult) -> Iterable[Sequence[PairResult]]:
     """Group the client's failing paths that need another fix than this one."""
     groups: dict[str, list[PairResult]] = {}
-    for each in ways.pairs.values():
-        if each.primary and not (pair.primary and pair.primary.fix == each.primary.fix):
-            groups.setdefault(each.primary.fix, []).append(each)
+    for other in paths.pairs.values():
+        if other.primary and not (pair.primary and pair.primary.fix == other.primary.fix):
+            groups.setdefault(other.primary.fix, []).append(other)
     return groups.values()
 
 
 def _cause_of(pairs: Sequence[PairResult], width: int) -> Iterator[Spans]:
     if finding := pairs[0].primary:
-        yield heading(f"Path to {listed([each.hsm for each in pairs], 3)}")
+        yield heading(f"Path to {listed([pair.hsm for pair in pairs], 3)}")
         yield from _labelled("Cause", _sentence(finding), TextRole.PLAIN, width)
         yield from _fix(finding.fix, width)
 
 
-def _tested(known: Reachability, pair: PairResult) -> str:
+def _tested(reachability: Reachability, pair: PairResult) -> str:
     """Return the result of the connection test and what follows from it; empty if there was none."""
-    answer, both = known.answer(pair), known.together(pair)
+    answer = reachability.answer(pair)
+    combined = reachability.together(pair)
     if isinstance(answer, HsmctlError):
         return f"Could not test: {answer}"
-    if answer and both and both.agreement is Agreement.AGREES and both.verdict.value == pair.verdict.value:
-        return f"{capital(probe_words(known, pair))}, as the configuration predicts."
-    return capital(both.sentence) if both else ""
+    if answer and combined and combined.agreement is Agreement.AGREES and combined.verdict.value == pair.verdict.value:
+        return f"{capital(probe_words(reachability, pair))}, as the configuration predicts."
+    if combined:
+        return capital(combined.sentence)
+    return ""
 
 
-def probe_words(known: Reachability, pair: PairResult) -> str:
+def probe_words(reachability: Reachability, pair: PairResult) -> str:
     """Return what the connection test met, in a few words."""
-    answer = known.answer(pair)
+    answer = reachability.answer(pair)
     if not isinstance(answer, ProbeResult):
         return "could not test" if answer else "not tested"
-    met = "connected" if known.mark(pair) is Mark.PROVED else answer.answer.replace("_", " ").replace("tls", "TLS")
+    if reachability.mark(pair) is Mark.PROVED:
+        met = "connected"
+    else:
+        met = answer.answer.replace("_", " ").replace("tls", "TLS")
     return met + (f" in {answer.p50 * 1000:.1f} ms" if answer.p50 else "")
 
 
-def _helps(ways: ClientPaths, pair: PairResult) -> str:
+def _helps(paths: ClientPaths, pair: PairResult) -> str:
     """Say how many of the client's paths have the same fix."""
-    fixes = [each.primary.fix for each in ways.pairs.values() if each.primary]
-    same = fixes.count(pair.primary.fix) if pair.primary else 0
-    others = "; h shows the next" if same < len(fixes) else ""
-    return f"For {same} of {counted(len(fixes), 'failing path')}{others}. hsmctl does not run it."
+    fixes = [other.primary.fix for other in paths.pairs.values() if other.primary]
+    if pair.primary:
+        with_same_fix = fixes.count(pair.primary.fix)
+    else:
+        with_same_fix = 0
+    others = "; h shows the next" if with_same_fix < len(fixes) else ""
+    return f"For {with_same_fix} of {counted(len(fixes), 'failing path')}{others}. hsmctl does not run it."
 
 
 def _sentence(finding: NetFinding) -> str:
-    ranges = f" This concerns {', '.join(finding.ranges)}." if finding.ranges else ""
+    ranges = ""
+    if finding.ranges:
+        ranges = f" This concerns {', '.join(finding.ranges)}."
     return capital(finding.sentence) + ranges
 
 
-def _labelled(label: str, text: str, its: TextRole, width: int) -> list[Spans]:
-    lines = wrap(text, max(20, width - _MARGIN), break_on_hyphens=False)
-    return [
-        ((f" {'' if index else label:<{_MARGIN - 1}}", TextRole.MUTED), (line, its)) for index, line in enumerate(lines)
-    ]
+def _labelled(label: str, text: str, text_role: TextRole, width: int) -> list[Spans]:
+    lines: list[Spans] = []
+    for line in wrap(text, max(20, width - _MARGIN), break_on_hyphens=False):
+        lines.append(((f" {label:<{_MARGIN - 1}}", TextRole.MUTED), (line, text_role)))
+        label = ""
+    return lines
 
 
 def _fix(fix: str, width: int) -> list[Spans]:
     """Show a fix; a command is wrapped as in a shell."""
     if not fix.startswith("aws "):
         return _labelled("Fix", ui_hint(fix), TextRole.ACCENT, width)
+    # NUL stands for the space between an option and its value, so that no line ends there.
     *first, last = _labelled("Fix", re.sub(r"(--[\w-]+) (?!-)", "\\1\0", fix), TextRole.ACCENT, width - 2)
     lines = [*((*line, (" \\", TextRole.ACCENT)) for line in first), last]
-    return tinted((tuple((text.replace("\0", " "), its) for text, its in line) for line in lines), TextRole.ACCENT)
+    return tinted(
+        (tuple((text.replace("\0", " "), text_role) for text, text_role in line) for line in lines), TextRole.ACCENT
+    )

@@ -52,7 +52,9 @@ class OperationEntry:
     @property
     def known_as(self) -> str:
         """The id in the journal; a dash if there is none yet."""
-        return self.run.operation_id or "–" if self.run is not None else self.operation_id
+        if self.run is not None:
+            return self.run.operation_id or "–"
+        return self.operation_id
 
     @property
     def running(self) -> bool:
@@ -85,20 +87,35 @@ class OperationEntry:
     @property
     def began(self) -> datetime | None:
         """When it was started."""
-        return self.run.began if self.run else self.journaled.started_at if self.journaled else None
+        if self.run:
+            return self.run.began
+        if self.journaled:
+            return self.journaled.started_at
+        return None
 
     def took(self, now: datetime) -> timedelta | None:
         """Return the time from its start to its end, or until now; None if that is not known."""
         if self.running:
-            return now - self.began if self.began else None
-        ended = self.run.ended if self.run else self.journaled.updated_at if self.journaled else None
-        return ended - self.began if ended and self.began and not self.interrupted else None
+            if self.began:
+                return now - self.began
+            return None
+        if self.run:
+            ended = self.run.ended
+        elif self.journaled:
+            ended = self.journaled.updated_at
+        else:
+            ended = None
+        if ended and self.began and not self.interrupted:
+            return ended - self.began
+        return None
 
     @property
     def error(self) -> str:
         """What went wrong; empty if nothing did."""
         if self.run is not None and self.run.error is not None:
-            return f"{self.run.error} · {self.run.error.hint}" if self.run.error.hint else str(self.run.error)
+            if self.run.error.hint:
+                return f"{self.run.error} · {self.run.error.hint}"
+            return str(self.run.error)
         return self.journaled.error if self.journaled and self.journaled.error else ""
 
     @property
@@ -107,46 +124,67 @@ class OperationEntry:
         if self.run is not None:
             return self.run.done
         steps = self.journaled.steps if self.journaled else ()
-        return sum(each.state is StepState.DONE for each in steps)
+        return sum(record.state is StepState.DONE for record in steps)
 
     def step(self, number: int) -> StepState:
         """Return the state of a step."""
         if self.run is not None:
             return self.run.state(number)
-        return self.journaled.steps[number - 1].state if self.journaled else StepState.PLANNED
+        if self.journaled:
+            return self.journaled.steps[number - 1].state
+        return StepState.PLANNED
 
 
-def state_lines(line: OperationEntry, width: int) -> Iterator[Spans]:
+def state_lines(entry: OperationEntry, width: int) -> Iterator[Spans]:
     """Show an error or an interruption, and how to continue. Nothing for running and successful operations."""
-    reason = line.journaled.reason if line.journaled else ""
-    if line.elsewhere:
-        yield from note_lines(sign(Mark.PENDING), f"Running {line.elsewhere}", width)
-    elif line.error:
-        yield from note_lines(sign(Mark.BAD), line.error, width)
-    elif line.interrupted:
+    reason = entry.journaled.reason if entry.journaled else ""
+    if entry.elsewhere:
+        yield from note_lines(sign(Mark.PENDING), f"Running {entry.elsewhere}", width)
+    elif entry.error:
+        yield from note_lines(sign(Mark.BAD), entry.error, width)
+    elif entry.interrupted:
         says = "Interrupted: it is not known whether the last step was completed"
         yield from note_lines(sign(Mark.ATTENTION), says, width)
     elif reason:
-        yield from note_lines(sign(line.mark), f"{line.state.capitalize()}: {reason}", width)
-    if line.interrupted:
+        yield from note_lines(sign(entry.mark), f"{entry.state.capitalize()}: {reason}", width)
+    if entry.interrupted:
         yield ("   ", TextRole.PLAIN), *keycap("f", "Check and resume"), *keycap(":abandon REASON", "Close it")
 
 
-def step_lines(line: OperationEntry, now: datetime, width: int, after: int = 0) -> Iterator[Spans]:
+def step_lines(entry: OperationEntry, now: datetime, width: int, after: int = 0) -> Iterator[Spans]:
     """Show the steps with the time they took and usually take, and a bar of both below the current one."""
-    for number, step in enumerate(line.plan.steps[after:], after + 1):
-        state = line.step(number)
-        at_it = line.running and state is StepState.UNCERTAIN
-        mark = Mark.PENDING if at_it else STEPS[state]
-        spent = line.run.spent(number, now) if line.run else None
-        usual = f"usually {lasting(step.usual)}" if step.usual and state is not StepState.DONE else ""
-        times = ", ".join(filter(None, (_whole(spent) if spent is not None else "", usual)))
-        its = TextRole.STRONG if at_it else role(mark) if mark not in (None, Mark.REPORTED) else TextRole.PLAIN
-        lead = SPACE, sign(mark) if mark else ("○", TextRole.MUTED), (f" {number:>2} ", TextRole.MUTED)
-        first, *more = wrap_spans((*lead, (capital(step.says), its)), width - len(times) - 2)
-        yield apart(first, ((times, TextRole.STRONG if at_it else TextRole.MUTED),), width)
+    for number, step in enumerate(entry.plan.steps[after:], after + 1):
+        state = entry.step(number)
+        in_progress = entry.running and state is StepState.UNCERTAIN
+        mark: Mark | None = Mark.PENDING
+        if not in_progress:
+            mark = STEPS[state]
+        spent = None
+        if entry.run:
+            spent = entry.run.spent(number, now)
+        usual = ""
+        if step.usual and state is not StepState.DONE:
+            usual = f"usually {lasting(step.usual)}"
+        spent_text = ""
+        if spent is not None:
+            spent_text = _in_whole_seconds(spent)
+        times = ", ".join(filter(None, (spent_text, usual)))
+        if in_progress:
+            says_role = TextRole.STRONG
+        elif mark not in (None, Mark.REPORTED):
+            says_role = role(mark)
+        else:
+            says_role = TextRole.PLAIN
+        if mark:
+            bullet = sign(mark)
+        else:
+            bullet = ("○", TextRole.MUTED)
+        lead = SPACE, bullet, (f" {number:>2} ", TextRole.MUTED)
+        first, *more = wrap_spans((*lead, (capital(step.says), says_role)), width - len(times) - 2)
+        times_role = TextRole.STRONG if in_progress else TextRole.MUTED
+        yield apart(first, ((times, times_role),), width)
         yield from more
-        if at_it and spent is not None and step.usual:
+        if in_progress and spent is not None and step.usual:
             yield _bar(spent / step.usual, width)
 
 
@@ -155,31 +193,34 @@ def _bar(share: float, width: int) -> Spans:
     late = " longer than usual" if share > 1 else ""
     room = max(1, width - _INDENT - len(late))
     full = min(room, round(share * room))
-    bar = ("━" * full, TextRole.WARN if late else TextRole.HEADING), ("─" * (room - full), TextRole.LINE)
+    bar_role = TextRole.WARN if late else TextRole.HEADING
+    bar = ("━" * full, bar_role), ("─" * (room - full), TextRole.LINE)
     return (" " * _INDENT, TextRole.PLAIN), *bar, (late, TextRole.WARN)
 
 
-def _whole(time: timedelta) -> str:
+def _in_whole_seconds(time: timedelta) -> str:
     """Return a length of time, without fractions of a second."""
     return lasting(timedelta(seconds=int(time.total_seconds())))
 
 
-def log_lines(line: OperationEntry) -> Iterator[Spans]:
+def log_lines(entry: OperationEntry) -> Iterator[Spans]:
     """Show the messages of an operation that ran here."""
-    for moment, text in line.run.messages if line.run is not None else ():
+    if entry.run is None:
+        return
+    for moment, text in entry.run.messages:
         yield (f" {moment:%H:%M:%S}  ", TextRole.MUTED), (text, TextRole.PLAIN)
 
 
-def operation_facts(line: OperationEntry) -> Iterator[Fact]:
+def operation_facts(entry: OperationEntry) -> Iterator[Fact]:
     """Return who started it and when, and the ids it has created or found."""
-    yield "ID", line.known_as
-    yield "Started", instant(line.began)
-    yield "Cluster", line.plan.cluster_id or ""
-    yield "Region", line.plan.region
-    if line.journaled is not None:
-        yield "By", line.journaled.caller or line.journaled.os_user
-        for name, value in line.journaled.found.items():
-            if value and value != line.plan.cluster_id:
+    yield "ID", entry.known_as
+    yield "Started", instant(entry.began)
+    yield "Cluster", entry.plan.cluster_id or ""
+    yield "Region", entry.plan.region
+    if entry.journaled is not None:
+        yield "By", entry.journaled.caller or entry.journaled.os_user
+        for name, value in entry.journaled.found.items():
+            if value and value != entry.plan.cluster_id:
                 yield capital(name.replace("_", " ").replace("hsm", "HSM")), value.splitlines()[0]
 
 
@@ -213,19 +254,23 @@ class OperationScreen(BaseScreen):
         self._elsewhere: dict[str, str] = {}
         self._error: HsmctlError | None = None
         self._at: datetime | None = None
-        self.operations: Table[OperationEntry] = Table(self._columns(), lambda line: line.operation_id, id="operations")
+        self.operations: Table[OperationEntry] = Table(
+            self._columns(), lambda entry: entry.operation_id, id="operations"
+        )
         super().__init__(session, self.operations)
 
     @property
     def current(self) -> Operation | None:
         """The selected operation, if it is interrupted."""
-        line = self.operations.current
-        return line.journaled if line is not None and line.interrupted else None
+        entry = self.operations.current
+        return entry.journaled if entry is not None and entry.interrupted else None
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """Resuming is offered while an interrupted operation is selected."""
-        return (FIX._replace(label="resume"), ABANDON, *self.main_commands) if self.current else self.main_commands
+        if self.current:
+            return (FIX._replace(label="resume"), ABANDON, *self.main_commands)
+        return self.main_commands
 
     @property
     def selected_id(self) -> str | None:
@@ -244,8 +289,13 @@ class OperationScreen(BaseScreen):
 
     def show(self) -> None:
         """Combine running changes with the journal, newest first."""
-        self.operations.set_empty_text(_NONE if self._error is None else error_lines(self._error, self.size.width))
-        self.operations.show(self._lines())
+        empty_text: Sequence[Spans]
+        if self._error is None:
+            empty_text = _NONE
+        else:
+            empty_text = error_lines(self._error, self.size.width)
+        self.operations.set_empty_text(empty_text)
+        self.operations.show(self._entries())
         self.verdict.draw(self._verdict)
         self.detail.draw(self._detail)
 
@@ -268,7 +318,8 @@ class OperationScreen(BaseScreen):
     async def read(self) -> None:
         """Read the operations in the background."""
         try:
-            (self._journaled, self._elsewhere), self._error = await call(self._operations), None
+            (self._journaled, self._elsewhere) = await call(self._operations)
+            self._error = None
             self._at = self.session.connection.clock.now()
         except HsmctlError as error:
             self._error = error
@@ -277,31 +328,36 @@ class OperationScreen(BaseScreen):
     def _operations(self) -> tuple[tuple[Operation, ...], dict[str, str]]:
         """All operations, and by id where those run that this process does not run."""
         service = self.session.connection.operations
-        found = service.all()
-        return found, {
-            each.operation_id: service.running_by(each) for each in found if service.holder(each) != os.getpid()
+        operations = service.all()
+        return operations, {
+            operation.operation_id: service.running_by(operation)
+            for operation in operations
+            if service.holder(operation) != os.getpid()
         }
 
     def describe(self, width: int) -> Description | None:
         """The operation's plan, or its error."""
-        line = self.operations.current
-        if line is None:
+        entry = self.operations.current
+        if entry is None:
             return None
-        if line.run is not None and line.run.error is not None:
-            return error_details(line.run.error)
-        lines = list(plan_lines(line.plan, width))
-        if line.journaled and (line.interrupted or line.journaled.state is OperationState.ABANDONED):
-            first = (("If it is abandoned:", TextRole.MUTED),) if line.interrupted else ()
+        if entry.run is not None and entry.run.error is not None:
+            return error_details(entry.run.error)
+        lines = list(plan_lines(entry.plan, width))
+        if entry.journaled and (entry.interrupted or entry.journaled.state is OperationState.ABANDONED):
+            first = (("If it is abandoned:", TextRole.MUTED),) if entry.interrupted else ()
             lines += [
                 (),
                 first,
-                *_left_lines(leaves_behind(self.session.connection, line.journaled, ask_aws=False), width),
+                *_left_lines(leaves_behind(self.session.connection, entry.journaled, ask_aws=False), width),
             ]
-        return capital(line.plan.title), lines
+        return capital(entry.plan.title), lines
 
     async def action_fix(self) -> None:
         """Resume the selected operation."""
-        await (self.perform(RESUME) if self.current else super().action_fix())
+        if self.current:
+            await self.perform(RESUME)
+        else:
+            await super().action_fix()
 
     def action_resume(self, name: str = "") -> None:
         """Resume the named operation, or the selected one."""
@@ -325,18 +381,19 @@ class OperationScreen(BaseScreen):
         connection = self.session.connection
         try:
             closed = await call(lambda: connection.operations.abandon(operation.operation_id, reason))
-            left = await call(lambda: leaves_behind(connection, closed, ask_aws=True))
-            lines = _left_lines(left, min(self.size.width, _WINDOW) - _FRAME)
+            left_behind = await call(lambda: leaves_behind(connection, closed, ask_aws=True))
+            lines = _left_lines(left_behind, min(self.size.width, _WINDOW) - _FRAME)
             self.app.push_screen(TextWindow(f"Abandoned: {closed.plan.title}", lines))
         except HsmctlError as error:
             self.warn(error_text(error))
         self.hsmctl_app.look_anew()
 
-    def _lines(self) -> list[OperationEntry]:
-        account, journaled = self.session.fleet.account, {each.operation_id: each for each in self._journaled}
+    def _entries(self) -> list[OperationEntry]:
+        account = self.session.fleet.account
+        journaled = {operation.operation_id: operation for operation in self._journaled}
         # A resumed operation ran more than once: the last run has the current state.
         runs = {run.operation_id or f"{run.began.isoformat()} {run.plan.title}": run for run in self.session.fleet.runs}
-        lines = [
+        entries = [
             OperationEntry(
                 operation_id=name,
                 plan=run.plan,
@@ -346,44 +403,54 @@ class OperationScreen(BaseScreen):
             for name, run in runs.items()
         ]
         # All contexts share the journal: skip operations of other accounts.
-        ours = [each for each in journaled.values() if not account or each.plan.account in ("", account)]
-        lines += [OperationEntry(operation_id=each.operation_id, plan=each.plan, journaled=each) for each in ours]
-        lines = [replace(line, elsewhere=self._elsewhere.get(line.operation_id, "")) for line in lines]
-        return sorted(lines, key=lambda line: (not line.running, not line.interrupted, -_seconds(line.began)))
+        of_account = [
+            operation for operation in journaled.values() if not account or operation.plan.account in ("", account)
+        ]
+        entries += [
+            OperationEntry(operation_id=operation.operation_id, plan=operation.plan, journaled=operation)
+            for operation in of_account
+        ]
+        entries = [replace(entry, elsewhere=self._elsewhere.get(entry.operation_id, "")) for entry in entries]
+        return sorted(entries, key=lambda entry: (not entry.running, not entry.interrupted, -_seconds(entry.began)))
 
     def _verdict(self, room: Size) -> list[Spans]:
-        lines, width = self.operations.rows.items, room.width
-        running, stopped = [each for each in lines if each.running], [each for each in lines if each.interrupted]
+        entries = self.operations.rows.items
+        width = room.width
+        running = [entry for entry in entries if entry.running]
+        interrupted = [entry for entry in entries if entry.interrupted]
         if self._error is not None:
             return verdict_lines(Mark.UNPROVEN, "unknown", f"The journal cannot be read: {self._error}", width)
-        if stopped:
+        if interrupted:
             return verdict_lines(
-                Mark.ATTENTION, "interrupted", f"{counted(len(stopped), 'operation')} did not finish", width
+                Mark.ATTENTION, "interrupted", f"{counted(len(interrupted), 'operation')} did not finish", width
             )
         if running:
             says = f"{counted(len(running), 'operation')} in progress"
             return verdict_lines(Mark.PENDING, "running", says, width, "esc does not stop it")
         if self._at is None:
             return verdict_lines(Mark.PENDING, "checking", "Reading the journal", width)
-        if lines and lines[0].error and lines[0].state != OperationState.ABANDONED:
-            return verdict_lines(Mark.ATTENTION, lines[0].state, "The last operation did not succeed", width)
-        return verdict_lines(
-            Mark.REPORTED, "idle", "No operation is running" if lines else "Nothing was changed yet", width
-        )
+        if entries and entries[0].error and entries[0].state != OperationState.ABANDONED:
+            return verdict_lines(Mark.ATTENTION, entries[0].state, "The last operation did not succeed", width)
+        says = "No operation is running" if entries else "Nothing was changed yet"
+        return verdict_lines(Mark.REPORTED, "idle", says, width)
 
     def _detail(self, room: Size) -> list[Spans]:
-        line = self.operations.current
-        if line is None:
+        entry = self.operations.current
+        if entry is None:
             return []
-        told = list(state_lines(line, room.width))
+        lines = list(state_lines(entry, room.width))
         now = self.session.connection.clock.now()
-        steps = list(step_lines(line, now, room.width))
-        if line.running and line.done > 1 and len(told) + len(steps) > room.height:  # keep the current step in sight
-            folded = SPACE, sign(Mark.REPORTED), (f"    {line.done} steps done", TextRole.MUTED)
-            steps = [folded, *step_lines(line, now, room.width, after=line.done)]
-        told += [*([()] if told else []), *steps, (), *fact_lines(operation_facts(line), room.width)]
-        said = list(log_lines(line))[-max(_LOG, room.height - len(told) - 2) :]
-        return [*told, *(((), heading("Log", "UTC"), *said) if said else ())]
+        steps = list(step_lines(entry, now, room.width))
+        if entry.running and entry.done > 1 and len(lines) + len(steps) > room.height:  # keep the current step in sight
+            folded = SPACE, sign(Mark.REPORTED), (f"    {entry.done} steps done", TextRole.MUTED)
+            steps = [folded, *step_lines(entry, now, room.width, after=entry.done)]
+        if lines:
+            lines.append(())
+        lines += [*steps, (), *fact_lines(operation_facts(entry), room.width)]
+        log_height = max(_LOG, room.height - len(lines) - 2)
+        if messages := list(log_lines(entry))[-log_height:]:
+            lines += [(), heading("Log", "UTC"), *messages]
+        return lines
 
     def _columns(self) -> tuple[TableColumn[OperationEntry], ...]:
         def began(line: OperationEntry) -> str:
@@ -391,7 +458,9 @@ class OperationScreen(BaseScreen):
 
         def took(line: OperationEntry) -> str:
             time = line.took(self.session.connection.clock.now())
-            return "" if time is None else _whole(time)
+            if time is None:
+                return ""
+            return _in_whole_seconds(time)
 
         return (
             TableColumn(
@@ -422,16 +491,22 @@ class OperationScreen(BaseScreen):
 
 def _left_lines(things: Sequence[LeftBehind], width: int) -> list[Spans]:
     """Commands are indented most, and stand out."""
-    return [
-        wrapped
-        for text in left_behind_lines(things)
-        for wrapped in wrap_spans(((text, TextRole.ACCENT if text.startswith("    ") else TextRole.PLAIN),), width)
-    ]
+    lines: list[Spans] = []
+    for text in left_behind_lines(things):
+        text_role = TextRole.ACCENT if text.startswith("    ") else TextRole.PLAIN
+        lines += wrap_spans(((text, text_role),), width)
+    return lines
 
 
-def _state(line: OperationEntry) -> Spans:
-    return ((line.state, TextRole.PLAIN if line.mark is Mark.REPORTED else role(line.mark)),)
+def _state(entry: OperationEntry) -> Spans:
+    if entry.mark is Mark.REPORTED:
+        state_role = TextRole.PLAIN
+    else:
+        state_role = role(entry.mark)
+    return ((entry.state, state_role),)
 
 
 def _seconds(moment: datetime | None) -> float:
-    return moment.timestamp() if moment else 0.0
+    if moment:
+        return moment.timestamp()
+    return 0.0

@@ -72,31 +72,43 @@ class TeamScreen(BaseScreen):
 
     def form_values(self, form: Form) -> FieldValues | None:
         """The selected lock."""
-        return {"target": (self.selected_id,)} if self.selected_id and form.field("target") else {}
+        if self.selected_id and form.field("target"):
+            return {"target": (self.selected_id,)}
+        return {}
 
     def describe(self, width: int) -> Description | None:
         """The error, or all details."""
         error = self.own.error or self._error
-        return error_details(error) if error else (self.detail_title, self._detail(Size(width, 0)))
+        if error:
+            return error_details(error)
+        return (self.detail_title, self._detail(Size(width, 0)))
 
     async def _ask(self) -> Sequence[TeamLock]:
         if self.session.connection.context.state is not None:
             self._status, self._error = await call(lambda: self.session.connection.use(Team).status())
-        return self._status.locks or () if self._status else ()
+        if self._status:
+            return self._status.locks or ()
+        return ()
 
     def _listed(self, locks: Sequence[TeamLock]) -> None:
         self.list_panel.entitle("Locks")
-        known = _NO_LOCKS if self._status else _NOT_SHARED
-        self.locks.set_empty_text(error_lines(self._error, self.locks.size.width) if self._error else known)
+        if self._error:
+            self.locks.set_empty_text(error_lines(self._error, self.locks.size.width))
+        elif self._status:
+            self.locks.set_empty_text(_NO_LOCKS)
+        else:
+            self.locks.set_empty_text(_NOT_SHARED)
         self.locks.show(locks)
 
     def _verdict(self, locks: Sequence[TeamLock], width: int) -> list[Spans]:
         if self._status is None:
             return verdict_lines(Mark.REPORTED, "local", "Locks, holds and the journal are on this machine only", width)
         if self._error:
-            why = note_lines(sign(Mark.BAD), error_text(self._error), width) if locks else []
+            why = []
+            if locks:
+                why = note_lines(sign(Mark.BAD), error_text(self._error), width)
             return [*verdict_lines(Mark.BAD, "failed", "The shared state cannot be used", width), *why]
-        if expired := sum(each.expired for each in locks):
+        if expired := sum(lock.expired for lock in locks):
             return verdict_lines(Mark.ATTENTION, "warning", f"{counted(expired, 'lock')} expired", width)
         says = f"{counted(len(locks), 'lock')}, journals of {counted(len(self._status.machines), 'machine')}"
         return verdict_lines(Mark.REPORTED, "shared", says, width)
@@ -104,23 +116,20 @@ class TeamScreen(BaseScreen):
     def _detail(self, room: Size) -> list[Spans]:
         if self._status is None:
             return []
-        lock, width = self.locks.current, room.width
-        holder = (
-            [
+        lock = self.locks.current
+        width = room.width
+        holder = []
+        if lock:
+            holder = [
                 ("Holder", f"{lock.owner} on {lock.machine}, process {lock.pid}"),
                 ("Last seen", f"{self._age(lock.renewed_at)} ago"),
             ]
-            if lock
-            else []
-        )
-        journals = (
-            (
-                each.machine,
-                counted(each.records, "record")
-                + f", last {self._age(each.last_at)} ago by {each.last_user}" * bool(each.last_at),
-            )
-            for each in self._status.machines
-        )
+        journals = []
+        for journal in self._status.machines:
+            says = counted(journal.records, "record")
+            if journal.last_at:
+                says += f", last {self._age(journal.last_at)} ago by {journal.last_user}"
+            journals.append((journal.machine, says))
         bucket = section("Bucket", self._status.facts(), width)
         return [*section("Lock", holder, width), *bucket, *section("Journals", journals, width)]
 
@@ -148,4 +157,5 @@ def _state(lock: TeamLock) -> str:
 
 
 def _drawn_state(lock: TeamLock) -> Spans:
-    return sign(Mark.ATTENTION if lock.expired else Mark.PENDING), (f" {_state(lock)}", TextRole.PLAIN)
+    mark = Mark.ATTENTION if lock.expired else Mark.PENDING
+    return sign(mark), (f" {_state(lock)}", TextRole.PLAIN)

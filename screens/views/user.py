@@ -54,14 +54,19 @@ def quorum_lines(state: QuorumState) -> Iterator[Spans]:
     approvers = [user.name for user in state.admins if user.approves]
     needed = largest(state.values)
     spare = len(approvers) - needed
-    yield (" Approvals needed  ", TextRole.MUTED), (_asked(state.values), TextRole.PLAIN)
-    mark = Mark.REPORTED if not needed or spare > 0 else Mark.ATTENTION if spare == 0 else Mark.BAD
-    said = f" {', '.join(approvers) or 'none'}"
+    yield (" Approvals needed  ", TextRole.MUTED), (_quorum_values_text(state.values), TextRole.PLAIN)
+    if not needed or spare > 0:
+        mark = Mark.REPORTED
+    elif spare == 0:
+        mark = Mark.ATTENTION
+    else:
+        mark = Mark.BAD
+    names = f" {', '.join(approvers) or 'none'}"
     yield (
         (" Approvers         ", TextRole.MUTED),
         sign(mark),
-        (said, TextRole.PLAIN),
-        (_spare(spare, needed), role(mark)),
+        (names, TextRole.PLAIN),
+        (_spare_text(spare, needed), role(mark)),
     )
     others = [user.name for user in state.admins if not user.approves]
     if others:
@@ -70,57 +75,62 @@ def quorum_lines(state: QuorumState) -> Iterator[Spans]:
         yield (" Next              ", TextRole.MUTED), _first_step(approvers)
 
 
-def _spare(spare: int, needed: int) -> str:
+def _spare_text(spare: int, needed: int) -> str:
     """Return how many approvers can be lost; nothing if no approval is needed."""
     if not needed:
         return ""
-    return f"  {spare} to spare" if spare > 0 else "  none to spare" if spare == 0 else f"  {-spare} missing"
+    if spare > 0:
+        return f"  {spare} to spare"
+    if spare == 0:
+        return "  none to spare"
+    return f"  {-spare} missing"
 
 
 def _first_step(approvers: Sequence[str]) -> tuple[str, TextRole]:
-    words = (
-        ":set_quorum sets how many approvals are needed"
-        if approvers
-        else ":register makes the selected admin an approver"
-    )
-    return words, TextRole.ACCENT
+    if approvers:
+        return ":set_quorum sets how many approvals are needed", TextRole.ACCENT
+    return ":register makes the selected admin an approver", TextRole.ACCENT
 
 
-def token_lines(tokens: Sequence[QuorumToken] | None, told_at: datetime, now: datetime) -> Iterator[Spans]:
+def token_lines(tokens: Sequence[QuorumToken] | None, read_at: datetime, now: datetime) -> Iterator[Spans]:
     """Show each open token: its purpose, its approvals, and the time left."""
     if tokens is None:
         yield (" Open              ", TextRole.MUTED), ("not listed by the cluster", TextRole.MUTED)
     for token in tokens or ():
-        life = timedelta(seconds=token.seconds) if token.seconds is not None else TOKEN_LIFE
+        if token.seconds is not None:
+            life = timedelta(seconds=token.seconds)
+        else:
+            life = TOKEN_LIFE
         words = f" {token.service} for {token.user}  {_dots(token.approvals or 0, token.required or 0)}  "
         yield (
             (" Open              ", TextRole.MUTED),
             sign(Mark.PENDING),
             (words, TextRole.PLAIN),
-            _left(told_at + life - now),
+            _time_left(read_at + life - now),
         )
 
 
-def approval_file_lines(path: str, asked: ApprovalBundle, approvers: Sequence[str], now: datetime) -> Iterator[Spans]:
+def approval_file_lines(path: str, bundle: ApprovalBundle, approvers: Sequence[str], now: datetime) -> Iterator[Spans]:
     """Show what a file asks approval for, who has signed, who can still sign, and the time left."""
-    missing = asked.needs - len(asked.signers)
+    missing = bundle.needs - len(bundle.signers)
     yield heading("Approval", path)
-    yield (" Asked             ", TextRole.MUTED), (f"{asked.asked_by}: {asked.says}", TextRole.STRONG)
-    yield (" On                ", TextRole.MUTED), (asked.cluster_id, TextRole.PLAIN)
-    signed = f" {', '.join(asked.signers) or 'none yet'}   {_dots(len(asked.signers), asked.needs)}"
+    yield (" Asked             ", TextRole.MUTED), (f"{bundle.asked_by}: {bundle.says}", TextRole.STRONG)
+    yield (" On                ", TextRole.MUTED), (bundle.cluster_id, TextRole.PLAIN)
+    signed = f" {', '.join(bundle.signers) or 'none yet'}   {_dots(len(bundle.signers), bundle.needs)}"
+    mark = Mark.REPORTED if missing <= 0 else Mark.PENDING
     yield (
         (" Signed            ", TextRole.MUTED),
-        sign(Mark.REPORTED if missing <= 0 else Mark.PENDING),
+        sign(mark),
         (signed, TextRole.PLAIN),
     )
-    yield (" Left              ", TextRole.MUTED), _left(asked.expires_at - now)
-    if missing > 0 and asked.expires_at > now:
-        others = ", ".join(name for name in approvers if name not in asked.signers) or "an approver"
+    yield (" Left              ", TextRole.MUTED), _time_left(bundle.expires_at - now)
+    if missing > 0 and bundle.expires_at > now:
+        others = ", ".join(name for name in approvers if name not in bundle.signers) or "an approver"
         yield (" Next              ", TextRole.MUTED), (f"type :approve, or send the file to {others}", TextRole.ACCENT)
 
 
-def _asked(by_service: Mapping[str, int | None]) -> str:
-    words = {service: "differs" if value is None else value or "off" for service, value in by_service.items()}
+def _quorum_values_text(by_service: Mapping[str, int | None]) -> str:
+    words = {service: _quorum_value_text(value) for service, value in by_service.items()}
     return ", ".join(f"{service} {word}" for service, word in words.items()) or "none"
 
 
@@ -129,12 +139,13 @@ def _dots(given: int, wanted: int) -> str:
     return f"{'●' * given}{'○' * max(0, wanted - given)} {given} of {wanted or '?'}"
 
 
-def _left(left: timedelta) -> tuple[str, TextRole]:
+def _time_left(left: timedelta) -> tuple[str, TextRole]:
     """Show the time left."""
     if left <= timedelta():
         return "expired: request it again", TextRole.BAD
     minutes, seconds = divmod(int(left.total_seconds()), 60)
-    return f"{minutes}:{seconds:02d} left at most", TextRole.BAD if left < SOON else TextRole.WARN
+    time_role = TextRole.BAD if left < SOON else TextRole.WARN
+    return f"{minutes}:{seconds:02d} left at most", time_role
 
 
 USER_SECONDS = 150.0
@@ -144,7 +155,7 @@ CREATE = form_command("create_user", "create a user on all HSMs", "user", "creat
 DELETE = form_command("delete_user", "delete this user from all HSMs", "user", "delete")._replace(
     key="ctrl+d", label="delete"
 )
-_OWN = (
+_USER_COMMANDS = (
     CREATE,
     form_command("password", "change this user's password on all HSMs", "user", "change-password"),
     form_command("unlock", "unlock this user by setting a password", "user", "unlock"),
@@ -156,7 +167,9 @@ _OWN = (
     form_command("set_quorum", "set how many approvals a service needs", "quorum", "set"),
     form_command("drop_tokens", "delete open quorum tokens; they must be requested again", "quorum", "delete"),
 )
-_ABOUT_ONE = {("user", verb) for verb in ("change-password", "unlock", "repair", "delete")} | {("quorum", "register")}
+_ABOUT_SELECTED_USER = {("user", verb) for verb in ("change-password", "unlock", "repair", "delete")} | {
+    ("quorum", "register")
+}
 """Commands about the selected user."""
 _TROUBLES = {
     Trouble.ROLE: ("role differs", "Has another role on some HSMs, so logins can fail."),
@@ -168,6 +181,7 @@ _TROUBLES = {
     Trouble.UNKNOWN: ("state unknown", "cloudhsm-cli did not report its role, lock or coverage."),
 }
 """Each problem in a few words, and its effect."""
+_FIX_TITLES = {Trouble.LOCKED: "Unlock", Trouble.QUORUM: "Register again", Trouble.UNKNOWN: ""}
 _USER_OPCODES = frozenset(
     {
         "CN_LOGIN",
@@ -199,7 +213,7 @@ class UserListing:
 class UserScreen(ClusterBaseScreen):
     """The list of users."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_USER_COMMANDS)
     reload_seconds = 120.0
     own: OwnData[UserListing]
 
@@ -207,7 +221,8 @@ class UserScreen(ClusterBaseScreen):
         self._bundle_path = ""
         self._bundle: ApprovalBundle | None = None
         """What that file asks approval for."""
-        self._quorum, self._activity = Detail(), Detail()
+        self._quorum = Detail()
+        self._activity = Detail()
         self.users: Table[HsmUser] = Table(_COLUMNS, lambda user: (user.name, user.role), id="users")
         self.own = OwnData(self, "the users with cloudhsm-cli", self._ask, show=self._listed, judge=_verdict)
         super().__init__(session, cluster, self.users)
@@ -220,7 +235,10 @@ class UserScreen(ClusterBaseScreen):
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line."""
-        return *((FIX,) if self.selected_fix else ()), CREATE, DELETE, DESCRIBE, FILTER
+        commands = (CREATE, DELETE, DESCRIBE, FILTER)
+        if self.selected_fix:
+            return FIX, *commands
+        return commands
 
     @property
     def selected_fix(self) -> Fix:
@@ -240,7 +258,7 @@ class UserScreen(ClusterBaseScreen):
     def body(self) -> ComposeResult:
         """The verdict, the users, and below them the selected one beside the quorum."""
         self.list_panel.entitle("Users")
-        self._quorum.draw(lambda room: [part for line in self._quorum_part() for part in wrap_spans(line, room.width)])
+        self._quorum.draw(self._wrapped_quorum)
         yield from (self.verdict, self.list_panel)
         yield Area(self.detail_panel, Panel("Quorum", self._quorum, id="quorum"), id="below")
         yield Panel("Logins and changes of users, last 24 h (UTC)", self._activity, note="audit log", id="activity")
@@ -260,12 +278,12 @@ class UserScreen(ClusterBaseScreen):
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the cluster, the selected user, and the approval file."""
-        known = dict(super().form_values(form) or {})
-        if form.path in _ABOUT_ONE and form.field("name") and self.selected_id:
-            known["name"] = (self.selected_id,)
+        values = dict(super().form_values(form) or {})
+        if form.path in _ABOUT_SELECTED_USER and form.field("name") and self.selected_id:
+            values["name"] = (self.selected_id,)
         if form.path == ("quorum", "sign") and self._bundle_path:
-            known["bundle"] = (self._bundle_path,)
-        return known
+            values["bundle"] = (self._bundle_path,)
+        return values
 
     def arguments(self, takes: ArgumentKind) -> Sequence[str]:
         """Offer the listed users for completion, too."""
@@ -277,24 +295,25 @@ class UserScreen(ClusterBaseScreen):
         """Name the user to change, or what is to be approved."""
         if form.path == ("quorum", "sign") and self._bundle:
             return [((f"  {self._bundle.asked_by} asks: {self._bundle.says}", TextRole.STRONG),)]
-        return (
-            [((f"  {self.selected_id}", TextRole.STRONG),)]
-            if form.path in _ABOUT_ONE and form.field("name") and self.selected_id
-            else []
-        )
+        if form.path in _ABOUT_SELECTED_USER and form.field("name") and self.selected_id:
+            return [((f"  {self.selected_id}", TextRole.STRONG),)]
+        return []
 
     def action_bundle(self, path: str = "") -> None:
         """Show an approval file; without a path, close it."""
-        self._bundle_path, self._bundle = path, None
+        self._bundle_path = path
+        self._bundle = None
         self.reload()
 
     async def _ask(self) -> UserListing:
-        connection, cluster = self.session.connection, self.cluster
+        connection = self.session.connection
+        cluster = self.cluster
         if self._bundle_path:
             try:
                 self._bundle = await call(lambda: connection.use(ApprovalSigner).read(self._bundle_path))
             except HsmctlError as error:
-                self._bundle_path, self._bundle = "", None
+                self._bundle_path = ""
+                self._bundle = None
                 self.warn(f"{error} · {error.hint}")
             self._quorum.update()
 
@@ -305,8 +324,8 @@ class UserScreen(ClusterBaseScreen):
 
         return await call(read, seconds=USER_SECONDS)
 
-    def _listed(self, people: UserListing) -> None:
-        self.users.show(sorted(people.users.users, key=lambda user: (user.sound, user.role, user.name)))
+    def _listed(self, listing: UserListing) -> None:
+        self.users.show(sorted(listing.users.users, key=lambda user: (user.sound, user.role, user.name)))
         if self.has_class("-tall"):
             self._read_activity()
 
@@ -325,55 +344,67 @@ class UserScreen(ClusterBaseScreen):
         lines: list[Spans] = []
         for index, trouble in enumerate(user.troubles):
             brief, effect = _TROUBLES[trouble]
-            fix = {Trouble.LOCKED: "Unlock", Trouble.QUORUM: "Register again", Trouble.UNKNOWN: ""}.get(
-                trouble, "Repair"
-            )
-            lines += finding_lines(_mark(user), capital(brief), effect, room.width, fix="" if index else fix)
+            fix = ""
+            if index == 0:
+                fix = _FIX_TITLES.get(trouble, "Repair")
+            lines += finding_lines(_mark(user), capital(brief), effect, room.width, fix=fix)
         return [*lines, *section("", _facts(user), room.width)]
+
+    def _wrapped_quorum(self, room: Size) -> list[Spans]:
+        return [part for line in self._quorum_part() for part in wrap_spans(line, room.width)]
 
     def _quorum_part(self) -> Iterator[Spans]:
         """Running changes, the approval file, open tokens, needed approvals, and approvers."""
-        people, now = self.own.value, self.session.connection.clock.now()
+        listing = self.own.value
+        now = self.session.connection.clock.now()
         yield from change_lines(self.fleet.runs, self.cluster)
         if self._bundle is not None:
-            approvers = [each.name for each in people.quorum.admins if each.approves] if people else []
+            approvers = []
+            if listing:
+                approvers = [admin.name for admin in listing.quorum.admins if admin.approves]
             yield from approval_file_lines(self._bundle_path, self._bundle, approvers, now)
             yield ()
-        if people is not None:
-            yield from token_lines(people.quorum.tokens, people.at, now)
-            yield from quorum_lines(people.quorum)
+        if listing is not None:
+            yield from token_lines(listing.quorum.tokens, listing.at, now)
+            yield from quorum_lines(listing.quorum)
 
 
-def _verdict(people: UserListing, width: int) -> list[Spans]:
-    users = people.users
-    wrong = [user for user in users.users if not user.sound]
+def _verdict(listing: UserListing, width: int) -> list[Spans]:
+    users = listing.users
+    troubled_users = [user for user in users.users if not user.sound]
     source = f"Reported by {users.host} for {connected_hsms(users.connected, users.active)}"
-    if wrong:
-        mark = min(map(_mark, wrong), key=list(Mark).index)
-        verdict = mark, "failed" if mark is Mark.BAD else "unknown", f"{counted(len(wrong), 'user')} with problems"
+    if troubled_users:
+        mark = min(map(_mark, troubled_users), key=list(Mark).index)
+        word = "failed" if mark is Mark.BAD else "unknown"
+        verdict = mark, word, f"{counted(len(troubled_users), 'user')} with problems"
     elif users.connected < users.active:
         verdict = Mark.PARTIAL, "incomplete", "The users agree on the connected HSMs"
     else:
         verdict = Mark.REPORTED, "passed", f"{counted(len(users.users), 'user')}, the same on every HSM"
-    return (
-        verdict_lines(*verdict, width, source)
-        if width >= 116
-        else [*verdict_lines(*verdict, width), ((f" {source}", TextRole.MUTED),)]
-    )
+    if width >= 116:
+        return verdict_lines(*verdict, width, source)
+    return [*verdict_lines(*verdict, width), ((f" {source}", TextRole.MUTED),)]
 
 
 def _activity_lines(timeline: Timeline, room: Size) -> Iterator[Spans]:
     """Show the newest events about users; a series of equal ones takes one line."""
-    if unread := next((each for each in timeline.unread if each.source is EventSource.AUDIT), None):
+    if unread := next((gap for gap in timeline.unread if gap.source is EventSource.AUDIT), None):
         yield from _unread_lines(str(unread.error or unread.remark), room)
-    events = (each for each in reversed(timeline.happenings) if each.what in _USER_OPCODES)
-    for (title, who), same in islice(groupby(events, key=lambda each: (event_title(each), each.who)), room.height):
-        newest, *older = same
-        mark, times = event_mark(newest), f" ({len(older) + 1:,} times)" if older else ""
+    events = (event for event in reversed(timeline.happenings) if event.what in _USER_OPCODES)
+    for (title, who), series in islice(groupby(events, key=lambda event: (event_title(event), event.who)), room.height):
+        newest, *older = series
+        mark = event_mark(newest)
+        times = ""
+        if older:
+            times = f" ({len(older) + 1:,} times)"
         what = f" {title}{times}".ljust(_TITLE), TextRole.PLAIN
+        if mark:
+            bullet = sign(mark)
+        else:
+            bullet = SPACE
         yield (
             (f" {newest.at:%m-%d %H:%M} ", TextRole.MUTED),
-            sign(mark) if mark else SPACE,
+            bullet,
             what,
             (f" {who}", TextRole.PLAIN),
         )
@@ -384,20 +415,23 @@ def _unread_lines(why: str, room: Size) -> list[Spans]:
 
 
 def _mark(user: HsmUser) -> Mark:
-    return Mark.REPORTED if user.sound else Mark.UNREADABLE if user.troubles == (Trouble.UNKNOWN,) else Mark.BAD
+    if user.sound:
+        return Mark.REPORTED
+    if user.troubles == (Trouble.UNKNOWN,):
+        return Mark.UNREADABLE
+    return Mark.BAD
 
 
 def _facts(user: HsmUser) -> Iterator[Fact]:
-    yield (
-        "Role",
-        "Belongs to CloudHSM, which synchronizes keys with it."
-        if user.name == APPLIANCE
-        else _ROLES.get(user.role, user.role),
-    )
+    if user.name == APPLIANCE:
+        yield "Role", "Belongs to CloudHSM, which synchronizes keys with it."
+    else:
+        yield "Role", _ROLES.get(user.role, user.role)
     yield "Locked", _locked(user)
     yield "MFA", user.mfa or "off"
     yield "Approver", user.quorum or "no"
-    yield "Coverage", "on every connected HSM" if user.coverage == FULL else user.coverage
+    coverage = "on every connected HSM" if user.coverage == FULL else user.coverage
+    yield "Coverage", coverage
     yield from ((name.replace("-", " "), str(value)) for name, value in user.more.items())
 
 
@@ -406,7 +440,7 @@ def _locked(user: HsmUser) -> str:
 
 
 def _status(user: HsmUser) -> str:
-    return ", ".join(_TROUBLES[each][0] for each in user.troubles)
+    return ", ".join(_TROUBLES[trouble][0] for trouble in user.troubles)
 
 
 _COLUMNS: tuple[TableColumn[HsmUser], ...] = (
@@ -424,3 +458,9 @@ _COLUMNS: tuple[TableColumn[HsmUser], ...] = (
     TableColumn(heading=("COVERAGE",), text=lambda user: user.coverage, width=12),
     TableColumn(heading=("STATUS",), text=_status, role=TextRole.BAD, width=16, fills=True),
 )
+
+
+def _quorum_value_text(value: int | None) -> int | str:
+    if value is None:
+        return "differs"
+    return value or "off"
