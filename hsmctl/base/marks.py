@@ -55,7 +55,7 @@ CELLS: Mapping[str, Mark] = {
     "reported": Mark.REPORTED,
     "proved": Mark.PROVED,
 }
-"""The mark of one key on one replica, by the values of `sync.rules.comparison.Cell`, which is not imported here."""
+"""The mark of one key on one replica, by the values of `state.rules.past_check.Cell`, which is not imported here."""
 
 GRADES: Mapping[str, Mark] = {"proved": Mark.PROVED, "reported": Mark.REPORTED, "inferred": Mark.INFERRED}
 """The mark of a good result, by the values of `base.evidence.Grade`."""

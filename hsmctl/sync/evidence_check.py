@@ -117,7 +117,7 @@ class EvidenceChecks(Service):
         Raises:
             Unreachable: nothing answered by the deadline.
         """
-        evidence = ClusterEvidence(
+        description = ClusterEvidence(
             cluster_id=cluster.cluster_id,
             active=tuple(hsm.hsm_id for hsm in cluster.active_hsms),
             zones={hsm.hsm_id: hsm.zone for hsm in cluster.hsms},
@@ -130,24 +130,25 @@ class EvidenceChecks(Service):
         has_anchors = cluster.hsm_type != _TYPE_WITHOUT_MTLS
         parts: dict[EvidenceLevel, Callable[[], ClusterEvidence]] = {}
         if EvidenceLevel.CONTROL in levels:
-            parts[EvidenceLevel.CONTROL] = lambda: _with_counts(evidence, metrics, self.clock.now())
+            parts[EvidenceLevel.CONTROL] = lambda: _with_counts(description, metrics, self.clock.now())
         if levels & {EvidenceLevel.HOST, EvidenceLevel.LOGIN}:
             parts[EvidenceLevel.HOST] = lambda: self._host(
-                evidence, levels, host, has_anchors=has_anchors, every_user=every_user
+                description, levels, host, has_anchors=has_anchors, every_user=every_user
             )
-        joined = _joined(evidence, self._read(parts, deadline and self._host_deadline(deadline)))
-        if EvidenceLevel.CONTROL in levels and _seems_silent(joined):
-            joined = self._with_more(lambda earlier: _with_health(earlier, metrics), joined, deadline)
-        report = judge(replace(joined, at=self.clock.now()))
+        host_deadline = self._host_deadline(deadline) if deadline else deadline
+        evidence = _joined(description, self._read(parts, host_deadline))
+        if EvidenceLevel.CONTROL in levels and _seems_silent(evidence):
+            evidence = self._with_more(lambda so_far: _with_health(so_far, metrics), evidence, deadline)
+        report = judge(replace(evidence, at=self.clock.now()))
         if not report.problems:
             return report
+        # Only problems are worth the history, the hold and the audit logs; with these they are judged again.
         stored_problems = recall(self.connection.history, cluster.cluster_id)
-        joined = replace(
-            report.evidence, listed_at=listed_at(joined, stored_problems), on_hold=self._is_on_hold(joined)
-        )
+        earlier_listings = listed_at(evidence, stored_problems)
+        evidence = replace(report.evidence, listed_at=earlier_listings, on_hold=self._is_on_hold(evidence))
         if EvidenceLevel.CONTROL in levels and any(map(_logs_can_locate, report.findings)):
-            joined = self._with_logs(joined, deadline)
-        return dated(judge(joined), stored_problems, self.clock.now())
+            evidence = self._with_logs(evidence, deadline)
+        return dated(judge(evidence), stored_problems, self.clock.now())
 
     def _is_on_hold(self, evidence: ClusterEvidence) -> bool:
         """Whether the step that blocks deletions is done; only findings about keys have it."""

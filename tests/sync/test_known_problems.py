@@ -6,7 +6,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
-from support.world import NOW
+from support.world import NOW, three_hsms
 
 from hsmctl.base.errors import Denied, PinRefused
 from hsmctl.host.rules.reported import ReportedKey
@@ -16,8 +16,10 @@ from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.known_problems import (
     CHECK,
     GAP,
+    addresses_seen,
     check_notes,
     dated,
+    gaps_of,
     listed_at,
     listing_note,
     seen_in,
@@ -144,3 +146,22 @@ def test_frequent_checks_keep_one_listing_for_every_five_minutes_of_an_hour():
         note = listing_note(evidence, NOW + minutes * MINUTE)
         evidence = replace(evidence, listed_at=listed_at(evidence, [note]))
     assert evidence.listed_at == tuple(NOW + minutes * MINUTE for minutes in range(10, 71, 5))
+
+
+def test_a_stored_problem_is_no_gap():
+    stored = list(to_store(seen_in(judge(MISSING_KEY)), (), NOW))
+    assert stored
+    assert gaps_of(NOW, stored) == []
+
+
+@pytest.mark.parametrize(
+    ("outdated", "connected", "has_problems"),
+    [(True, 2, [True]), (True, 1, []), (True, None, []), (False, 1, [False])],
+)
+def test_outdated_addresses_are_stored_unless_the_host_misses_hsms(outdated, connected, has_problems):
+    hsms = three_hsms().hsms
+    configured = tuple(hsm.address for hsm in hsms)
+    if outdated:
+        configured = ("192.0.2.1", *configured[1:])
+    evidence = replace(HEALTHY, hsms=hsms, configured=configured, connected=connected)
+    assert [bool(problems) for problems in addresses_seen(evidence).values()] == has_problems

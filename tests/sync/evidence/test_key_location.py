@@ -222,6 +222,17 @@ def test_without_counts_only_an_old_listing_rules_out_a_copy_in_progress(ages: t
     assert ("may still be copying" in finding.says) is copying
 
 
+def test_one_hsm_is_named_although_another_was_behind_before() -> None:
+    caught_up = evidence([9, 9, 9], before=8).series[KEY_METRIC]["c"]
+    series = {KEY_METRIC: {**ONE_FEWER.series[KEY_METRIC], "c": caught_up}}
+    assert found(replace(ONE_FEWER, series=series, users=(OPS, OTHER))).hsms == ("b",)
+
+
+def test_a_count_that_fell_by_fewer_keys_than_are_missing_shows_no_loss() -> None:
+    finding = found(replace(evidence([9, 9, 8], missing=2), logs=LOGGED))
+    assert (finding.hsms, finding.cause) == (("c",), "missing")
+
+
 def test_the_logs_name_no_hsm_if_several_have_no_entry() -> None:
     assert found(replace(EQUAL, logs={"a": log((GENERATE, 300)), "b": [], "c": []})).hsms == ()
 
