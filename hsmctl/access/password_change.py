@@ -155,7 +155,7 @@ class PasswordChanges(Service):
             warnings.append(f"the context still reads the old password from {passwords.says(usual_place, user.name)}")
             old_password = self._old_password(cluster, user.name).stored()
             setting_steps = tuple(replace(step, inputs={**step.inputs, **old_password}) for step in setting_steps)
-        if not place and (_is_own_password(access, user.name) or (user.sound and not user.mfa)):
+        if not place and (_is_own_password(access, user.name) or (user.healthy and not user.mfa)):
             must_differ = TypedInputs(must_differ="yes").stored()
             setting_steps = tuple(replace(step, inputs={**step.inputs, **must_differ}) for step in setting_steps)
         if not place or not passwords.has(place, user.name, cluster):
@@ -165,7 +165,7 @@ class PasswordChanges(Service):
         if not _is_own_password(access, user.name):
             if not self._may_be_current(cluster, user.name, place):
                 return PasswordPlan(steps=setting_steps, warnings=tuple(warnings))
-            if user.mfa or not user.sound:
+            if user.mfa or not user.healthy:
                 warnings.append(f"the password in {where} may be the current one; {user.name} cannot log in to test it")
                 return PasswordPlan(steps=setting_steps, warnings=tuple(warnings))
             says += f", with one login of {user.name}"

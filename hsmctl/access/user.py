@@ -103,7 +103,7 @@ class UserAccounts(AdminPlans):
         users = {user.name: user for user in self.list(cluster, access.host).users}
         if name in users:
             user = users[name]
-            fix = "hsmctl user list" if user.sound else f"hsmctl user repair {shell_word(name)}"
+            fix = "hsmctl user list" if user.healthy else f"hsmctl user repair {shell_word(name)}"
             raise Conflict(f"user {name} exists", f"role {user.role}, coverage {user.coverage}", fix)
         inputs = CreationInputs(name=name, role=role)
         create = access.step(AccessAction.CREATE_USER, f"create {name} as {role}", Effect.CHANGE, inputs)
@@ -448,8 +448,8 @@ def _check_order(users: Sequence[HsmUser], admin: str) -> None:
     Raises:
         Conflict: the admin has a problem.
     """
-    if not find(users, admin).sound:
-        other_admins = [user.name for user in users if user.sound and user.role == Role.ADMIN]
+    if not find(users, admin).healthy:
+        other_admins = [user.name for user in users if user.healthy and user.role == Role.ADMIN]
         fix = "restore a backup: every admin has a problem"
         if other_admins:
             fix = f"--admin {shell_word(other_admins[0])}"

@@ -52,7 +52,7 @@ class IntegrationGuides(Service):
         if user is None or user.role == Role.ADMIN:
             fix = f"hsmctl user create {shell_word(name)}"
             return bad("crypto user", f"the cluster has no crypto user {name}", fix)
-        if not user.sound:
+        if not user.healthy:
             return bad("crypto user", f"{name} is locked, or differs between HSMs", "hsmctl user list")
         return ok("crypto user", f"{name} exists and is not locked")
 

@@ -244,7 +244,7 @@ class UserScreen(ClusterBaseScreen):
     def selected_fix(self) -> Fix:
         """The repair of the first trouble of the selected user."""
         user = self.users.current
-        if user is None or user.sound or user.troubles[0] is Trouble.UNKNOWN:
+        if user is None or user.healthy or user.troubles[0] is Trouble.UNKNOWN:
             return super().selected_fix
         trouble = user.troubles[0]
         repair = "user unlock" if trouble is Trouble.LOCKED else trouble.repair
@@ -325,7 +325,7 @@ class UserScreen(ClusterBaseScreen):
         return await call(read, seconds=USER_SECONDS)
 
     def _listed(self, listing: UserListing) -> None:
-        self.users.show(sorted(listing.users.users, key=lambda user: (user.sound, user.role, user.name)))
+        self.users.show(sorted(listing.users.users, key=lambda user: (user.healthy, user.role, user.name)))
         if self.has_class("-tall"):
             self._read_activity()
 
@@ -371,7 +371,7 @@ class UserScreen(ClusterBaseScreen):
 
 def _verdict(listing: UserListing, width: int) -> list[Spans]:
     users = listing.users
-    troubled_users = [user for user in users.users if not user.sound]
+    troubled_users = [user for user in users.users if not user.healthy]
     source = f"Reported by {users.host} for {connected_hsms(users.connected, users.active)}"
     if troubled_users:
         mark = min(map(_mark, troubled_users), key=list(Mark).index)
@@ -415,7 +415,7 @@ def _unread_lines(why: str, room: Size) -> list[Spans]:
 
 
 def _mark(user: HsmUser) -> Mark:
-    if user.sound:
+    if user.healthy:
         return Mark.REPORTED
     if user.troubles == (Trouble.UNKNOWN,):
         return Mark.UNREADABLE

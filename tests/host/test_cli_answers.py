@@ -74,7 +74,7 @@ def test_hsms_are_counted_and_keep_what_nobody_knows() -> None:
 def test_users_with_strings_for_booleans() -> None:
     admin, ops, app = users(data(USERS))
     assert admin == HsmUser(name="admin", role="admin", locked="false", quorum="enabled", coverage="full")
-    assert (ops.locked, ops.coverage, ops.sound) == ("inconsistent", "inconsistent", False)
+    assert (ops.locked, ops.coverage, ops.healthy) == ("inconsistent", "inconsistent", False)
     assert app.role == "internal(APPLIANCE_USER)"
 
 

@@ -57,7 +57,7 @@ class HsmUser:
     """Other members of the answer, unchanged."""
 
     @property
-    def sound(self) -> bool:
+    def healthy(self) -> bool:
         """Whether the user is the same on every connected HSM and not locked."""
         return not self.troubles
 
