@@ -39,7 +39,7 @@ class OriginalAndCopy:
 
     def point(self, host: str, *clusters: str) -> None:
         """Configure a host with the addresses of these clusters and without a cluster id, as `client fix` does."""
-        addresses = [address for cluster in clusters for address in self._addresses(cluster)]
+        addresses = [address for cluster in clusters for address in self.addresses_of(cluster)]
         for component in ("cli", "pkcs11"):
             document = json.loads((self.folder / CLIENT / "etc" / f"cloudhsm-{component}.cfg").read_text())
             entry = document["clusters"][0]["cluster"]
@@ -47,7 +47,7 @@ class OriginalAndCopy:
             entry["servers"] = [{"hostname": address, "port": 2223, "enable": True} for address in addresses]
             self.installations[host].configuration(component).write_text(json.dumps(document))
 
-    def _addresses(self, cluster: str) -> list[str]:
+    def addresses_of(self, cluster: str) -> list[str]:
         if cluster not in self.addresses:
             self.addresses[cluster] = data(f"hsm list {cluster}", "[].address")
         return self.addresses[cluster]
