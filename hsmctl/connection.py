@@ -59,11 +59,6 @@ T = TypeVar("T")
 
 _CLI_LOGIN_SECONDS = 160.0
 """How long one login through cloudhsm-cli keeps the user's next one waiting: a refusal must be known before it."""
-_LAB_POLL_SECONDS = 0.05
-_POLL_SECONDS = 15.0
-_LAB_GRACE_SECONDS = 90.0
-_GRACE_SECONDS = 360.0
-"""AWS accepts a request until five minutes after it was signed; one more minute for its listing."""
 
 
 @dataclass
@@ -176,6 +171,7 @@ class Connection:
             endpoint_url=context.endpoint_url,
             access_key_id=context.access_key_id,
             secret_access_key=secret_access_key,
+            emulator=context.emulator,
             time_limit=self.time_limit,
         )
 
@@ -340,13 +336,13 @@ class Connection:
 
     @property
     def poll_interval(self) -> float:
-        """Seconds between two looks at a change that takes its time."""
-        return _LAB_POLL_SECONDS if self.in_lab else _POLL_SECONDS
+        """The most seconds between two looks at a change that takes its time."""
+        return self.context.conveniences.poll_seconds
 
     @property
     def grace_time(self) -> float:
         """Seconds after a request without an answer in which its effect can still appear in AWS's listing."""
-        return _LAB_GRACE_SECONDS if self.in_lab else _GRACE_SECONDS
+        return self.context.conveniences.request_grace_seconds
 
     def plan(
         self,
@@ -417,7 +413,7 @@ class Connection:
         """
         from hsmctl.token.replicas import cluster_tokens, lab_replicas
 
-        if self.in_lab:
+        if self.context.conveniences.hsms_are_tokens:
             return lab_replicas(cluster)
         return cluster_tokens(self.context, cluster.cluster_id)
 

@@ -20,7 +20,7 @@ from hsmctl.aws.control_plane import ControlPlane as ControlPlane
 from hsmctl.aws.errors import translated
 from hsmctl.aws.foreign_answers import refuse_foreign
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
-from hsmctl.base.loopback import is_loopback
+from hsmctl.base.loopback import NAME_EMULATOR, is_loopback
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.secret import Secret
 
@@ -111,12 +111,14 @@ class Aws:
         endpoint_url: str | None = None,
         access_key_id: str | None = None,
         secret_access_key: Secret | None = None,
+        emulator: bool = False,
         tries: int = _TRIES,
         time_limit: float | None = None,
     ) -> None:
         """Nothing is read or imported yet. A read request is sent at most `tries` times.
 
-        All reads of clusters, backups and the caller must end `time_limit` seconds from now.
+        All reads of clusters, backups and the caller must end `time_limit` seconds from now. With `emulator`, the
+        endpoint of every service must be on this machine, wherever it is configured.
 
         Raises:
             UsageError: the endpoint is not a URL.
@@ -129,7 +131,7 @@ class Aws:
         self._tries = tries
         self._time_limit = time_limit
         self._began = time.monotonic()
-        self._local = endpoint_url is not None and is_loopback(endpoint_url)
+        self._local = emulator or (endpoint_url is not None and is_loopback(endpoint_url))
         self._making = RLock()  # boto3 can create clients in only one thread at a time
         self._clients: dict[tuple[str, str, bool], object] = {}
         self._counting = Lock()
@@ -221,7 +223,10 @@ class Aws:
         PROGRESS.debug("AWS request %d, %s", self.requests, event_name.partition(".")[2].replace(".", ":"))
 
     def _check_endpoint(self, service: str, endpoint_url: str) -> None:
-        """Refuse an address of this machine from AWS_ENDPOINT_URL_* or a profile: only the lab may use one."""
+        """Check an address from AWS_ENDPOINT_URL_* or a profile: a lab is on this machine, and nothing else is."""
+        if self._local and not is_loopback(endpoint_url):
+            why = "the context has emulator = true, but the endpoint is not localhost"
+            raise UsageError(f"{service} at {endpoint_url}", why, NAME_EMULATOR)
         if not self._local and is_loopback(endpoint_url):
             raise UsageError(
                 f"{service} at {endpoint_url}",
@@ -301,7 +306,7 @@ class Aws:
             retries={"mode": "adaptive", "total_max_attempts": tries},
             user_agent_extra=f"hsmctl/{__version__}",
         )
-        if self._endpoint_url is None:
+        if self._endpoint_url is None and not self._local:
             return config
         custom = Config(inject_host_prefix=False, use_fips_endpoint=False, use_dualstack_endpoint=False)
         return config.merge(custom).merge(Config(proxies={}) if self._local else Config())

@@ -1,4 +1,4 @@
-"""Recognizes URLs that point to this machine, in every notation; only the lab may use them."""
+"""Recognizes URLs that point to this machine, in every notation; only a lab may have one."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from urllib.parse import urlsplit
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context, ContextKind
+
+NAME_EMULATOR = "set endpoint_url as hsmctl lab context prints it, or remove emulator to use AWS"
 
 
 def is_loopback(url: str) -> bool:
@@ -29,21 +31,26 @@ def is_loopback(url: str) -> bool:
 
 
 def check_endpoint(context: Context) -> None:
-    """Let the lab reach only this machine, and no other context reach this machine as if it were AWS.
+    """Let a context of a lab reach only this machine, and no other context reach this machine as if it were AWS.
+
+    An endpoint that only an AWS profile names is checked when the profile is read.
 
     Raises:
-        UsageError: a lab context names another machine, or an AWS context names this one.
+        UsageError: a context of a lab names another machine, or an AWS context names this one.
     """
     local = context.endpoint_url is not None and is_loopback(context.endpoint_url)
     if context.kind is ContextKind.LAB and not local:
         raise UsageError(
             "the lab context", f"its endpoint is {context.endpoint_url or 'AWS'}, not localhost", "hsmctl lab up"
         )
-    if context.kind is ContextKind.AWS and local:
+    if context.emulator and context.endpoint_url is not None and not local:
+        why = f"it has emulator = true, but its endpoint {context.endpoint_url} is not localhost"
+        raise UsageError(f"context {context.name}", why, NAME_EMULATOR)
+    if context.environment is ContextKind.AWS and local:
         raise UsageError(
             f"context {context.name}" if context.name else "AWS configuration",
             f"the AWS endpoint {context.endpoint_url} is localhost",
-            "use --lab, or unset AWS_ENDPOINT_URL and endpoint_url",
+            "use --lab, or unset AWS_ENDPOINT_URL and endpoint_url; to rehearse on a lab, see hsmctl lab context",
         )
 
 

@@ -11,6 +11,9 @@ from hsmctl.base.errors import Unreachable
 
 T = TypeVar("T")
 
+_FIRST_PAUSE = 0.2
+_BACKOFF = 1.5
+
 Wait = Generator[str, None, T]
 """Yields a description of each state that was seen; returns the final value."""
 
@@ -24,14 +27,16 @@ def until(
     every: float,
     limit: timedelta,
 ) -> Wait[T]:
-    """Call `look` every `every` seconds until its value is done, and return that value.
+    """Call `look` until its value is done, and return that value.
 
+    The pauses start short and grow to `every` seconds, so a quick change is seen at once.
     `look` raises an error for a state from which the wanted one cannot be reached.
 
     Raises:
         Unreachable: `limit` passed; the wanted state can still come later.
     """
     deadline = clock.monotonic() + limit.total_seconds()
+    pause = min(_FIRST_PAUSE, every)
     while not done(value := look()):
         if clock.monotonic() >= deadline:
             waited = timedelta(seconds=max(0, round(limit.total_seconds())))
@@ -39,5 +44,6 @@ def until(
                 says(value), f"timed out after {waited}", "AWS continues in the background; check again later"
             )
         yield says(value)
-        clock.sleep(max(0.0, min(every, deadline - clock.monotonic())))
+        clock.sleep(max(0.0, min(pause, deadline - clock.monotonic())))
+        pause = min(pause * _BACKOFF, every)
     return value

@@ -6,12 +6,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from hsmctl.base.conveniences import OF_THE_LAB, ORDINARY, Conveniences
 from hsmctl.base.errors import Denied
 
 if TYPE_CHECKING:
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class ContextKind(StrEnum):
-    """Whether a context uses AWS or the lab."""
+    """AWS or the lab: as `Context.kind`, whether a context is an ordinary one or the lab's own."""
 
     AWS = "aws"
     LAB = "lab"
@@ -34,6 +35,10 @@ class Context:
 
     name: str = ""
     kind: ContextKind = ContextKind.AWS
+    emulator: bool = False
+    """Whether the endpoint of an ordinary context is a lab on this machine."""
+    closed_groups: bool = False
+    """Whether the lab was created with --closed-groups; only the lab's own context has it."""
     profile: str | None = None
     region: str | None = None
     endpoint_url: str | None = None
@@ -73,6 +78,22 @@ class Context:
     """Price in USD per HSM and hour."""
     waivers: tuple[Waiver, ...] = ()
     """Findings of the posture check that are accepted."""
+
+    @property
+    def environment(self) -> ContextKind:
+        """What answers the context's requests, AWS or a lab; all output is marked with it."""
+        if self.emulator:
+            return ContextKind.LAB
+        return self.kind
+
+    @property
+    def conveniences(self) -> Conveniences:
+        """Those of the lab for its own context; an ordinary context has none, whatever its endpoint is."""
+        if self.kind is ContextKind.AWS:
+            return ORDINARY
+        if self.closed_groups:
+            return replace(OF_THE_LAB, joins_groups=False)
+        return OF_THE_LAB
 
     def password_source(self, user: str) -> Source | None:
         """Where changes find a user's password: under `passwords`, or as `password` if that is in AWS."""

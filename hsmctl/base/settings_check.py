@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from hsmctl.base.aws_profiles import aws_profiles
 from hsmctl.base.errors import HsmctlError, UsageError
-from hsmctl.base.loopback import is_loopback
+from hsmctl.base.loopback import NAME_EMULATOR, is_loopback
 from hsmctl.base.pem import read_certificates
 from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
 from hsmctl.base.secret_names import name_problem
@@ -78,11 +78,7 @@ def _aws(context: Context, environ: Mapping[str, str]) -> Iterator[SettingProble
     if context.profile is not None and context.kind is ContextKind.AWS:
         yield from _profile(context.profile, environ)
     if context.endpoint_url and context.kind is ContextKind.AWS:
-        try:
-            if is_loopback(context.endpoint_url):
-                yield SettingProblem("endpoint_url", "only the lab may use localhost", "use --lab")
-        except UsageError as error:
-            yield SettingProblem("endpoint_url", error.why, error.hint)
+        yield from _endpoint(context.endpoint_url, emulator=context.emulator)
     for place, cluster_id in enumerate(context.clusters):
         if not _CLUSTER.fullmatch(cluster_id):
             yield SettingProblem(f"clusters[{place}]", f"{cluster_id!r} is not a cluster ID", "hsmctl cluster list")
@@ -91,6 +87,18 @@ def _aws(context: Context, environ: Mapping[str, str]) -> Iterator[SettingProble
             yield SettingProblem(f"subnets.{zone}", f"this AZ is not in {context.region}", f"{context.region}a")
         if not re.fullmatch(r"subnet-[0-9a-f]+", subnet):
             yield SettingProblem(f"subnets.{zone}", f"{subnet!r} is not a subnet ID", f'{zone} = "subnet-…"')
+
+
+def _endpoint(url: str, *, emulator: bool) -> Iterator[SettingProblem]:
+    try:
+        is_local = is_loopback(url)
+    except UsageError as error:
+        yield SettingProblem("endpoint_url", error.why, error.hint)
+        return
+    if is_local and not emulator:
+        yield SettingProblem("endpoint_url", "only the lab may use localhost", "use --lab, or add emulator = true")
+    if emulator and not is_local:
+        yield SettingProblem("endpoint_url", "emulator = true needs an endpoint on localhost", NAME_EMULATOR)
 
 
 def _profile(name: str, environ: Mapping[str, str]) -> Iterator[SettingProblem]:

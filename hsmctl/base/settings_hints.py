@@ -12,6 +12,7 @@ from collections.abc import Mapping
 EXAMPLES: Mapping[str, Mapping[str, str]] = {
     "context": {
         "kind": '"aws"',
+        "emulator": "true",
         "profile": '"prod"',
         "region": '"eu-central-1"',
         "endpoint_url": '"https://cloudhsmv2.eu-central-1.amazonaws.com"',

@@ -27,6 +27,9 @@ from hsmctl.base.text_format import shell_word
 LAB = "lab"
 """The reserved name of the context of the lab."""
 
+EMULATOR_STATE = "emulator"
+"""The folder, in the state folder, with the state of all contexts that have `emulator = true`."""
+
 VARIABLES = (
     "HSMCTL_CONTEXT",
     "HSMCTL_CONFIG",
@@ -50,6 +53,8 @@ def load(flags: Flags, environ: Mapping[str, str] = os.environ) -> Settings:
     settings = folders(environ)
     name = chosen(flags, environ)
     context = load_lab_context(settings).context if name == LAB else _configured(name, config_path(environ))
+    if context.emulator:
+        settings = replace(settings, state_folder=settings.state_folder / EMULATOR_STATE)
     typed = {key: value for key in ("profile", "region", "endpoint_url") if (value := getattr(flags, key)) is not None}
     return replace(settings, context=replace(_with_state(_with_endpoint(context, environ), environ), **typed))
 

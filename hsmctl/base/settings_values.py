@@ -264,6 +264,7 @@ _KEYS: Mapping[str, _Parser] = {
     "profile": _string,
     "region": _string,
     "endpoint_url": _string,
+    "emulator": _flag,
     "account_id": _account,
     "clusters": _strings,
     "user": _string,
@@ -286,7 +287,12 @@ _KEYS: Mapping[str, _Parser] = {
     "price_per_hour": _price,
     "waivers": _waivers,
 }
-_LAB_KEYS: Mapping[str, _Parser] = {**_KEYS, "access_key_id": _string, "secret_access_key_file": _file_source}
+_LAB_KEYS: Mapping[str, _Parser] = {
+    **_KEYS,
+    "access_key_id": _string,
+    "secret_access_key_file": _file_source,
+    "closed_groups": _flag,
+}
 _TOKEN_KEYS: Mapping[str, _Parser] = {
     "name": _string,
     "module": _module,

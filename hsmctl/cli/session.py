@@ -12,7 +12,7 @@ from hsmctl.aws.cluster import called, is_id
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
 from hsmctl.base.fanout import within
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
-from hsmctl.base.settings import ContextKind, Flags, Settings
+from hsmctl.base.settings import Context, ContextKind, Flags, Settings
 from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.settings_loader import LAB, chosen, folders, load
 from hsmctl.cli.logs import configure
@@ -107,6 +107,13 @@ class Session:
         return self.connected(folders(self.environ))
 
     @property
+    def local_state(self) -> Connection:
+        """The connection without a context, for the state on this machine that the chosen context uses."""
+        if settings := self._emulator_settings:
+            return self.connected(replace(settings, context=Context()))
+        return self.without_context
+
+    @property
     def stored(self) -> Connection:
         """The connection for holds and earlier checks: the context's, or this machine's if it cannot be loaded."""
         try:
@@ -150,10 +157,21 @@ class Session:
 
     @property
     def names_lab(self) -> bool:
-        """Whether this run uses the lab; without a connection, as chosen by options and environment."""
+        """Whether this run uses a lab; without a connection, as chosen by options, environment and configuration."""
         if "connection" in vars(self):
-            return self.connection.context.kind is ContextKind.LAB
-        return self.flags.lab or chosen(self.flags, self.environ) == LAB
+            return self.connection.context.environment is ContextKind.LAB
+        return self.flags.lab or chosen(self.flags, self.environ) == LAB or self._emulator_settings is not None
+
+    @cached_property
+    def _emulator_settings(self) -> Settings | None:
+        """The settings of the chosen context, if they can be read and have `emulator = true`."""
+        try:
+            settings = load(self.flags, self.environ)
+        except HsmctlError:
+            return None
+        if settings.context.emulator:
+            return settings
+        return None
 
     def begin(self, *, may_check: bool) -> None:
         """Apply the shared options, and refuse formats that the command does not have."""
@@ -206,7 +224,7 @@ class Session:
         context = self.connection.context
         account = self._account or context.account_id
         shown_region = region or context.region
-        origin = Origin(environment=context.kind, account=account, region=shown_region)
+        origin = Origin(environment=context.environment, account=account, region=shown_region)
         return self.out.answer(view, document, origin, self.connection.clock.now(), warnings, code)
 
     def show_local(
@@ -238,7 +256,7 @@ class Session:
     def place(self, name: str) -> str:
         """The id of the lab cluster with this name; any other name is returned unchanged."""
         context = self.connection.context
-        if context.kind is not ContextKind.LAB:
+        if not context.conveniences.hsms_are_tokens:
             return name
         is_id_or_address = name.startswith(("hsm-", "cluster-")) or "=" in name
         if is_id_or_address or any(token.name == name for token in context.tokens):
@@ -257,7 +275,7 @@ class Session:
             Conflict: there is no replica of this name.
         """
         connection = self.connection
-        if not names and cluster_id is None and connection.context.kind is ContextKind.AWS:
+        if not names and cluster_id is None and not connection.context.conveniences.hsms_are_tokens:
             return connection.token_replicas()
         if not names:
             return connection.replicas(connection.account.only(cluster_id))
@@ -271,7 +289,7 @@ class Session:
         if connection.context.tokens:
             replicas += connection.token_replicas()
         missing_names = set(plain_names) - {replica.name for replica in replicas}
-        if missing_names and connection.context.kind is ContextKind.LAB:
+        if missing_names and connection.context.conveniences.hsms_are_tokens:
             if cluster_id:
                 replicas += connection.replicas(connection.account.cluster(cluster_id))
             else:

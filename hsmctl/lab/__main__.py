@@ -20,7 +20,10 @@ from hsmctl.lab.configuration import Options
 from hsmctl.lab.faults.fault import Parameter, new_fault
 from hsmctl.lab.folder import LabFolder
 
-_COMMANDS = ("start", "serve", "status", "activate", "seed", "equip", "stop", "reset", "logs", "fault", "clone-for")
+_COMMANDS = (
+    *("start", "serve", "status", "activate", "seed", "equip", "stop", "reset"),
+    *("logs", "fault", "clone-for", "context"),
+)
 
 
 def main(words: list[str]) -> int:
@@ -58,6 +61,8 @@ def _run(lab: LabFolder, arguments: argparse.Namespace) -> None:
             _answer(_fault(lab, arguments))
         case "clone-for":
             _answer(command.clone_for(lab, arguments.name, arguments.out, json.load(sys.stdin)))
+        case "context":
+            _answer(command.context(lab, arguments.name))
         case "serve":
             _serve(lab, _options(arguments))
 
@@ -76,13 +81,16 @@ def _parser() -> argparse.ArgumentParser:
             each.add_argument("--seed-keys", type=int, required=True)
             each.add_argument("--network", required=True)
             each.add_argument("--mode", choices=("FIPS", "NON_FIPS"), default="FIPS")
+            each.add_argument("--clients", type=int, default=1)
+            each.add_argument("--closed-groups", choices=("True", "False"), default="False")
         if name in ("activate", "equip"):
             each.add_argument("cluster_id")
         if name == "seed":
             each.add_argument("hsm_id")
             each.add_argument("count", type=int)
-        if name == "clone-for":
+        if name in ("clone-for", "context"):
             each.add_argument("name")
+        if name == "clone-for":
             each.add_argument("--out")
         if name == "fault":
             _add_fault_verbs(each)
@@ -123,6 +131,8 @@ def _options(arguments: argparse.Namespace) -> Options:
         seed_keys=arguments.seed_keys,
         network=arguments.network,
         mode=arguments.mode,
+        clients=arguments.clients,
+        closed_groups=arguments.closed_groups == "True",
     )
 
 

@@ -20,9 +20,9 @@ from typing import Any
 
 from hsmctl.base.errors import Conflict, Unreachable, described
 from hsmctl.base.extras import install_command
-from hsmctl.lab.client.host import EmulatedHost, check_available
+from hsmctl.lab.client.host import check_available, client_hosts
 from hsmctl.lab.configuration import LabConfiguration, Options
-from hsmctl.lab.context import environment
+from hsmctl.lab.context import environment, ordinary_context, write_profile
 from hsmctl.lab.faults.fault import KINDS, ActiveFaults, Fault
 from hsmctl.lab.folder import LabFolder, NodeFolder
 from hsmctl.lab.folder_owner import end_owner, exclusive_lock, wait_free
@@ -49,7 +49,7 @@ def start(lab: LabFolder, options: Options) -> Mapping[str, Any]:
     """
     options.check()
     check_machine()
-    if options.network != Topology.SAME_VPC:
+    if options.network != Topology.SAME_VPC or options.clients > 1:
         check_available()
     lab.path.mkdir(mode=0o700, parents=True, exist_ok=True)
     with exclusive_lock(lab.start_lock):
@@ -89,10 +89,12 @@ def status(lab: LabFolder) -> Mapping[str, Any]:
     running = find(lab)
     said = running.call("status") if running else {}
     nodes = [_with_memory(node) for node in said["nodes"]] if running else _stopped_nodes(lab)
-    client = said.get("client_host") or {**EmulatedHost(lab.client).described(), "state": "stopped"}
+    hosts = said.get("client_hosts") or _stopped_hosts(lab, configuration)
+    if "client_host" in said:  # the supervisor was started by an earlier release
+        hosts = [{**hosts[0], **said["client_host"]}]
     return {
         "running": running is not None,
-        "healthy": running is not None and not _BROKEN & {part["state"] for part in (*nodes, client)},
+        "healthy": running is not None and not _BROKEN & {part["state"] for part in (*nodes, *hosts)},
         "folder": str(lab.path),
         "endpoint_url": configuration.endpoint_url if configuration and running else None,
         "env": dict(environment(lab, configuration)) if configuration and running else {},
@@ -101,8 +103,25 @@ def status(lab: LabFolder) -> Mapping[str, Any]:
         "options": asdict(configuration.options) if configuration else None,
         "pid": running.pid if running else None,
         "subnets": dict(configuration.subnets) if configuration else None,
-        "client_host": client if configuration else None,
+        "client_host": hosts[0] if hosts else None,
+        "client_hosts": hosts,
         "faults": _faults(lab),
+    }
+
+
+def context(lab: LabFolder, name: str) -> Mapping[str, Any]:
+    """An ordinary context for the running lab and its AWS profile, both with this name.
+
+    Raises:
+        Conflict: the lab is not running.
+    """
+    configuration = LabConfiguration.read(lab)
+    if configuration is None or find(lab) is None:
+        raise Conflict("the lab is not running", f"its folder is {lab.path}", "hsmctl lab up")
+    return {
+        "name": name,
+        "context": ordinary_context(lab, configuration, name),
+        "aws_profile": write_profile(lab, configuration, name),
     }
 
 
@@ -266,6 +285,12 @@ def _stopped_nodes(lab: LabFolder) -> list[dict[str, Any]]:
         about = [fault.name for fault in active.all() if hsm.place.hsm_id in fault.hsms]
         found.append({**hsm.described(ProcessState.STOPPED), "pss_kib": None, "waiting": 0, "faults": about})
     return found
+
+
+def _stopped_hosts(lab: LabFolder, configuration: LabConfiguration | None) -> list[dict[str, Any]]:
+    if configuration is None:
+        return []
+    return [{**host.described(), "state": "stopped"} for host in client_hosts(lab, configuration.network_plan)]
 
 
 def _faults(lab: LabFolder) -> list[dict[str, Any]]:

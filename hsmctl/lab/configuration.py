@@ -18,20 +18,21 @@ from typing import Self
 from hsmctl import __version__
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.lab.folder import LabFolder, write_private
-from hsmctl.lab.network.address_plan import Topology
+from hsmctl.lab.network.address_plan import NetworkPlan, Topology
 
 REGION = "us-east-1"
 SECRET_KEY_FILE = "aws_secret_access_key"  # noqa: S105 - a file's name
 _ZONES = "abcdef"
 MAX_ZONES = len(_ZONES)
 MAX_HSMS = 32
+MAX_CLIENTS = 16
 _NETWORKS = range(16, 251)
 _CLAIM_PORT = 2220
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """The options of a lab; the supervisor itself uses only zones, delay and network."""
+    """The options of a lab; the supervisor itself does not use hsms, hsm_type, seed_keys and mode."""
 
     hsms: int
     zones: int
@@ -42,10 +43,15 @@ class Options:
     network: str = Topology.SAME_VPC
     """Connection between the client host and the HSMs."""
     mode: str = "FIPS"
+    clients: int = 1
+    """The number of client hosts."""
+    closed_groups: bool = False
+    """Whether the security group of a new cluster admits nobody, as on AWS."""
 
     def check(self) -> None:
         """Check the options."""
-        for name, value, most in (("hsms", self.hsms, MAX_HSMS), ("zones", self.zones, MAX_ZONES)):
+        for name, most in (("hsms", MAX_HSMS), ("zones", MAX_ZONES), ("clients", MAX_CLIENTS)):
+            value = getattr(self, name)
             if not 1 <= value <= most:
                 raise UsageError(f"{name} {value} is not allowed", f"a lab has 1 to {most}", f"use 1 to {most}")
         if self.network not in set(Topology):
@@ -83,6 +89,20 @@ class LabConfiguration:
     def zones(self) -> Mapping[str, IPv4Network]:
         """The addresses for HSMs in each zone of the region, also those without a subnet of the lab."""
         return {f"{REGION}{letter}": IPv4Network(f"127.{self.network}.{i}.0/24") for i, letter in enumerate(_ZONES, 1)}
+
+    @property
+    def network_plan(self) -> NetworkPlan:
+        """The plan of the network without clusters."""
+        return NetworkPlan(
+            topology=Topology(self.options.network),
+            region=REGION,
+            account_id=self.account_id,
+            vpc_id=self.vpc_id,
+            network=self.network,
+            subnets=self.subnets,
+            clients=self.options.clients,
+            closed_groups=self.options.closed_groups,
+        )
 
     def check(self, options: Options) -> None:
         """Check that the lab was created with these options."""

@@ -1,25 +1,26 @@
-"""The lab's context file for hsmctl, and the environment variables for AWS clients."""
+"""What points hsmctl and AWS clients at the lab: its own context, an ordinary one, a profile, and variables."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+import shlex
+from collections.abc import Mapping, Sequence
 
-from hsmctl.lab.client.configuration_file import Installation
-from hsmctl.lab.client.host import NAME, available
+from hsmctl.lab.client.host import EmulatedHost, available, client_hosts
 from hsmctl.lab.configuration import REGION, SECRET_KEY_FILE, LabConfiguration
 from hsmctl.lab.folder import LabFolder, write_private
 
 CRYPTO_USER = "ops_cu"
 """The crypto user of every lab cluster; its password is in the lab's secrets folder."""
+_ROOTS = ("aws-root.pem", "manufacturer-root.pem")
 
 
-def write_context(lab: LabFolder, configuration: LabConfiguration, client: str, installation: Installation) -> None:
-    """Write the lab's context; `client` is the AWS name of the client host. Paths are relative to the lab's folder.
+def write_context(lab: LabFolder, configuration: LabConfiguration, hosts: Sequence[EmulatedHost]) -> None:
+    """Write the lab's own context. Paths are relative to the lab's folder.
 
-    This machine is listed as a second client host, `local`, which also works without sshd.
+    This machine is listed as one more client host, `local`, which also works without sshd.
     """
-    values: Mapping[str, object] = {
+    values: dict[str, object] = {
         "kind": "lab",
         "region": REGION,
         "account_id": configuration.account_id,
@@ -29,28 +30,89 @@ def write_context(lab: LabFolder, configuration: LabConfiguration, client: str, 
         "user": CRYPTO_USER,
         "customer_ca": "ca/customer-ca.pem",
         "ssh_config": "client/ssh_config",
-        "hardware_roots": ["pki/aws-root.pem", "pki/manufacturer-root.pem"],
+        "hardware_roots": [f"pki/{name}" for name in _ROOTS],
     }
-    software = {"cli": str(installation.bin / "cloudhsm-cli"), "config_folder": str(installation.etc)}
-    client_host = {"name": NAME, **({"host": NAME} if available() else {}), "source": client, **software}
+    if configuration.options.closed_groups:
+        values["closed_groups"] = True
     lines = [
         "# Written by the lab each time it starts.",
-        "[context.lab]",
-        *(f"{key} = {json.dumps(value)}" for key, value in values.items()),
+        *_table("[context.lab]", values),
         f'password = {{ file = "secrets/{CRYPTO_USER}" }}',
         "",
-        "[context.lab.subnets]",
-        *(f"{json.dumps(zone)} = {json.dumps(subnet)}" for zone, subnet in configuration.subnets.items()),
-        "",
-        *_client(client_host),
-        "",
-        *_client({"name": "local", **software}),
+        *_table("[context.lab.subnets]", configuration.subnets),
     ]
+    for client in (*map(_client, hosts), _local_client(hosts[0])):
+        lines += ["", *_table("[[context.lab.clients]]", client)]
     write_private(lab.context, "\n".join([*lines, ""]).encode())
 
 
-def _client(values: Mapping[str, str]) -> list[str]:
-    return ["[[context.lab.clients]]", *(f"{key} = {json.dumps(value)}" for key, value in values.items())]
+def ordinary_context(lab: LabFolder, configuration: LabConfiguration, name: str) -> str:
+    """The TOML of a context that uses the lab as it would use AWS, with the AWS profile of the same name."""
+    hosts = client_hosts(lab, configuration.network_plan)
+    values = {
+        "emulator": True,
+        "profile": name,
+        "region": REGION,
+        "endpoint_url": configuration.endpoint_url,
+        "account_id": configuration.account_id,
+        "hardware_roots": [str(lab.pki / root) for root in _ROOTS],
+        "customer_ca": str(lab.ca / "customer-ca.pem"),
+        "user": CRYPTO_USER,
+    }
+    clients = [_client(host) for host in hosts]
+    if available():
+        values["ssh_config"] = str(lab.ssh_config)
+    else:
+        clients.append(_local_client(hosts[0]))
+    lines = [
+        *_table(f"[context.{name}]", values),
+        f"password = {{ file = {_toml(str(lab.secret(CRYPTO_USER)))} }}",
+        f"passwords.admin = {{ file = {_toml(str(lab.secret('admin')))} }}",
+        "",
+        *_table(f"[context.{name}.subnets]", configuration.subnets),
+    ]
+    for client in clients:
+        lines += ["", *_table(f"[[context.{name}.clients]]", client)]
+    return "\n".join([*lines, ""])
+
+
+def write_profile(lab: LabFolder, configuration: LabConfiguration, name: str) -> str:
+    """Write the lab's access key to a file, and return a profile for ~/.aws/config that reads it from there."""
+    credentials = {
+        "Version": 1,
+        "AccessKeyId": configuration.access_key_id,
+        "SecretAccessKey": configuration.secret_access_key,
+    }
+    path = lab.secret("aws_credentials.json")
+    write_private(path, json.dumps(credentials).encode())
+    lines = (
+        f"[profile {name}]",
+        f"region = {REGION}",
+        f"endpoint_url = {configuration.endpoint_url}",
+        f"credential_process = cat {shlex.quote(str(path))}",
+    )
+    return "\n".join([*lines, ""])
+
+
+def _client(host: EmulatedHost) -> Mapping[str, str]:
+    ssh = {"host": host.name} if available() else {}
+    return {"name": host.name, **ssh, "source": host.plan.client_name, **_software(host)}
+
+
+def _local_client(host: EmulatedHost) -> Mapping[str, str]:
+    return {"name": "local", **_software(host)}
+
+
+def _software(host: EmulatedHost) -> Mapping[str, str]:
+    return {"cli": str(host.installation.bin / "cloudhsm-cli"), "config_folder": str(host.installation.etc)}
+
+
+def _table(head: str, values: Mapping[str, object]) -> list[str]:
+    return [head, *(f"{key} = {_toml(value)}" for key, value in values.items())]
+
+
+def _toml(value: object) -> str:
+    return json.dumps(value, ensure_ascii=False)
 
 
 def environment(lab: LabFolder, configuration: LabConfiguration) -> Mapping[str, str]:

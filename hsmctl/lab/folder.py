@@ -93,7 +93,7 @@ class NodeFolder:
 
     @property
     def closed(self) -> Path:
-        """Exists while the network blocks clients of the HSM."""
+        """Exists while the network blocks clients of the HSM: empty for all, else with the names of their hosts."""
         return self.path / "closed"
 
     def configure(self) -> None:
@@ -186,8 +186,23 @@ class LabFolder:
 
     @property
     def client(self) -> Path:
-        """The client host's files."""
+        """The first client host's files."""
         return self.path / "client"
+
+    @property
+    def further_clients(self) -> Path:
+        """The folders of the other client hosts, by name."""
+        return self.path / "clients"
+
+    @property
+    def ssh_config(self) -> Path:
+        """The SSH configuration with which the client hosts are reached by their names."""
+        return self.client / "ssh_config"
+
+    @property
+    def group_rules(self) -> Path:
+        """The inbound rules of security groups, as users have changed them."""
+        return self.aws / "group-rules.json"
 
     @property
     def start_lock(self) -> Path:
@@ -203,7 +218,7 @@ class LabFolder:
         """All files and folders that a lab creates; anything else in its folder is not deleted with it."""
         files = (self.configuration, self.supervisor, self.lock, self.start_lock, self.log, self.context)
         folders = (self.aws, self.pki, self.ca, self.nodes, self.removed, self.backups, self.clones, self.client)
-        return (*files, self.faults, *folders, self.secrets)
+        return (*files, self.faults, *folders, self.further_clients, self.secrets)
 
     def node(self, hsm_id: str) -> NodeFolder:
         """The folder of an HSM, a deleted HSM, or a backup, which all have the same layout."""

@@ -1,7 +1,7 @@
 """The network of a running lab: its document for AWS's describe operations, its faults, and their effect on HSMs.
 
-If hsmctl's network analysis says that the client host cannot reach an HSM, that HSM drops its packets, so probes match
-the analysis. The lab's own connections to the HSMs (`tls:`) are never blocked.
+If hsmctl's network analysis says that a client host cannot reach an HSM, that HSM refuses it, so probes match the
+analysis. The lab's own connections to the HSMs (`tls:`) are never blocked.
 """
 
 from __future__ import annotations
@@ -9,10 +9,11 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from hsmctl.aws.cluster import Hsm, HsmState
-from hsmctl.base.errors import Unreachable
+from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.lab.aws.cloudhsm_request import SubnetPlace
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord
 from hsmctl.lab.configuration import REGION, LabConfiguration
@@ -21,9 +22,9 @@ from hsmctl.lab.faults.network import check_possible, with_faults
 from hsmctl.lab.folder import LabFolder, write_private
 from hsmctl.lab.hsm.process import NodeProcess
 from hsmctl.lab.hsm.provision import outer_certificate
-from hsmctl.lab.network.address_plan import HsmInterface, NetworkPlan, Topology
+from hsmctl.lab.network.address_plan import HsmInterface, NetworkPlan, host_name
 from hsmctl.lab.network.topology import healthy_network
-from hsmctl.lab.network.vpc import HSM_PORTS, Document, with_key_store
+from hsmctl.lab.network.vpc import HSM_PORTS, Document, Row, with_key_store
 from hsmctl.net.rules.explain import Question, explain
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
@@ -55,6 +56,8 @@ class LabNetwork:
         """Held while the HSMs are updated."""
         self.key_stores: Callable[[], Mapping[str, str]] = dict
         """The ids of the connected key stores, by the id of their cluster."""
+        self.added_rules: Callable[[], Mapping[str, list[Row]]] = dict
+        """The inbound rules that users have added, by the id of their security group."""
 
     @property
     def plan(self) -> NetworkPlan:
@@ -62,13 +65,8 @@ class LabNetwork:
         configuration = self._configuration
         # Clusters in VPCs that users created are only in EC2's own answers.
         clusters = [cluster for cluster in self._clusters() if cluster.vpc_id == configuration.vpc_id]
-        return NetworkPlan(
-            topology=Topology(configuration.options.network),
-            region=REGION,
-            account_id=configuration.account_id,
-            vpc_id=configuration.vpc_id,
-            network=configuration.network,
-            subnets=configuration.subnets,
+        return replace(
+            configuration.network_plan,
             groups=tuple(cluster.security_group for cluster in clusters),
             hsms=tuple(each for one in clusters for each in _hsm_interfaces(one) if each.zone in configuration.subnets),
         )
@@ -98,6 +96,9 @@ class LabNetwork:
         Raises:
             Conflict: it is not.
         """
+        if fault.name == "net-group" and self.plan.closed_groups:
+            why = "the lab has --closed-groups, so its security groups have only the rules that you added"
+            raise Conflict("net-group is not possible here", why, "aws ec2 revoke-security-group-ingress")
         if fault.name != CERTIFICATE:
             check_possible(fault.name, self.plan.topology)
         return fault
@@ -117,19 +118,26 @@ class LabNetwork:
 
     def _update_hsms(self, hsm_id: str | None) -> None:
         plan = self.plan
-        snapshot = read_snapshot(self._describe(plan))
+        document = self._describe(plan)
+        added_rules = self.added_rules()
+        for group in document["SecurityGroups"]:
+            group["IpPermissions"] += added_rules.get(group["GroupId"], ())
+        snapshot = read_snapshot(document)
         for interface in plan.hsms:
             if hsm_id in (None, interface.hsm_id):
                 foreign = bool(self._active.of(CERTIFICATE, hsm=interface.hsm_id))
-                self._show(interface.hsm_id, closed=_blocked(snapshot, plan, interface), foreign=foreign)
+                self._show(interface.hsm_id, _blocked_hosts(snapshot, plan, interface), foreign=foreign)
 
-    def _show(self, hsm_id: str, *, closed: bool, foreign: bool) -> None:
-        """Set whether an HSM drops the packets of clients, and whether it shows a foreign certificate."""
+    def _show(self, hsm_id: str, blocked_hosts: bytes | None, *, foreign: bool) -> None:
+        """Set which client hosts an HSM refuses, and whether it shows a foreign certificate."""
         folder = self._lab.node(hsm_id)
-        known = folder.closed.exists(), folder.foreign_certificate.exists()
-        if known == (closed, foreign) or not folder.record.exists():
+        blocked_before = folder.closed.read_bytes() if folder.closed.exists() else None
+        if (blocked_before, folder.foreign_certificate.exists()) == (
+            blocked_hosts,
+            foreign,
+        ) or not folder.record.exists():
             return
-        _keep(folder.closed, b"" if closed else None)
+        _keep(folder.closed, blocked_hosts)
         _keep(folder.foreign_certificate, outer_certificate("Example", "proxy") if foreign else None)
         try:
             if process := self._running(hsm_id):
@@ -158,6 +166,16 @@ def _hsm_interfaces(cluster: ClusterRecord) -> list[HsmInterface]:
         )
         for hsm in cluster.hsms.values()
     ]
+
+
+def _blocked_hosts(snapshot: Snapshot, plan: NetworkPlan, interface: HsmInterface) -> bytes | None:
+    """The content of `NodeFolder.closed` for an HSM; None if every client host reaches it."""
+    names = [host_name(host.host) for host in plan.hosts if _blocked(snapshot, host, interface)]
+    if not names:
+        return None
+    if len(names) == plan.clients:
+        return b""
+    return " ".join(names).encode()
 
 
 def _blocked(snapshot: Snapshot, plan: NetworkPlan, interface: HsmInterface) -> bool:

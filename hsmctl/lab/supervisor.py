@@ -9,20 +9,23 @@ import signal
 import socket
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.lab.aws.cloudhsm import CloudHsm
 from hsmctl.lab.aws.cloudhsm_request import LabSubnet, LabVpc
+from hsmctl.lab.aws.cluster_certificates import create_roots
 from hsmctl.lab.aws.gateway import Gateway, GatewayCredentials, serve
+from hsmctl.lab.aws.group_rules import GroupRules
 from hsmctl.lab.aws.kms import EmulatedKms
 from hsmctl.lab.aws.kms_session import ClusterSession
 from hsmctl.lab.aws.kms_state import KmsSurroundings
 from hsmctl.lab.aws.network_operations import network_gaps
 from hsmctl.lab.aws.services import LabData, create_event_history, create_moto, create_router, import_moto_when_idle
-from hsmctl.lab.client.host import EmulatedHost
+from hsmctl.lab.client.host import EmulatedHost, client_hosts, start_hosts
 from hsmctl.lab.client.software import install, write_role
 from hsmctl.lab.configuration import REGION, LabConfiguration, Options, create_configuration, reserve_network
 from hsmctl.lab.context import CRYPTO_USER, write_context
@@ -111,13 +114,19 @@ class _Parts:
         self.fleet = Fleet(lab, configuration.zones, effects, self.audit)
         self.fleet.start_all()
         self.service = CloudHsm(lab, vpc, self.fleet, time.time, configuration.options.delay)
-        sources = LabData(vpc=vpc, cloudhsm=self.service, counts=self.fleet.counts, audit=self.audit)
+        self.clients = client_hosts(lab, configuration.network_plan)
+        client_groups = tuple(host.plan.client_id("sg") for host in self.clients if not host.plan.topology.on_premises)
+        sources = LabData(
+            vpc=vpc, cloudhsm=self.service, counts=self.fleet.counts, audit=self.audit, client_groups=client_groups
+        )
         self.rest = create_moto(lab, configuration.access_key_id, sources, time.time)
         self.network = LabNetwork(lab, configuration, active, self.service.clusters, self.fleet.running)
         self.service.find_subnets = lambda *asked: {**self.rest.subnets(*asked), **self.network.subnets(*asked)}
         self.fleet.on_change = self.network.update_hsms
         self.fleet.on_activated = self.service.activate
-        self.client = EmulatedHost(lab.client)
+        group_rules = GroupRules(lab.group_rules, REGION, self.rest)
+        group_rules.on_change = self.network.update_hsms
+        self.network.added_rules = group_rules.inbound
         subnet = SubnetFaults(active, configuration.subnets[max(configuration.subnets)])
         router = create_router(
             TamperedService(self.service, active),
@@ -126,6 +135,7 @@ class _Parts:
             configuration.access_key_id,
             AwsFaults(active, REGION).before,
             {
+                **group_rules.gaps(),
                 **network_gaps(
                     lambda: subnet.shown_in(self.network.document()),
                     REGION,
@@ -184,7 +194,7 @@ class _Parts:
                 hsms=lambda: [hsm.place.hsm_id for hsm in self.fleet.hsms()],
             ),
             Family.CLIENT: ClientFaults(
-                installation=self.client.installation,
+                installation=self.clients[0].installation,
                 active=active,
                 address=lambda hsm_id: self.fleet.hsm(hsm_id).place.address,
             ),
@@ -205,7 +215,7 @@ def _serve(
     announce: Callable[[], None],
 ) -> None:
     """Run the lab until `stopping` is set or the locked folder is deleted."""
-    control = SupervisorCalls(lab, parts.fleet, parts.service, parts.client, parts.injector, stopping)
+    control = SupervisorCalls(lab, parts.fleet, parts.service, parts.clients, parts.injector, stopping)
     credentials = GatewayCredentials(
         access_key_id=configuration.access_key_id, control_token=configuration.control_token
     )
@@ -214,11 +224,12 @@ def _serve(
     server = _listen(gateway, configuration.port)
     configuration = configuration.listening(server.port)
     configuration.write(lab)
-    _install_client_host(lab, configuration, parts.network.plan.client_name)
+    create_roots(lab.pki, datetime.now(UTC))
+    _install_client_hosts(lab, configuration, parts.clients)
     thread = threading.Thread(target=server.serve_forever, args=(_POLL_SECONDS,), name="gateway")
     thread.start()
     try:
-        parts.client.start()
+        start_hosts(lab, parts.clients)
         parts.fleet.wait_started(SETTLE_SECONDS)
         parts.network.update_hsms()
         parts.injector.resume()
@@ -232,16 +243,22 @@ def _serve(
         stopping.set()
         server.shutdown()
         thread.join()
-        parts.client.stop()
+        for host in parts.clients:
+            host.stop()
 
 
-def _install_client_host(lab: LabFolder, configuration: LabConfiguration, client_name: str) -> None:
-    """Install the client host's software and AWS role, and write the lab's context for hsmctl."""
-    installation = install(lab.client)
-    write_role(
-        lab.client, REGION, configuration.endpoint_url, configuration.access_key_id, configuration.secret_access_key
-    )
-    write_context(lab, configuration, client_name, installation)
+def _install_client_hosts(lab: LabFolder, configuration: LabConfiguration, hosts: Sequence[EmulatedHost]) -> None:
+    """Install the software and AWS role of each client host, and write the lab's context for hsmctl."""
+    for host in hosts:
+        install(host.folder)
+        write_role(
+            host.folder,
+            REGION,
+            configuration.endpoint_url,
+            configuration.access_key_id,
+            configuration.secret_access_key,
+        )
+    write_context(lab, configuration, hosts)
 
 
 def _vpc(configuration: LabConfiguration) -> LabVpc:

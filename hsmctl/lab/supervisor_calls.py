@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import secrets
 import threading
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from hsmctl.base.errors import DeviceError
 from hsmctl.lab.aws.cloudhsm import CloudHsm
 from hsmctl.lab.aws.gateway import ControlCall
-from hsmctl.lab.client.host import EmulatedHost
+from hsmctl.lab.client.host import EmulatedHost, start_hosts
 from hsmctl.lab.client.software import configure
 from hsmctl.lab.context import CRYPTO_USER
 from hsmctl.lab.faults.fault import new_fault
@@ -35,11 +35,11 @@ class SupervisorCalls:
         lab: LabFolder,
         fleet: Fleet,
         service: CloudHsm,
-        client: EmulatedHost,
+        clients: Sequence[EmulatedHost],
         injector: FaultInjector,
         stopping: threading.Event,
     ) -> None:
-        self._client = client
+        self._clients = clients
         self._lab = lab
         self._fleet = fleet
         self._service = service
@@ -64,7 +64,7 @@ class SupervisorCalls:
         there = [hsm for hsm in self._fleet.hsms() if not hsm.folder.removing.exists()]
         with ThreadPoolExecutor(max(1, len(there))) as pool:
             nodes = list(pool.map(self._described, there))
-        return {"nodes": nodes, "client_host": self._client.described()}
+        return {"nodes": nodes, "client_hosts": [host.described() for host in self._clients]}
 
     def _described(self, hsm: ManagedHsm) -> Mapping[str, Any]:
         hsm_id = hsm.place.hsm_id
@@ -76,7 +76,7 @@ class SupervisorCalls:
 
     def _repair(self, _: Mapping[str, Any]) -> Mapping[str, Any]:
         self._fleet.repair()
-        self._client.start()
+        start_hosts(self._lab, self._clients)
         self._fleet.wait_started(SETTLE_SECONDS)
         return {}
 
@@ -96,13 +96,14 @@ class SupervisorCalls:
             raise DeviceError("cannot write the seed keys", str(error), "hsmctl lab status") from error
 
     def _equip(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Configure HSM addresses and customer CA on the client host."""
+        """Configure HSM addresses and customer CA on the client hosts."""
         cluster_id = str(wanted["cluster_id"])
         places = [hsm.place for hsm in self._fleet.hsms()]
         addresses = sorted(place.address for place in places if place.cluster_id == cluster_id)
         authority = self._lab.ca / "customer-ca.pem"
         if addresses and authority.exists():
-            configure(self._client.installation, cluster_id, addresses, authority.read_bytes())
+            for host in self._clients:
+                configure(host.installation, cluster_id, addresses, authority.read_bytes())
         return {}
 
     def _stop(self, _: Mapping[str, Any]) -> Mapping[str, Any]:

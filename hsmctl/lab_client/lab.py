@@ -19,12 +19,12 @@ from hsmctl.change.operations import Runner
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.hsm_steps import HsmCreation
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.user import Role
-from hsmctl.initialization.playbook import AllClusterSteps
 from hsmctl.initialization.rules.activation_steps import FIRST_ADMIN
 from hsmctl.initialization.rules.up_steps import (
     ClientInputs,
@@ -34,6 +34,7 @@ from hsmctl.initialization.rules.up_steps import (
     planned_cluster,
     up_steps,
 )
+from hsmctl.initialization.up_playbook import UpSteps
 from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.lab_client.scenario import Scenarios
 from hsmctl.lab_client.values import CloneUser, LabClone, LabOptions, LabStatus
@@ -45,6 +46,8 @@ _ENDED = ("dead",)
 _NOT_UP = ("dead", "unresponsive", "building", "stopped")
 _KEPT_BY = {HsmState.DEGRADED: "hsm-degraded", HsmState.CREATE_IN_PROGRESS: "hsm-stuck"}
 """The fault that keeps an HSM in a state, so that it never becomes ACTIVE."""
+_LEFT_OUT = {*UpAction, ClusterAction.PROVE_LOGIN} - {UpAction.ADMIT_CLIENT}
+"""The steps of `cluster up` that `lab up` does not run."""
 
 
 class LabRunner(Service):
@@ -185,7 +188,7 @@ class LabRunner(Service):
             connection.operations.abandon(operation.operation_id, "lab up continues with a new plan")
         said = ""
         patience = _PATIENCE
-        usual = connection.use(AllClusterSteps).playbook()
+        usual = connection.use(UpSteps).playbook()
         playbook = replace(usual, runners={**usual.runners, ClusterAction.ACTIVATE: Runner(self._activate)})
         for event in connection.operations.apply(plan, playbook):
             if isinstance(event, StepStarted) and _adds_second_hsm(event.step) and (alone := self._cluster(connection)):
@@ -220,10 +223,17 @@ def _plan(connection: Connection, cluster: Cluster | None, status: LabStatus, op
         authority_words="the lab's CA",
         admin=PlannedUser(name=FIRST_ADMIN, role=Role.ADMIN, sink=admin),
         client=ClientInputs(host=""),
+        peers=_client_prefixes(connection, status) if options.closed_groups else (),
     )
     every = up_steps(cluster or planned_cluster(connection.account.region, subnets), target)
-    steps = tuple(step for step in every if step.action not in (*UpAction, ClusterAction.PROVE_LOGIN))
+    steps = tuple(step for step in every if step.action not in _LEFT_OUT)
     return connection.plan("cluster", f"bring up lab with {counted(options.hsms, 'HSM')}", cluster, steps)
+
+
+def _client_prefixes(connection: Connection, status: LabStatus) -> tuple[str, ...]:
+    groups = connection.use(AwsClusterGroups)
+    region = connection.account.region
+    return tuple(prefix for host in status.client_hosts for prefix in groups.prefixes(host.source, region))
 
 
 def _adds_second_hsm(step: Step) -> bool:

@@ -23,6 +23,10 @@ class LabOptions:
     """Connection between the client host and the HSMs, one of LAB_NETWORKS."""
     mode: str = "FIPS"
     """The mode of the lab's cluster: FIPS or NON_FIPS."""
+    clients: int = 1
+    """The number of client hosts."""
+    closed_groups: bool = False
+    """Whether the security group of a new cluster admits nobody, as on AWS."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,7 +52,7 @@ class LabNode:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LabClientHost:
-    """The lab's client host, reached over SSH."""
+    """A client host of the lab, reached over SSH."""
 
     name: str
     state: str
@@ -59,6 +63,22 @@ class LabClientHost:
     """Configuration file for `ssh -F`, in which the host has this name."""
     cli: str
     """Path of its cloudhsm-cli, which also runs on this machine."""
+    source: str = ""
+    """Its instance id, or its address if it is on premises."""
+    network: str = ""
+    """Its connection to the HSMs, one of LAB_NETWORKS."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LabContext:
+    """What an ordinary context needs to use the lab."""
+
+    name: str
+    """The name of both the context and the AWS profile."""
+    context: str
+    """TOML for hsmctl's configuration file."""
+    aws_profile: str
+    """Text for ~/.aws/config."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,7 +98,8 @@ class LabStatus:
     subnets: Mapping[str, str] | None = None
     """Subnet id by zone, for CreateCluster."""
     client_host: LabClientHost | None = None
-    """The host on which clients of the lab's HSMs run; None before the lab exists."""
+    """The first host on which clients of the lab's HSMs run; None before the lab exists."""
+    client_hosts: tuple[LabClientHost, ...] = ()
     faults: tuple[LabFault, ...] = ()
     """The active faults, oldest first."""
 

@@ -15,6 +15,7 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import each
+from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings_hints import SET_TOKEN_CLUSTER, toml_hint
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.audit_log import AwsAuditLog
@@ -121,7 +122,7 @@ class PostureChecks(Service):
             clusters=tuple(facts.cluster for facts in about_clusters),
             results=worst_first(results),
             made_by=self.account.caller().arn,
-            of_lab=self.connection.in_lab,
+            of_lab=self.context.environment is ContextKind.LAB,
             users={
                 facts.cluster.cluster_id: users
                 for facts in about_clusters

@@ -28,6 +28,7 @@ from hsmctl.screens.widgets.header import Header, KeyLine, Part
 from textual.app import ComposeResult
 
 from hsmctl.base.marks import Mark
+from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import age, counted
 
 if TYPE_CHECKING:
@@ -83,7 +84,7 @@ def _tab_of(noun: str) -> str:
 def _path(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
     """Yield the left side of the header: context, account, region, cluster and screen."""
     session = screen.session
-    lab_chip = " LAB " if session.lab else ""
+    lab_chip = " LAB " if session.connection.context.environment is ContextKind.LAB else ""
     yield Part(((" hsmctl ", TextRole.PRIMARY_CHIP), (lab_chip, TextRole.ACCENT_CHIP), SPACE))
     crumbs = []
     if not session.lab:

@@ -369,7 +369,7 @@ def _write(connection: Connection, name: str, cluster: Cluster, report: Report |
     now, context = connection.clock.now(), connection.context
     made = EvidenceFacts(
         at=now,
-        environment=context.kind,
+        environment=context.environment,
         region=cluster.region,
         clusters=(cluster,),
         history=connection.history.checks(None, now - HISTORY),

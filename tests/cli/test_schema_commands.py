@@ -79,6 +79,7 @@ COMMANDS = {
     "lab.up@1": ["lab", "up"],
     "lab.status@1": ["lab", "status"],
     "lab.env@1": ["lab", "env"],
+    "lab.context@1": ["lab", "context"],
     "lab.logs@1": ["lab", "logs"],
     "lab.clone-for@1": ["lab", "clone-for", "nginx"],
     "lab.fault.list@1": ["lab", "fault", "list"],

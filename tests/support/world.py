@@ -320,4 +320,4 @@ class FakeLabProgram:
         return getattr(self._lab if name in _LAB_CONTROL else self._faults, name)
 
 
-_LAB_CONTROL = ("start", "status", "stop", "reset", "logs", "equip", "activate", "seed", "clone_for")
+_LAB_CONTROL = ("start", "status", "stop", "reset", "logs", "equip", "activate", "seed", "clone_for", "context")

@@ -184,6 +184,8 @@ class ContextDetails:
 
     name: str | None
     kind: str
+    emulator: bool = False
+    """Whether it is an ordinary context whose endpoint is a lab."""
     profile: str | None
     region: str | None
     endpoint_url: str | None
@@ -230,6 +232,7 @@ def _details(settings: Settings, config: Path) -> ContextDetails:
     return ContextDetails(
         name=context.name or None,
         kind=context.kind,
+        emulator=context.emulator,
         profile=context.profile,
         region=context.region,
         endpoint_url=context.endpoint_url,

@@ -232,7 +232,7 @@ def _configuration(path: Path) -> CheckResult:
 def _state(session: Session) -> Iterator[CheckResult]:
     """The state folder, and each problem of its files."""
     what = "state folder"
-    folder = session.without_context.settings.state_folder
+    folder = session.local_state.settings.state_folder
     problems = _state_problems(session)
     for each in problems:
         yield CheckResult(level=FindingLevel.BAD, what=what, says=each.says, next_step=each.next_step)
@@ -244,10 +244,10 @@ def _state(session: Session) -> Iterator[CheckResult]:
 def _state_problems(session: Session) -> tuple[StateProblem, ...]:
     from hsmctl.state.io.state_check import state_problems
 
-    without_context = session.without_context
-    folder = without_context.settings.state_folder
+    local_state = session.local_state
+    folder = local_state.settings.state_folder
     if folder.exists():
-        return tuple(state_problems(folder, without_context.clock, partial(_read_state, session)))
+        return tuple(state_problems(folder, local_state.clock, partial(_read_state, session)))
     return ()
 
 
@@ -256,7 +256,7 @@ def _read_state(session: Session, path: Path) -> None:
     from hsmctl.state.io.hold_files import parse_hold
     from hsmctl.token.io.pin_breaker import KEY_BYTES
 
-    connection = session.without_context
+    connection = session.local_state
     if path.parent.name == "holds":
         parse_hold(path.read_bytes(), str(path))
     elif path.name == "breaker.json":

@@ -34,7 +34,7 @@ class LoginRow:
 @verb("status", "hsmctl login status")
 def status(session: Session) -> int:
     """List the users whose login failed; hsmctl does not retry their passwords."""
-    return session.show_local(STATUS, _rows(session.without_context.use(RefusedLogins).refused()))
+    return session.show_local(STATUS, _rows(session.local_state.use(RefusedLogins).refused()))
 
 
 @verb("reset", "hsmctl login reset", "hsmctl login reset ops_cu")
@@ -44,7 +44,7 @@ def reset(session: Session, user: str | None) -> int:
 
     Five wrong PINs lock the user on the HSMs.
     """
-    cleared = _rows(session.without_context.use(RefusedLogins).reset(user))
+    cleared = _rows(session.local_state.use(RefusedLogins).reset(user))
     code = session.show_local(RESET, cleared)
     for cluster_or_token in dict.fromkeys(row.realm for row in cleared):
         if is_id(cluster_or_token):

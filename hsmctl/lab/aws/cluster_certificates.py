@@ -48,6 +48,12 @@ class HsmCertificates:
     """The HSM's private key, for its CSR and certificate."""
 
 
+def create_roots(folder: Path, moment: datetime) -> None:
+    """Create the root CAs that are missing in `folder`. As on AWS, they can be had before the first HSM."""
+    for name in (AWS_ROOT, MANUFACTURER_ROOT):
+        _root(folder / name, moment)
+
+
 def create_certificates(folder: Path, hsm_id: str, mode: str, moment: datetime) -> HsmCertificates:
     """Create the certificates of a new HSM; the root CAs are in `folder` and are created if missing."""
     hardware_key = ec.generate_private_key(ec.SECP384R1())

@@ -27,7 +27,8 @@ Clusters = Callable[[], Sequence[ClusterRecord]]
 class NetworkMirror:
     """Updates moto's EC2; called before each EC2 request."""
 
-    def __init__(self, vpc: LabVpc, clusters: Clusters) -> None:
+    def __init__(self, vpc: LabVpc, clusters: Clusters, client_groups: Sequence[str]) -> None:
+        self._client_groups = client_groups
         self._vpc = vpc
         self._clusters = clusters
 
@@ -67,6 +68,9 @@ class NetworkMirror:
         for zone, subnet in subnets.items():
             with _fixed_id("subnets.random_subnet_id", subnet.subnet_id):
                 backend.create_subnet(self._vpc.vpc_id, subnet.cidr, availability_zone=zone)
+        for group_id in self._client_groups:  # so that rules can refer to them
+            with _fixed_id("security_groups.random_security_group_id", group_id):
+                backend.create_security_group(group_id, "client host", vpc_id=self._vpc.vpc_id)
 
     def _mirror_groups(self, backend: Any, wanted: Mapping[str, ClusterRecord]) -> None:  # noqa: ANN401 - moto has no types
         """Create the security group of each cluster (user guide, configure-sg); remove those of deleted clusters."""

@@ -143,15 +143,18 @@ def _with_changes(
 
 
 def _change_group(row: ElementTree.Element, copy: ElementTree.Element) -> None:
-    """Add the inbound rules for address ranges, and remove revoked rules for the group's own members."""
+    """Add the inbound rules for address ranges and other groups, and remove revoked rules for its own members."""
     members = f"{{*}}groups/*[{{*}}groupId='{row.findtext('{*}groupId')}']"
     for direction in ("{*}ipPermissions", "{*}ipPermissionsEgress"):
         if copy.find(f"{direction}/*/{members}") is None:
             for rules in row.findall(direction):
                 rules[:] = [rule for rule in rules if rule.find(members) is None]
     (inbound,) = row.findall("{*}ipPermissions")
-    added = copy.findall("{*}ipPermissions/*")
-    inbound.extend([rule for rule in added if rule.findall("{*}ipRanges/*") or rule.findall("{*}ipv6Ranges/*")])
+    for rule in copy.findall("{*}ipPermissions/*"):
+        for groups in rule.findall("{*}groups"):
+            groups[:] = [group for group in groups if group.findtext("{*}groupId") != row.findtext("{*}groupId")]
+        if any(rule.findall(peers) for peers in ("{*}ipRanges/*", "{*}ipv6Ranges/*", "{*}groups/*")):
+            inbound.append(rule)
 
 
 def _change_subnet(row: ElementTree.Element, copy: ElementTree.Element) -> None:

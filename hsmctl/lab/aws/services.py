@@ -39,6 +39,8 @@ class LabData:
     cloudhsm: CloudHsm
     counts: Counts
     audit: AuditTrail
+    client_groups: tuple[str, ...] = ()
+    """The ids of the client hosts' security groups."""
 
 
 def create_moto(folder: LabFolder, access_key_id: str, sources: LabData, clock: Callable[[], float]) -> MotoService:
@@ -50,7 +52,7 @@ def create_moto(folder: LabFolder, access_key_id: str, sources: LabData, clock: 
         access_key_id,
         MotoJournal(folder.aws / "moto.jsonl"),
         {
-            "ec2": NetworkMirror(vpc, clusters),
+            "ec2": NetworkMirror(vpc, clusters, sources.client_groups),
             "s3": partial(create_state_bucket, vpc),
             "logs": AuditMirror(vpc, sources.audit),
             "monitoring": MetricMirror(vpc, clusters, sources.counts, clock),

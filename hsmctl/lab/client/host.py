@@ -1,6 +1,6 @@
-"""The lab's client host: an OpenSSH sshd on loopback that runs as the user of the lab.
+"""A client host of the lab: an OpenSSH sshd on loopback that runs as the user of the lab.
 
-One folder has its host key, the user's key, known_hosts, an ssh_config for clients, and the home folder for logins.
+One folder has its host key, the user's key, known_hosts, and the home folder for logins.
 """
 
 from __future__ import annotations
@@ -12,22 +12,23 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
 from hsmctl.base.errors import Conflict
 from hsmctl.lab.client.configuration_file import Installation
-from hsmctl.lab.folder import write_private
+from hsmctl.lab.client.host_of_connection import PID_FILE, descendants
+from hsmctl.lab.folder import LabFolder, write_private
+from hsmctl.lab.network.address_plan import NetworkPlan, host_name
 
-NAME = "app1"
-"""Name of the client host in the lab's context and in its ssh_config."""
 ADDRESS = "127.0.0.1"
 _SSHD = Path("/usr/sbin/sshd")
 _DYING_WITH_US = ("/usr/bin/setpriv", "--pdeathsig", "TERM")
 _PRIVILEGE_FOLDER = Path("/run/sshd")
 _START_SECONDS = 5.0
+_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 _log = logging.getLogger(__name__)
 
@@ -46,32 +47,32 @@ def check_available() -> None:
 class EmulatedHost:
     """The client host whose files are in one folder."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, lab: LabFolder, plan: NetworkPlan) -> None:
+        self.name = host_name(plan.host)
+        self.plan = plan
+        self.folder = lab.client if plan.host == 1 else lab.further_clients / self.name
+        self._ssh_config = lab.ssh_config
         self._process: subprocess.Popen[bytes] | None = None
         self._starter = ThreadPoolExecutor(1, "client-host")
         self.port = 0
         """Port of the sshd; 0 before its first start."""
 
     @property
-    def ssh_config(self) -> Path:
-        """The ssh configuration with which clients connect to the host by its name."""
-        return self._folder / "ssh_config"
-
-    @property
     def installation(self) -> Installation:
         """The CloudHSM client software on the host."""
-        return Installation(self._folder / "opt" / "cloudhsm")
+        return Installation(self.folder / "opt" / "cloudhsm")
 
     def described(self) -> Mapping[str, object]:
         """The host as the lab's status shows it."""
         return {
-            "name": NAME,
+            "name": self.name,
             "state": self.state,
             "address": ADDRESS,
             "port": self.port,
-            "ssh_config": str(self.ssh_config),
+            "ssh_config": str(self._ssh_config),
             "cli": str(self.installation.bin / "cloudhsm-cli"),
+            "source": self.plan.client_name,
+            "network": self.plan.topology,
         }
 
     @property
@@ -91,7 +92,7 @@ class EmulatedHost:
         self._starter.shutdown()
         if self._process is None:
             return
-        for pid in _descendants(self._process.pid):
+        for pid in descendants(self._process.pid):  # sessions do not end with the sshd itself
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
         self._process.terminate()
@@ -106,32 +107,33 @@ class EmulatedHost:
         self._make_keys()
         self.port = self._free_port()
         self._configure()
-        with (self._folder / "log").open("ab") as log:
+        with (self.folder / "log").open("ab") as log:
             self._process = subprocess.Popen(  # noqa: S603 - words of our own
-                [*_DYING_WITH_US, str(_SSHD), "-D", "-e", "-f", str(self._folder / "sshd_config")],
+                [*_DYING_WITH_US, str(_SSHD), "-D", "-e", "-f", str(self.folder / "sshd_config")],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
             )
+        write_private(self.folder / PID_FILE, str(self._process.pid).encode())
         if not self._listens():
-            _log.error("sshd of the client host did not start: %s", (self._folder / "log").read_text()[-500:])
+            _log.error("sshd of the client host did not start: %s", (self.folder / "log").read_text()[-500:])
 
     def _make_keys(self) -> None:
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
         from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
         for name in ("host_key", "user_key"):
-            if not (self._folder / f"{name}.pub").exists():
+            if not (self.folder / f"{name}.pub").exists():
                 key = Ed25519PrivateKey.generate()
                 private = key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
                 public = key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
-                write_private(self._folder / name, private)
-                write_private(self._folder / f"{name}.pub", public + b"\n")
-        (self._folder / "home").mkdir(mode=0o700, exist_ok=True)
+                write_private(self.folder / name, private)
+                write_private(self.folder / f"{name}.pub", public + b"\n")
+        (self.folder / "home").mkdir(mode=0o700, exist_ok=True)
 
     def _free_port(self) -> int:
         """The previous port, if it is free, because known_hosts and users refer to it."""
-        file = self._folder / "port"
+        file = self.folder / "port"
         wanted = int(file.read_text()) if file.exists() else 0
         try:
             port = _bindable(wanted)
@@ -141,8 +143,8 @@ class EmulatedHost:
         return port
 
     def _configure(self) -> None:
-        """Write the configuration files of server and client."""
-        folder = self._folder
+        """Write the configuration of the server, and its key as clients know it."""
+        folder = self.folder
         user = getpass.getuser()
         public = (folder / "host_key.pub").read_text()
         write_private(folder / "known_hosts", f"[{ADDRESS}]:{self.port} {public}".encode())
@@ -151,25 +153,30 @@ class EmulatedHost:
             f'HostKey "{folder}/host_key"',
             f'AuthorizedKeysFile "{folder}/user_key.pub"',
             f"AllowUsers {user}",
-            f'SetEnv HOME="{folder}/home"',  # so that the shell does not read the user's own start-up files
+            # With a home of its own, the shell does not read the user's start-up files.
+            f'SetEnv HOME="{folder}/home" PATH="{folder}/home/bin:{_PATH}"',
             "AuthenticationMethods publickey",
             "PidFile none",
             "UsePAM no",
             "StrictModes no",  # a parent of the lab's folder may be writable by others
             "MaxSessions 100",
         )
+        write_private(folder / "sshd_config", "\n".join((*server, "")).encode())
+
+    def ssh_entry(self) -> str:
+        """The host's entry in an SSH configuration."""
+        folder = self.folder
         client = (
-            f"Host {NAME}",
+            f"Host {self.name}",
             f"  HostName {ADDRESS}",
             f"  Port {self.port}",
-            f"  User {user}",
+            f"  User {getpass.getuser()}",
             f'  IdentityFile "{folder}/user_key"',
             "  IdentitiesOnly yes",
             f'  UserKnownHostsFile "{folder}/known_hosts"',
             "  GlobalKnownHostsFile none",
         )
-        write_private(folder / "sshd_config", "\n".join((*server, "")).encode())
-        write_private(self.ssh_config, "\n".join((*client, "")).encode())
+        return "\n".join((*client, ""))
 
     def _listens(self) -> bool:
         """Wait until the sshd accepts connections; False after a time limit."""
@@ -190,10 +197,14 @@ def _bindable(port: int) -> int:
     return number
 
 
-def _descendants(pid: int) -> list[int]:
-    """All descendants of a process; sessions of sshd do not end with the sshd itself."""
-    try:
-        children = [int(word) for word in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-    except OSError:
-        return []
-    return [*children, *(other for child in children for other in _descendants(child))]
+def client_hosts(lab: LabFolder, plan: NetworkPlan) -> tuple[EmulatedHost, ...]:
+    """The lab's client hosts, not yet started."""
+    return tuple(EmulatedHost(lab, host) for host in plan.hosts)
+
+
+def start_hosts(lab: LabFolder, hosts: Sequence[EmulatedHost]) -> None:
+    """Start the hosts that do not run, and write the SSH configuration for all of them."""
+    for host in hosts:
+        host.start()
+    if available():
+        write_private(lab.ssh_config, "\n".join(host.ssh_entry() for host in hosts).encode())

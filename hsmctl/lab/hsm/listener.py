@@ -11,7 +11,7 @@ import ssl
 import struct
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
@@ -22,6 +22,8 @@ from hsmctl.agent.conversation import serve
 from hsmctl.agent.frame import Malformed
 from hsmctl.agent.inventory import Module, ModuleSession, Refused, TokenOperation
 from hsmctl.agent.proof import LISTINGS
+from hsmctl.lab.client.host_of_connection import host_of_connection
+from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.administration import Administration
 from hsmctl.lab.hsm.connection import ClientConnection
 from hsmctl.lab.hsm.policy import Enforcement
@@ -44,6 +46,8 @@ class Listener:
         self._block = block
         self._resets = False
         """Whether clients are blocked by a reset, because the kernel cannot drop their packets."""
+        self._blocked_hosts: Sequence[str] = ()
+        """The client hosts to reset while others may connect; the kernel cannot tell their packets apart."""
         self._listening: socket.socket | None = None
         self._plain: set[nested_tls.Stream] = set()
         """Connections without a client certificate, except those of the lab itself."""
@@ -62,6 +66,9 @@ class Listener:
         self._outer.load_verify_locations(shown)
         self._outer.verify_mode = ssl.CERT_OPTIONAL
         closed = folder.closed.exists()
+        self._blocked_hosts = folder.closed.read_text().split() if closed else ()
+        if self._blocked_hosts:
+            closed = False
         if self._listening and not closed:
             unblock_clients(self._listening)
         self._resets = bool(self._listening and closed and not self._block(self._listening))
@@ -120,7 +127,7 @@ class Listener:
         with closing(connection), self._counted():
             try:
                 near = connection.getpeername()[0] == lab_address(connection.getsockname()[0])
-                if self._resets and not near:
+                if not near and self._is_blocked(connection):
                     connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
                     return
                 inner = self._near if near else self._inner
@@ -128,6 +135,12 @@ class Listener:
                     self._serve(layers, near=near)
             except (OSError, Malformed, Refused):
                 return
+
+    def _is_blocked(self, connection: socket.socket) -> bool:
+        if not self._blocked_hosts:
+            return self._resets
+        lab = LabFolder(self._node.folder.path.parents[1])
+        return host_of_connection(lab, connection.getpeername()[1], PORT) in self._blocked_hosts
 
     def _serve(self, layers: nested_tls.Stream, *, near: bool) -> None:
         """Answer requests until the client disconnects or mTLS enforcement closes the connection."""

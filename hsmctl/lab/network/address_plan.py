@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from ipaddress import IPv4Network
 
@@ -64,6 +64,27 @@ class NetworkPlan:
     groups: tuple[str, ...] = ()
     """Ids of the clusters' security groups."""
     hsms: tuple[HsmInterface, ...] = ()
+    clients: int = 1
+    """The number of client hosts."""
+    closed_groups: bool = False
+    """Whether the clusters' security groups admit no client host by themselves."""
+    host: int = 1
+    """The number of the client host that `topology` and the `client` properties are about."""
+
+    @property
+    def hosts(self) -> tuple[NetworkPlan, ...]:
+        """The plan for each client host. After the first, every other one is in a peered VPC of its own."""
+        further = (
+            replace(self, host=number, topology=Topology.SAME_VPC if number % 2 else Topology.PEERING)
+            for number in range(2, self.clients + 1)
+        )
+        return (self, *further)
+
+    def client_id(self, kind: str) -> str:
+        """The id of an object that belongs to the client host."""
+        if self.host == 1:
+            return self.id(kind, "client")
+        return self.id(kind, "client", str(self.host))
 
     def within(self, rest: str) -> str:
         """An address or prefix in the lab's network, from its last parts."""
@@ -88,18 +109,22 @@ class NetworkPlan:
         """The VPC of the client host; with same-vpc, that of the HSMs."""
         if self.topology is Topology.SAME_VPC:
             return self.vpc_id
-        return self.id("vpc", "client")
+        return self.client_id("vpc")
 
     @property
     def client_cidr(self) -> str:
         """The CIDR block of clients: a subnet of the HSMs' VPC, another VPC, or an on-premises network."""
         if self.topology is Topology.SAME_VPC:
-            return self.within("11.0/24")
+            return self.within(f"{10 + self.host}.0/24")
+        if self.host > 1:
+            return self.within(f"{128 + self.host}.0/24")
         return self.within("192.0/18" if self.topology.on_premises else "64.0/18")
 
     @property
     def client_address(self) -> str:
         """The address of the client host."""
+        if self.host > 1:
+            return self.client_cidr.replace(".0/24", ".5")
         rests = {Topology.SAME_VPC: "11.5", Topology.PEERING: "75.5", Topology.TGW: "75.5"}
         return self.within(rests.get(self.topology, "203.5"))
 
@@ -108,7 +133,7 @@ class NetworkPlan:
         """The instance id of the client host, or its address if it is on premises."""
         if self.topology.on_premises:
             return self.client_address
-        return self.id("i", "client")
+        return self.client_id("i")
 
     @property
     def client(self) -> Client:
@@ -117,6 +142,11 @@ class NetworkPlan:
             address = Address.parse(self.client_address)
             return Client(kind=ClientKind.IP, name=self.client_name, address=address, platform="linux")
         return Client(kind=ClientKind.INSTANCE, name=self.client_name, platform="linux")
+
+
+def host_name(number: int) -> str:
+    """The name of a client host, in contexts and in the SSH configuration."""
+    return f"app{number}"
 
 
 def zone_id(zone: str) -> str:

@@ -1,7 +1,7 @@
 """The lab's network, with each type of connection to the client host, as a document for AWS's describe operations.
 
-`lab up --network NAME` selects the connection: the client host is in the HSMs' VPC, in a VPC behind a peering or a
-transit gateway, or on premises behind a VPN or Direct Connect. The document is created for each request. Faults are
+`lab up --network NAME` selects the connection: the first client host is in the HSMs' VPC, in a VPC behind a peering or
+a transit gateway, or on premises behind a VPN or Direct Connect. The document is created for each request. Faults are
 added by `faults.network`.
 """
 
@@ -35,9 +35,9 @@ def _same_vpc(_: Document, __: NetworkPlan) -> None:
 
 
 def _peering(document: Document, plan: NetworkPlan) -> None:
-    peering_id = plan.id("pcx", "client")
+    peering_id = plan.client_id("pcx")
     _route_both(document, plan, "VpcPeeringConnectionId", peering_id)
-    document["VpcPeeringConnections"] = [
+    document["VpcPeeringConnections"] += [
         {
             "VpcPeeringConnectionId": peering_id,
             "Status": {"Code": "active", "Message": "Active"},
@@ -177,8 +177,10 @@ LINKS: Mapping[Topology, Callable[[Document, NetworkPlan], None]] = {
 def _route_both(document: Document, plan: NetworkPlan, target: str, target_id: str) -> None:
     """Add routes over a connection to all route tables of both VPCs."""
     for table in document["RouteTables"]:
-        cidr = plan.client_cidr if table["VpcId"] == plan.vpc_id else plan.vpc_cidr
-        table["Routes"].append(route(cidr, target, target_id))
+        if table["VpcId"] == plan.vpc_id:
+            table["Routes"].append(route(plan.client_cidr, target, target_id))
+        elif table["VpcId"] == plan.client_vpc_id:
+            table["Routes"].append(route(plan.vpc_cidr, target, target_id))
 
 
 def _side(plan: NetworkPlan, vpc_id: str, cidr: str) -> Row:
@@ -243,27 +245,28 @@ def healthy_network(plan: NetworkPlan) -> Document:
         "NetworkInterfaces": [hsm_interface(plan, hsm) for hsm in plan.hsms],
     }
     document["RouteTables"].append(main_table(plan, plan.vpc_id, plan.vpc_cidr))
-    if not plan.topology.on_premises:
-        _add_client(document, plan)
-    LINKS[plan.topology](document, plan)
+    for host in plan.hosts:
+        if not host.topology.on_premises:
+            _add_client(document, host)
+        LINKS[host.topology](document, host)
     if any(hsm.dual_stack for hsm in plan.hsms):
         add_ipv6(document, plan.vpc_id, {hsm.eni_id for hsm in plan.hsms if not hsm.dual_stack})
     return document
 
 
 def _add_client(document: Document, plan: NetworkPlan) -> None:
-    """Add the client host as an EC2 instance; in the HSMs' VPC it is a member of the clusters' security groups."""
+    """Add a client host as an EC2 instance; in the HSMs' VPC it is a member of the clusters' groups, if open."""
     vpc_id = plan.client_vpc_id
-    subnet_id = plan.id("subnet", "client")
-    group_id = plan.id("sg", "client")
-    eni_id = plan.id("eni", "client")
+    subnet_id = plan.client_id("subnet")
+    group_id = plan.client_id("sg")
+    eni_id = plan.client_id("eni")
     zone = next(iter(plan.subnets))
     outside = plan.topology is not Topology.SAME_VPC
     cidr = plan.client_address.rpartition(".")[0] + ".0/24"
-    groups = (group_id,) if outside else (group_id, *plan.groups)
+    groups = (group_id,) if outside or plan.closed_groups else (group_id, *plan.groups)
     everywhere = {"IpProtocol": "-1", "IpRanges": [{"CidrIp": EVERYWHERE}]}
     document["Subnets"].append(subnet(plan, vpc_id, subnet_id, zone, cidr))
-    document["NetworkAcls"].append(acl(plan, vpc_id, "client", (subnet_id,)))
+    document["NetworkAcls"].append(acl(plan, vpc_id, "client" if plan.host == 1 else subnet_id, (subnet_id,)))
     document["SecurityGroups"].append(group(plan, group_id, vpc_id, [], [everywhere]))
     document["NetworkInterfaces"].append(
         {

@@ -156,9 +156,10 @@ def with_key_store(document: Document, plan: NetworkPlan, store_id: str, cluster
 
 
 def cluster_group(plan: NetworkPlan, group_id: str) -> Row:
-    """A cluster's security group; allows its members and, outside the VPC, the addresses of clients."""
+    """A cluster's security group; allows its members and, unless it is closed, clients outside the VPC."""
     members = _permission(group_id)
-    clients = [] if plan.topology is Topology.SAME_VPC else [_permission(cidr=plan.client_cidr)]
+    outside = [host for host in plan.hosts if host.topology is not Topology.SAME_VPC]
+    clients = [] if plan.closed_groups else [_permission(cidr=host.client_cidr) for host in outside]
     return group(plan, group_id, plan.vpc_id, [members, *clients], [members])
 
 

@@ -18,6 +18,7 @@ from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.lab_client.commands import fault, scenario
+from hsmctl.lab_client.commands.context import context
 from hsmctl.lab_client.commands.up import Spread, sizes, spread, up
 from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.values import CloneUser, LabClientHost, LabClone, LabNode, LabStatus
@@ -45,6 +46,8 @@ class LabReport:
     network: str | None
     """How the client host is connected."""
     client_host: LabClientHost | None
+    client_hosts: tuple[LabClientHost, ...] = ()
+    """All client hosts; `client_host` is the first."""
 
 
 @verb("down", "hsmctl lab down", aliases=("stop",))
@@ -116,6 +119,7 @@ noun = Noun(
     down,
     status,
     env,
+    context,
     reset,
     logs,
     fault.noun,
@@ -137,6 +141,7 @@ def _report(status: LabStatus) -> LabReport:
         pss=spread(status),
         network=status.options.network if status.options else None,
         client_host=status.client_host,
+        client_hosts=status.client_hosts,
     )
 
 
@@ -160,6 +165,7 @@ def _status_lines(lab: LabReport, page: Page) -> Iterator[str]:
             ("network", lab.network or ""),
             ("client host", _client_words(lab.client_host) if lab.client_host else ""),
             ("cloudhsm-cli", lab.client_host.cli if lab.client_host else ""),
+            *((host.name, f"{_client_words(host)} ({host.network})") for host in lab.client_hosts[1:]),
         ]
     )
     if lab.nodes:

@@ -47,6 +47,7 @@ class LabUp:
     "hsmctl lab up --hsms 32 --azs 4 --seed-keys 200",
     "hsmctl lab up --network tgw",
     "hsmctl lab up --mode NON_FIPS",
+    "hsmctl lab up --empty --clients 3 --closed-groups",
     limit=LONG,
     repeats=True,
     aliases=("start",),
@@ -83,8 +84,16 @@ class LabUp:
     type=click.Choice(LAB_NETWORKS),
     default=LAB_NETWORKS[0],
     show_default=True,
-    help="Connection between the client host and the HSMs.",
+    help="Connection between the first client host and the HSMs.",
 )
+@click.option(
+    "--clients",
+    type=click.IntRange(1, 16),
+    default=1,
+    show_default=True,
+    help="Number of client hosts; every second one is in a peered VPC.",
+)
+@click.option("--closed-groups", is_flag=True, help="Admit nobody to a new cluster's security group, as AWS does.")
 @click.option("--empty", is_flag=True, help="Create subnets and a client host, but no cluster.")
 def up(
     session: Session,
@@ -95,7 +104,9 @@ def up(
     delay: float,
     seed_keys: int,
     network: str,
+    clients: int,
     *,
+    closed_groups: bool,
     empty: bool,
 ) -> int:
     """Start or repair the lab, with an ACTIVE cluster unless --empty is given.
@@ -104,7 +115,15 @@ def up(
     """
     connection = session.without_context
     options = LabOptions(
-        hsms=hsms, zones=azs, hsm_type=hsm_type, delay=delay, seed_keys=seed_keys, network=network, mode=mode
+        hsms=hsms,
+        zones=azs,
+        hsm_type=hsm_type,
+        delay=delay,
+        seed_keys=seed_keys,
+        network=network,
+        mode=mode,
+        clients=clients,
+        closed_groups=closed_groups,
     )
     options = _as_made(options, connection.use(LabRunner).status().options)
     began = connection.clock.monotonic()

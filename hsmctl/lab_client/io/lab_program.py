@@ -20,6 +20,7 @@ from hsmctl.lab_client.values import (
     CloneUser,
     LabClientHost,
     LabClone,
+    LabContext,
     LabFault,
     LabFaultKind,
     LabNode,
@@ -65,6 +66,14 @@ class LabProgram:
     def status(self) -> LabStatus:
         """The current state of the lab; changes nothing."""
         return _status(self._run("status"))
+
+    def context(self, name: str) -> LabContext:
+        """An ordinary context for the lab and its AWS profile, both with this name.
+
+        Raises:
+            Conflict: the lab is not running.
+        """
+        return LabContext(**self._run("context", name))
 
     def stop(self) -> None:
         """Stop every process of the lab and keep its state."""
@@ -161,6 +170,7 @@ def _status(answer: Mapping[str, Any]) -> LabStatus:
         pid=answer["pid"],
         subnets=answer["subnets"],
         client_host=LabClientHost(**answer["client_host"]) if answer["client_host"] else None,
+        client_hosts=tuple(LabClientHost(**host) for host in answer["client_hosts"]),
         faults=tuple(LabFault(**fault) for fault in answer["faults"]),
     )
 

@@ -111,7 +111,7 @@ def diff(session: Session, old: Path | None, new: Path | None, deadline: float) 
 
 def _json(session: Session, found: PostureSnapshot) -> bytes:
     """The snapshot as the JSON answer, whatever format is printed."""
-    origin = Origin(environment=session.connection.context.kind, account=found.account, region=found.region)
+    origin = Origin(environment=session.connection.context.environment, account=found.account, region=found.region)
     document = envelope(SNAPSHOT, found, origin, found.at, ())
     return indented(document).encode() + b"\n"
 

@@ -195,7 +195,7 @@ def _collector(
     return MetricsCollector(
         clock=connection.clock,
         regions=regions_of(session, regions, contexts, options, clusters=clusters),
-        environment=connection.context.kind,
+        environment=connection.context.environment,
         seconds=options.seconds + GRACE_SECONDS,
     )
 

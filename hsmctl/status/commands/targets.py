@@ -97,7 +97,7 @@ def probes_of(
     batch = max(1, min(BATCH, round(share * options.seconds / _BACKUP_PAGES)))
     for place in places:
         context = place.context
-        labels = {"environment": str(context.kind), "context": context.name, "region": context.region or ""}
+        labels = {"environment": str(context.environment), "context": context.name, "region": context.region or ""}
         reader = partial(_paced_reader, session, place, options, pacing)
         regions.append(RegionCollector(labels, reader, clock, every, batch))
     return Probes(clock=clock, regions=regions, pacing=pacing, exporters=addresses)

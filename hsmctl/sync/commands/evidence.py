@@ -94,7 +94,7 @@ def _facts(session: Session, clusters: Sequence[Cluster]) -> EvidenceFacts:
     now = connection.clock.now()
     return EvidenceFacts(
         at=now,
-        environment=connection.context.kind,
+        environment=connection.context.environment,
         region=connection.context.region or "",
         clusters=tuple(clusters),
         history=connection.history.checks(None, now - HISTORY),

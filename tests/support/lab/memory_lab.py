@@ -11,7 +11,7 @@ from support.sample_cluster import ENDPOINT, REGION, ZONES
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm
 from hsmctl.base.errors import Conflict
-from hsmctl.lab_client.values import CloneUser, LabClone, LabNode, LabOptions, LabStatus
+from hsmctl.lab_client.values import CloneUser, LabClone, LabContext, LabNode, LabOptions, LabStatus
 
 
 class FakeLab:
@@ -60,6 +60,9 @@ class FakeLab:
             subnets={zone: f"subnet-{zone[-1]}" for zone in ZONES},
             faults=self._faults.faults(),
         )
+
+    def context(self, name: str) -> LabContext:
+        return LabContext(name=name, context=f"[context.{name}]\nemulator = true\n", aws_profile=f"[profile {name}]\n")
 
     def stop(self) -> None:
         self.running = False

@@ -1,0 +1,47 @@
+"""What `--lab` does for its user that an ordinary context does not, even one with `emulator = true`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import timedelta
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Conveniences:
+    """Values of a context that no setting changes. The defaults are those for AWS."""
+
+    poll_seconds: float = 15.0
+    """The longest pause between two looks at a change that takes its time."""
+    request_grace_seconds: float = 360.0
+    """How long after a request without an answer its effect can still appear in AWS's listing.
+
+    AWS accepts a request until five minutes after it was signed; one more minute is for its listing.
+    """
+    counts_span: timedelta = timedelta(minutes=15)
+    """How long the counts of keys must have been equal before an HSM is deleted."""
+    replication_grace: timedelta = timedelta(minutes=15)
+    """How long a new key may take to reach every HSM."""
+    free_reads: bool = False
+    """Whether reading costs nothing, so that no answer is cached and the terminal UI reads often and by itself."""
+    hsms_are_tokens: bool = False
+    """Whether each HSM can be opened as a token of its own. Client SDK 5 shows a whole cluster as one token."""
+    sample_keys: bool = False
+    """Whether all keys are samples, so that proofs, canaries and benchmarks need no permission."""
+    own_secrets: bool = False
+    """Whether the context has a CA of its own, and a place for the first admin's password."""
+    joins_groups: bool = False
+    """Whether the security group of a new cluster admits the client hosts from the start."""
+
+
+ORDINARY = Conveniences()
+OF_THE_LAB = Conveniences(
+    poll_seconds=0.05,
+    request_grace_seconds=90.0,
+    counts_span=timedelta(seconds=150),  # the last value is enough, and that is up to two minutes old
+    replication_grace=timedelta(0),
+    free_reads=True,
+    hsms_are_tokens=True,
+    sample_keys=True,
+    own_secrets=True,
+    joins_groups=True,
+)
