@@ -54,6 +54,8 @@ def _schema(hint: Any) -> Mapping[str, object]:  # noqa: ANN401 - a type, of any
         return {"type": "object", "additionalProperties": _schema(arguments[1])}
     if isinstance(hint, type) and issubclass(hint, Enum):
         return {"enum": [str(member.value).lower() for member in hint]}
+    if isinstance(hint, type) and issubclass(hint, str):
+        return _PLAIN[str]
     if is_dataclass(hint):
         hints = get_type_hints(hint)
         return _object({field.name: _schema(hints[field.name]) for field in fields(hint)})

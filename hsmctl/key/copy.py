@@ -62,7 +62,15 @@ from hsmctl.token.rules.transport_name import TransportName, is_software, oaep_h
 _SECONDS = 120.0
 _LAST_HASH = "sha1"
 """No token says which hashes it takes for OAEP, and some use this one whatever is asked for."""
-_PROVED = "both keys gave the same answer to one challenge"
+
+
+@dataclass(frozen=True, slots=True)
+class _Comparison:
+    """How the original and its copy answered one challenge."""
+
+    same: bool | None
+    """None if their answers cannot be compared."""
+    why_not: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,8 +156,9 @@ class KeyCopy(Service):
             return {}
         original = yield from self._copy_secret(step, key)
         yield "checking that both tokens hold the same key"
-        if proof := self._prove_equal(step, original):
-            return _with_proof(results, original, proof)
+        comparison = self._compare(step, original)
+        if comparison.same is not False:
+            return _with_proof(results, original, comparison)
         with self._opened(step, "to") as (_target, token):
             what = f"cannot copy {original.identity}"
             raise rejected(token, _find_one(token, original), what, "the copy has another key value", "hsmctl key show")
@@ -171,16 +180,17 @@ class KeyCopy(Service):
         with self._opened(step, "from") as (source, token):
             original = _find_unchanged(token, key, source)
         fingerprints_agree = same_fingerprint(original, copy)
-        proof = None
-        if key.identity.object_class in SECRET:
-            proof = self._prove_equal(step, original)
-        if fingerprints_agree is False or proof == "":
+        is_secret = key.identity.object_class in SECRET
+        comparison = _Comparison(same=None)
+        if is_secret:
+            comparison = self._compare(step, original)
+        if fingerprints_agree is False or comparison.same is False:
             why = f"{target.name} has an object with the same class, id and label, but another value"
             raise Conflict(f"cannot copy {key.identity}", why, "hsmctl key show")
         with self._opened(step, "to") as (target, token):
-            _check_copy(token, original, copy, delete=bool(fingerprints_agree) or proof == _PROVED)
-        if proof:
-            return _with_proof(results, original, proof)
+            _check_copy(token, original, copy, delete=bool(fingerprints_agree or comparison.same))
+        if is_secret:
+            return _with_proof(results, original, comparison)
         return {}
 
     def _copy_secret(self, step: Step, key: Key) -> Wait[Key]:
@@ -274,8 +284,8 @@ class KeyCopy(Service):
             _check_free(token, original, target)
             _check_copy(token, original, token.objects.create({**_template(token, original), **values}))
 
-    def _prove_equal(self, step: Step, original: Key) -> str:
-        """Give both keys one challenge. Return `_PROVED`, or why nothing was proved; empty if they differ."""
+    def _compare(self, step: Step, original: Key) -> _Comparison:
+        """Give both keys one challenge."""
         from hsmctl.token.io.ecdsa import SignatureVerifier
 
         nonce = secrets.token_bytes(NONCE_BYTES)
@@ -289,20 +299,22 @@ class KeyCopy(Service):
             for reading in verify_signatures(readings, nonce, verifier.fits, verifier.certify)
         )
         if ProofKind.DIGEST not in (source.kind, target.kind) or source.how != target.how:
-            return f"not proved: {source.reason or target.reason or 'the tokens use different mechanisms'}"
-        return _PROVED if source.value == target.value else ""
+            why_not = source.reason or target.reason or "the tokens use different mechanisms"
+            return _Comparison(same=None, why_not=why_not)
+        return _Comparison(same=source.value == target.value)
 
     def _opened(self, step: Step, end: str) -> AbstractContextManager[tuple[Replica, Token]]:
         return self.use(PlannedTokens).opened(step.inputs, TokenInputs.at(step.inputs, end).cluster, _SECONDS, end)
 
 
-def _with_proof(results: StepResults, key: Key, proof: str) -> StepResults:
+def _with_proof(results: StepResults, key: Key, comparison: _Comparison) -> StepResults:
     """The result of a proof. That of one key never hides that an earlier key was not proved."""
-    if proof != _PROVED:
-        return {"proved": proof, "not_proved": ", ".join(filter(None, (results.get("not_proved"), str(key.identity))))}
+    if not comparison.same:
+        not_proved = ", ".join(filter(None, (results.get("not_proved"), str(key.identity))))
+        return {"proved": f"not proved: {comparison.why_not}", "not_proved": not_proved}
     if "not_proved" in results:
         return {}
-    return {"proved": proof}
+    return {"proved": "both keys gave the same answer to one challenge"}
 
 
 def _check_earlier_plan(step: Step, source_facts: TokenFacts, target_facts: TokenFacts) -> None:

@@ -34,8 +34,6 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
     from hsmctl.host.io.cli_session import CliSession
 
-LEFT_OUT = "left out"
-"""The start of a warning about a key that the clone will still lack, or hold differently."""
 _BATCH = 25
 """Keys in one step; each step logs in again."""
 
@@ -46,6 +44,12 @@ class CloneAction(StrEnum):
     REPLICATE_USERS = "replicate-users"
     REPLICATE_KEYS = "replicate-keys"
     COMPARE_CLONE = "compare-clone"
+
+
+class KeyLeftOut(str):
+    """A warning about a key that the clone will still lack, or hold differently."""
+
+    __slots__ = ()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -263,8 +267,8 @@ class KeyReplication(Service):
 
 def _left_out(blocked: Mapping[str, Precondition], source: ClusterContent, user: str) -> list[str]:
     """Warnings about the keys that a replication of all keys does not bring to the clone."""
-    warnings = [
-        f"{LEFT_OUT} {key_name(source.keys[reference])}: {obstacle.why}; {obstacle.fix}"
+    warnings: list[str] = [
+        KeyLeftOut(f"left out {key_name(source.keys[reference])}: {obstacle.why}; {obstacle.fix}")
         for reference, obstacle in blocked.items()
     ]
     crypto_users = {name for name, account in source.users.items() if account.role == Role.CRYPTO_USER}

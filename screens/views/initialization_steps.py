@@ -247,10 +247,9 @@ def _checked(mark: Span, name: str, value: str, width: int) -> Iterator[Spans]:
 
 
 def _statements(progress: ClusterProgress, width: int) -> Iterator[Spans]:
-    for sentence in progress.initialization.statements:
-        what, _, digest = sentence.partition(", SHA-256 ")
-        yield from note_lines(sign(Mark.PROVED), what, width)
-        yield from _fingerprint(digest)
+    for statement in progress.initialization.statements:
+        yield from note_lines(sign(statement.mark), statement.says, width)
+        yield from _fingerprint(statement.sha256)
     if reason := progress.initialization.unverified:
         yield from note_lines(sign(Mark.ATTENTION), f"UNVERIFIED: {reason}", width)
 

@@ -69,6 +69,7 @@ from hsmctl.posture.io.vpc_settings import AwsVpcSettings
 from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.io.drill_hosts import HostDrillFiles
 from hsmctl.state.io.journal_file import plain
+from hsmctl.state.rules.initialization import Statement
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.token.rules.key import (
     Key,
@@ -180,8 +181,8 @@ class FakeHardware:
     def check_roots(self) -> None:
         pass
 
-    def verify(self, certificates: Certificates) -> tuple[str, ...]:
-        return ("the AWS chain verifies", "the manufacturer chain verifies")
+    def verify(self, certificates: Certificates) -> tuple[Statement, ...]:
+        return (Statement("the AWS chain verifies"), Statement("the manufacturer chain verifies"))
 
 
 _KMS_WITHOUT_KEYS = SimpleNamespace(

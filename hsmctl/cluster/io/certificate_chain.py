@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import NameOID
 
 from hsmctl.base.errors import Denied, UsageError
+from hsmctl.state.rules.initialization import Statement
 
 _HINT = "do not initialize this cluster; contact AWS Support about its HSM"
 _MISSING_ROOT = "get that root certificate from AWS or the manufacturer and give its file"
@@ -73,7 +74,7 @@ def issuing_root(name: str, files: Iterable[bytes], issued: NamedCertificate) ->
     return next((root for root in candidates if _is_issued(issued, root)), candidates[0])
 
 
-def verify_chain(chain: Sequence[NamedCertificate], moment: datetime) -> tuple[str, ...]:
+def verify_chain(chain: Sequence[NamedCertificate], moment: datetime) -> tuple[Statement, ...]:
     """Verify a chain from a self-signed root down; returns one sentence for each certificate.
 
     An issuer may have expired after it issued: AWS's first root ends in April 2027, and its hardware stays genuine.
@@ -88,16 +89,16 @@ def verify_chain(chain: Sequence[NamedCertificate], moment: datetime) -> tuple[s
     for named in chain[1:-1]:
         _check_end(named, min(moment, last.certificate.not_valid_before_utc))
     _check_issued(root, root)
-    sentences = [f"the {root.name} is the one {_origin(root)}, SHA-256 {root.fingerprint}"]
+    sentences = [Statement(f"the {root.name} is the one {_origin(root)}", sha256=root.fingerprint)]
     sentences += [warning for named in chain[:-1] for warning in _issuer_warnings(named, moment)]
     for issuer, issued in pairwise(chain):
         _check_authority(issuer)
         _check_issued(issued, issuer)
-        sentences.append(f"the {issued.name} is issued by the {issuer.name}, SHA-256 {issued.fingerprint}")
+        sentences.append(Statement(f"the {issued.name} is issued by the {issuer.name}", sha256=issued.fingerprint))
     return tuple(sentences)
 
 
-def verify_csr(csr: str | None, owner: NamedCertificate) -> str:
+def verify_csr(csr: str | None, owner: NamedCertificate) -> Statement:
     """Verify that a CSR is signed by its own key and that the certificate `owner` has the same key.
 
     Raises:
@@ -114,7 +115,7 @@ def verify_csr(csr: str | None, owner: NamedCertificate) -> str:
     key = request.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     if key != owner.certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo):
         raise _unverified(f"the key of the certificate signing request does not match the {owner.name}")
-    return f"the certificate signing request is for the key of the {owner.name} and signed by it"
+    return Statement(f"the certificate signing request is for the key of the {owner.name} and signed by it")
 
 
 def _certificates(data: bytes) -> list[x509.Certificate]:
@@ -136,14 +137,16 @@ def _origin(root: NamedCertificate) -> str:
     return "that AWS publishes" if published else "given"
 
 
-def _issuer_warnings(issuer: NamedCertificate, moment: datetime) -> list[str]:
+def _issuer_warnings(issuer: NamedCertificate, moment: datetime) -> list[Statement]:
     """Report an issuer that has expired or soon will; its signatures on older certificates stay valid."""
     _check_start(issuer, moment)
     end = issuer.certificate.not_valid_after_utc
     if moment > end:
-        return [f"warning: the {issuer.name} expired on {end:%Y-%m-%d}; its earlier signatures are accepted"]
+        says = f"the {issuer.name} expired on {end:%Y-%m-%d}; its earlier signatures are accepted"
+        return [Statement(says, is_warning=True)]
     if moment > end - EXPIRES_SOON:
-        return [f"warning: the {issuer.name} expires on {end:%Y-%m-%d}; new hardware needs its successor"]
+        says = f"the {issuer.name} expires on {end:%Y-%m-%d}; new hardware needs its successor"
+        return [Statement(says, is_warning=True)]
     return []
 
 

@@ -26,7 +26,7 @@ from hsmctl.cli.view import Check, Level, Page, View
 from hsmctl.cluster.output_kinds import CSR_FILE, NEW_CA_KEY
 from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
 from hsmctl.initialization.initialization import Initializations
-from hsmctl.state.rules.initialization import Initialization
+from hsmctl.state.rules.initialization import Initialization, Statement
 from hsmctl.token.rules.key_name import KeyName
 
 FILE = click.Path(path_type=Path, dir_okay=False)
@@ -177,7 +177,7 @@ class InitializationRow:
     identity: str | None
     """verified, UNVERIFIED, or null if the hardware was not checked yet."""
     unverified_reason: str | None
-    statements: tuple[str, ...]
+    statements: tuple[Statement, ...]
     """What was verified, one sentence each."""
     csr_sha256: str | None
     signed_sha256: str | None
@@ -409,13 +409,11 @@ def _lines(row: InitializationRow, page: Page) -> Iterator[str]:
             ("submitted", submitted),
         ]
     )
-    for sentence in row.statements:
-        what, _, fingerprint = sentence.partition(", SHA-256 ")
-        mark = Mark.ATTENTION if what.startswith("warning") else Mark.PROVED
-        yield f"{mark.glyph} {what}"
-        if fingerprint:  # 16 bytes a line
-            yield f"    {fingerprint[:47]}"
-            yield f"    {fingerprint[48:]}"
+    for statement in row.statements:
+        yield f"{statement.mark.glyph} {statement.says}"
+        if statement.sha256:  # 16 bytes a line
+            yield f"    {statement.sha256[:47]}"
+            yield f"    {statement.sha256[48:]}"
     if page.wide:
         yield from ("", *row.transcript)
 

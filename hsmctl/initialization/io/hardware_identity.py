@@ -16,6 +16,7 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.settings_hints import SET_HARDWARE_ROOTS
 from hsmctl.base.text_file import LARGEST, read_bytes
 from hsmctl.connection import Service
+from hsmctl.state.rules.initialization import Statement
 
 
 class HardwareVerifier:
@@ -32,7 +33,7 @@ class HardwareVerifier:
         for path in (self._aws_root, self._manufacturer_root):
             _read(path)
 
-    def verify(self, certificates: Certificates) -> tuple[str, ...]:
+    def verify(self, certificates: Certificates) -> tuple[Statement, ...]:
         """Verify both certificate chains and that the CSR's key is the HSM's; returns one sentence for each check.
 
         Raises:

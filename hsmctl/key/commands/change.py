@@ -28,7 +28,7 @@ from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.commands.key_table import COLUMNS, RANDOM_COLUMNS, filter_cells, key_row
 from hsmctl.key.commands.token_options import TokenChoice, token_name, with_token_options
 from hsmctl.key.copy import KeyCopy
-from hsmctl.key.replication import LEFT_OUT, KeyReplication, Replication
+from hsmctl.key.replication import KeyLeftOut, KeyReplication, Replication
 from hsmctl.key.rotation import KeyRotation
 from hsmctl.key.rules.copy_rules import CopyEnd
 from hsmctl.key.rules.share_checks import SharingWanted
@@ -481,7 +481,7 @@ def _replicate(
 
     def finish(finished_plan: Plan, events: Iterator[Event]) -> int:
         answer = completed(session, run_with_progress(session, events), finished_plan)
-        left_out = tuple(warning for warning in finished_plan.warnings if warning.startswith(LEFT_OUT))
+        left_out = tuple(warning for warning in finished_plan.warnings if isinstance(warning, KeyLeftOut))
         code = ExitCode.PARTIAL if left_out else ExitCode.OK
         return session.show(CHANGE, answer, region=finished_plan.region, warnings=left_out, code=code)
 

@@ -18,7 +18,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, explained
 from hsmctl.base.private_files import private_folder, write_private
-from hsmctl.state.rules.initialization import Initialization
+from hsmctl.state.rules.initialization import Initialization, Statement
 
 VERSION = 1
 TRANSCRIPT = "transcript.txt"
@@ -47,7 +47,8 @@ class InitializationStore:
                 )
             at = kept["submitted_at"]
             kept["submitted_at"] = None if at is None else datetime.fromisoformat(at)
-            return Initialization(**{**kept, "statements": tuple(kept["statements"])})
+            kept["statements"] = tuple(map(Statement.from_stored, kept["statements"]))
+            return Initialization(**kept)
         except FileNotFoundError:
             return Initialization(cluster_id=cluster_id)
         except OSError as error:

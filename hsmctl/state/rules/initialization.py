@@ -4,6 +4,38 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import datetime
+from typing import Self
+
+from hsmctl.base.marks import Mark
+
+_WARNING_TAG = "warning: "
+_FINGERPRINT_TAG = ", SHA-256 "
+
+
+class Statement(str):
+    """One result of verifying the hardware. Its text is the stored format, so the two tags never change."""
+
+    __slots__ = ("mark", "says", "sha256")
+    mark: Mark
+    says: str
+    """The text without the fingerprint."""
+    sha256: str
+
+    def __new__(cls, says: str, *, sha256: str = "", is_warning: bool = False) -> Self:
+        """`sha256` is the fingerprint of the certificate that it is about."""
+        if is_warning:
+            says = _WARNING_TAG + says
+        statement = super().__new__(cls, says + _FINGERPRINT_TAG + sha256 if sha256 else says)
+        statement.mark = Mark.ATTENTION if is_warning else Mark.PROVED
+        statement.says = says
+        statement.sha256 = sha256
+        return statement
+
+    @classmethod
+    def from_stored(cls, text: str) -> Self:
+        """The statement that was stored as this text."""
+        says, _, sha256 = text.partition(_FINGERPRINT_TAG)
+        return cls(says.removeprefix(_WARNING_TAG), sha256=sha256, is_warning=says.startswith(_WARNING_TAG))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -15,7 +47,7 @@ class Initialization:
     """SHA-256 of the CSR that was fetched."""
     verified_sha256: str = ""
     """SHA-256 of the CSR whose hardware was verified, or accepted without verification."""
-    statements: tuple[str, ...] = ()
+    statements: tuple[Statement, ...] = ()
     """What was verified, one sentence each."""
     unverified: str = ""
     """Why the hardware was not verified; the cluster stays marked UNVERIFIED."""
