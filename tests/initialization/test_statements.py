@@ -10,8 +10,8 @@ from hsmctl.state.rules.initialization import Statement
     ("statement", "stored", "mark"),
     [
         (
-            Statement("the root is the one given", sha256="9C:69"),
-            "the root is the one given, SHA-256 9C:69",
+            Statement("the root is given", sha256="9C:69"),
+            "the root is given, SHA-256 9C:69",
             Mark.PROVED,
         ),
         (Statement("the root expired", is_warning=True), "warning: the root expired", Mark.ATTENTION),
