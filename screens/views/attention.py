@@ -39,7 +39,9 @@ class AttentionScreen(OverallScreen):
     @property
     def cluster(self) -> Cluster | None:
         """The cluster of the selected finding."""
-        return self.problems.current.cluster if self.problems.current else super().cluster
+        if self.problems.current:
+            return self.problems.current.cluster
+        return super().cluster
 
     @property
     def problem(self) -> Problem | None:
@@ -49,8 +51,11 @@ class AttentionScreen(OverallScreen):
     @property
     def selected_id(self) -> str | None:
         """The HSM of the selected finding, or its cluster."""
-        hsms = self.problems.current.hsms if self.problems.current else ()
-        return hsms[0] if hsms else self.cluster.cluster_id if self.cluster else None
+        if self.problem and self.problem.hsms:
+            return self.problem.hsms[0]
+        if self.cluster:
+            return self.cluster.cluster_id
+        return None
 
     @property
     def data_time(self) -> datetime | None:
@@ -59,14 +64,17 @@ class AttentionScreen(OverallScreen):
 
     def show(self) -> None:
         """Show the problems, or how far it is known that there are none."""
-        found, fleet = self._sessions.problems, self.fleet
-        self.verdict.draw(lambda room: fleet_verdict(fleet, found, room.width))
-        self.problems.show(found, problem_columns(found, self.session.connection.clock.now, of_several=True))
+        problems = self._sessions.problems
+        fleet = self.fleet
+        self.verdict.draw(lambda room: fleet_verdict(fleet, problems, room.width))
+        self.problems.show(problems, problem_columns(problems, self.session.connection.clock.now, of_several=True))
 
     def describe(self, width: int) -> Description | None:
         """The selected finding in full."""
         problem = self.problems.current
-        return (problem.brief or "finding", problem_lines((problem,), width)) if problem else None
+        if problem:
+            return (problem.brief or "finding", problem_lines((problem,), width))
+        return None
 
     def action_open(self) -> None:
         """Open the screen about the selected finding."""

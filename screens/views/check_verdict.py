@@ -28,64 +28,92 @@ def result_cell(check: SyncCheck, now: datetime) -> Spans:
     """Show the result in a table cell."""
     mark = check_mark(check)
     stale = check.at is not None and now - check.at >= STALE
-    return sign(mark), (f" {result_words(check)}", TextRole.MUTED if stale else TextRole.PLAIN)
+    words_role = TextRole.MUTED if stale else TextRole.PLAIN
+    return sign(mark), (f" {result_words(check)}", words_role)
 
 
 def check_verdict(check: SyncCheck) -> tuple[Mark, str, str]:
     """Return the sign, the word and the sentence of a check."""
-    mark, judged = check_mark(check), check.judgement
+    mark = check_mark(check)
+    judgement = check.judgement
     if check.error:
         return Mark.UNREADABLE, "unknown", f"The last check failed: {error_text(check.error)}"
     if check.coverage is not None:
         return mark, _WORDS.get(check.coverage.verdict, check.coverage.verdict), check.coverage.headline
-    if judged is None:
+    if judgement is None:
         if check.running:
             return mark, "checking", "Reading keys, users and counts"
         return mark, "not checked", "Press c to check that every HSM has every key and user"
-    report = judged.report
-    word = "checking" if mark is Mark.PENDING else _WORDS.get(report.verdict, report.verdict)
-    if judged.problems:
-        more = f" (and {counted(len(judged.problems) - 1, 'more problem')})" if judged.problems[1:] else ""
-        return mark, word, judged.problems[0].says + more
-    read = counted(len(report.readings) - len(report.unreadable), check.noun)
+    report = judgement.report
+    if mark is Mark.PENDING:
+        word = "checking"
+    else:
+        word = _WORDS.get(report.verdict, report.verdict)
+    if judgement.problems:
+        more = ""
+        if judgement.problems[1:]:
+            more = f" (and {counted(len(judgement.problems) - 1, 'more problem')})"
+        return mark, word, judgement.problems[0].says + more
+    replicas_read = counted(len(report.readings) - len(report.unreadable), check.noun)
     if report.scope.uneven:
-        return mark, word, f"The visible keys agree on {read}, but the numbers of other objects differ"
+        return mark, word, f"The visible keys agree on {replicas_read}, but the numbers of other objects differ"
     if len(check.replicas) == 1:
-        return Mark.UNPROVEN, "not compared", f"There is only {read}, with {counted(len(report.rows), 'key')}"
-    whole = check.complete and not report.unreadable
-    of = "" if whole else f" so far, of {len(check.replicas)}"
-    return mark, word, f"No differences found in {counted(len(report.rows), 'key')} on {read}{of}"
+        return Mark.UNPROVEN, "not compared", f"There is only {replicas_read}, with {counted(len(report.rows), 'key')}"
+    all_read = check.complete and not report.unreadable
+    if all_read:
+        progress = ""
+    else:
+        progress = f" so far, of {len(check.replicas)}"
+    return mark, word, f"No differences found in {counted(len(report.rows), 'key')} on {replicas_read}{progress}"
 
 
 def check_scope(check: SyncCheck) -> str:
     """Return what was checked and what was not, in sentences."""
     if check.coverage is not None or check.report is None:
-        return check.coverage.checked if check.coverage else ""
+        if check.coverage:
+            return check.coverage.checked
+        return ""
     scope = check.report.scope
-    hidden = scope.total - scope.visible if scope.total is not None else 0
-    unseen = f" {counted(hidden, 'key')} of other users: by count only." if hidden > 0 else ""
-    unseen = unseen or ("" if scope.full else " Keys of other users were not visible.")
-    return f"Checked keys as {user_names(scope.users)}, not users or policies.{unseen}" if scope.users else ""
+    if scope.total is not None:
+        hidden = scope.total - scope.visible
+    else:
+        hidden = 0
+    if hidden > 0:
+        unseen = f" {counted(hidden, 'key')} of other users: by count only."
+    elif scope.full:
+        unseen = ""
+    else:
+        unseen = " Keys of other users were not visible."
+    if scope.users:
+        return f"Checked keys as {user_names(scope.users)}, not users or policies.{unseen}"
+    return ""
 
 
 def result_age(check: SyncCheck, now: datetime) -> str:
     """Return the age of the result, or a symbol while a new check is running."""
-    return Mark.PENDING.glyph if check.running else age(now, check.at)
+    if check.running:
+        return Mark.PENDING.glyph
+    return age(now, check.at)
 
 
 def result_words(check: SyncCheck) -> str:
     """Return the result in two or three words."""
     if check.coverage is not None and check.judgement is None:
-        return "no differences" if check.coverage.verdict == _NO_DIFFERENCE else str(check.coverage.verdict)
+        if check.coverage.verdict == _NO_DIFFERENCE:
+            return "no differences"
+        return str(check.coverage.verdict)
     if check.judgement is None:
         answered = len(check.replicas) - len(check.waiting_for)
         if check.running:
-            return f"{answered} of {len(check.replicas)} read" if check.replicas else "starting"
+            if check.replicas:
+                return f"{answered} of {len(check.replicas)} read"
+            return "starting"
         return "check failed" if check.error else "not checked"
     report = check.judgement.report
     wrong = check.judgement.wrong
     if wrong:
-        return f"{counted(wrong, 'key')} {'differs' if wrong == 1 else 'differ'}"
+        verb = "differs" if wrong == 1 else "differ"
+        return f"{counted(wrong, 'key')} {verb}"
     if check.judgement.different:
         return f"{counted(len(check.judgement.different), 'key')} changing"
     if report.unreadable:
@@ -127,11 +155,19 @@ def key_count(check: SyncCheck, name: str) -> str:
     """Return the number of keys on a replica."""
     reading = check.reading(name)
     if reading is None:
-        count = check.coverage.evidence.counts.get(KEY_METRIC, {}).get(name) if check.coverage else None
-        return "" if count is None else f"{count:,}"
-    return f"{len(reading.outcome.value.keys):,}" if isinstance(reading.outcome, Ok) else "unreadable"
+        count = None
+        if check.coverage:
+            count = check.coverage.evidence.counts.get(KEY_METRIC, {}).get(name)
+        if count is None:
+            return ""
+        return f"{count:,}"
+    if isinstance(reading.outcome, Ok):
+        return f"{len(reading.outcome.value.keys):,}"
+    return "unreadable"
 
 
 def _note(check: SyncCheck, name: str) -> str:
     shown = key_count(check, name)
-    return f"{shown} keys" if shown[:1].isdigit() else shown
+    if shown[:1].isdigit():
+        return f"{shown} keys"
+    return shown

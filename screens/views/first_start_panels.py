@@ -78,31 +78,45 @@ class AwsPanel(Panel):
     """Profile, region, name and access of the first context, and what AWS answers to them."""
 
     def __init__(self, command: Session) -> None:
-        self._command, environ = command, command.environ
+        self._command = command
+        environ = command.environ
         self._unread: list[Spans] = []
         try:
-            found = described_profiles(environ)
+            profiles = described_profiles(environ)
         except HsmctlError as error:
-            found, self._unread = (), _error_lines(error)
-        super().__init__("Connect to AWS", note="profiles of the AWS CLI" if found else "", id="aws")
+            profiles = ()
+            self._unread = _error_lines(error)
+        note = "profiles of the AWS CLI" if profiles else ""
+        super().__init__("Connect to AWS", note=note, id="aws")
         has_key = "AWS_ACCESS_KEY_ID" in environ
-        self._profiles = {each.name: each for each in ((_ENVIRONMENT, *found) if has_key or not found else found)}
-        usual = ("" if has_key else environ.get("AWS_PROFILE"), "default", *self._profiles)
-        first = self._profiles[next(name for name in usual if name in self._profiles)]
-        options = [Option(each.name, printable(each.name) or "none", each.sign_in) for each in self._profiles.values()]
-        self._profile: Choice | Select[str] = (
-            ChoiceList(options, first.name)
-            if len(options) <= MOST_CHOICES
-            else _select({each.value: f"{each.name}  {each.meaning}" for each in options}, first.name)
-        )
+        if has_key or not profiles:
+            profiles = (_ENVIRONMENT, *profiles)
+        self._profiles = {profile.name: profile for profile in profiles}
+        if has_key:
+            preferred: str | None = _ENVIRONMENT.name
+        else:
+            preferred = environ.get("AWS_PROFILE")
+        candidates = (preferred, "default", *self._profiles)
+        first = self._profiles[next(name for name in candidates if name in self._profiles)]
+        options = [
+            Option(profile.name, printable(profile.name) or "none", profile.sign_in)
+            for profile in self._profiles.values()
+        ]
+        self._profile: Choice | Select[str]
+        if len(options) <= MOST_CHOICES:
+            self._profile = ChoiceList(options, first.name)
+        else:
+            self._profile = _select(
+                {option.value: f"{option.name}  {option.meaning}" for option in options}, first.name
+            )
         self._profile.id = "profile"
         self._usual_region = environ.get("AWS_REGION") or environ.get("AWS_DEFAULT_REGION")
-        regions = (*known_regions(), self._usual_region, *(each.region for each in found))
+        regions = (*known_regions(), self._usual_region, *(profile.region for profile in profiles))
         self._region = _select({name: name for name in regions if name}, self._usual_region or first.region or None)
         self._proposed = _context_name(first.name)
         self._name_input = Input(self._proposed, compact=True)
         self._read_only = Check("Read-only: refuse all changes", value=True, compact=True)
-        self._said = Detail(classes="said")
+        self._messages = Detail(classes="said")
         self._accounts: dict[tuple[str | None, str | None], str] = {}
         """The account that AWS has named for a profile and a region."""
 
@@ -111,7 +125,7 @@ class AwsPanel(Panel):
         fields = self._profile, self._region, self._name_input, self._read_only
         for label, control in zip(("Profile", "Region", "Save as", "Access"), fields, strict=True):
             yield HorizontalGroup(Static(label, classes="label"), control, classes="field")
-        yield self._said
+        yield self._messages
         yield HorizontalGroup(Button("Save and connect", variant="primary", compact=True), classes="buttons")
 
     def on_mount(self) -> None:
@@ -131,7 +145,7 @@ class AwsPanel(Panel):
             save_first_context(config_path(self._command.environ), context)
         except HsmctlError as error:
             self.workers.cancel_node(self)
-            _say(self._said, _error_lines(error))
+            _show_lines(self._messages, _error_lines(error))
             self.screen.set_focus(self._name_input)
         else:
             self.post_message(Chosen(context=context.name))
@@ -143,7 +157,8 @@ class AwsPanel(Panel):
 
     @property
     def _context_chosen(self) -> Context:
-        profile, region = str(self._profile.value) or None, self._region.selection
+        profile = str(self._profile.value) or None
+        region = self._region.selection
         return Context(
             name=self._name_input.value.strip(),
             profile=profile,
@@ -154,7 +169,10 @@ class AwsPanel(Panel):
 
     @on(ChoiceList.Taken)
     def _next_field(self) -> None:
-        self.screen.set_focus(self._name_input if self._region.selection else self._region)
+        if self._region.selection:
+            self.screen.set_focus(self._name_input)
+        else:
+            self.screen.set_focus(self._region)
 
     @on(Choice.Chosen)
     @on(Select.Changed, "#profile")
@@ -175,26 +193,31 @@ class AwsPanel(Panel):
     async def _sign_in(self) -> None:
         context = self._context_chosen
         if self._unread or not context.region:
-            _say(self._said, self._unread or [_line(Mark.UNPROVEN, "Choose the region of your clusters")])
+            _show_lines(self._messages, self._unread or [_line(Mark.UNPROVEN, "Choose the region of your clusters")])
             return
         if self._profiles[context.profile or ""].prompts:
-            _say(self._said, [_line(Mark.UNPROVEN, "Not tried yet: this profile may ask for a code or a password")])
+            _show_lines(
+                self._messages, [_line(Mark.UNPROVEN, "Not tried yet: this profile may ask for a code or a password")]
+            )
             return
-        _say(self._said, [_line(Mark.PENDING, "Signing in")])
+        _show_lines(self._messages, [_line(Mark.PENDING, "Signing in")])
         await asyncio.sleep(_PAUSE)
         lines: list[Spans] = []
         try:
             settings = load(Flags(profile=context.profile, region=context.region), self._command.environ)
             account = await call(lambda: self._command.connected(settings).account)
-            self._accounts[context.profile, context.region] = number = (await call(account.caller)).account
+            number = (await call(account.caller)).account
+            self._accounts[context.profile, context.region] = number
             lines.append(_line(Mark.REPORTED, f"Signed in to account {number}"))
-            _say(self._said, lines)
-            names = [each.name or each.cluster_id for each in await call(account.clusters)]
-            found = f"{counted(len(names), 'cluster')} found: {some(names)}"
-            lines.append(_line(Mark.REPORTED, found if names else f"No cluster in {context.region} yet"))
+            _show_lines(self._messages, lines)
+            names = [cluster.name or cluster.cluster_id for cluster in await call(account.clusters)]
+            if names:
+                lines.append(_line(Mark.REPORTED, f"{counted(len(names), 'cluster')} found: {some(names)}"))
+            else:
+                lines.append(_line(Mark.REPORTED, f"No cluster in {context.region} yet"))
         except HsmctlError as error:
             lines += _error_lines(error)
-        _say(self._said, lines)
+        _show_lines(self._messages, lines)
 
 
 class _Start(NamedTuple):
@@ -207,7 +230,9 @@ class _Start(NamedTuple):
     """The seed key that the fault is about."""
 
 
-_KEPT, _HEALTHY, _EMPTY = "kept", "healthy", "empty"
+_KEPT = "kept"
+_HEALTHY = "healthy"
+_EMPTY = "empty"
 _STARTS = {
     _KEPT: _Start("The lab as you left it", "This machine has a lab already. Its keys and faults stay."),
     _HEALTHY: _Start("A healthy cluster", "3 HSMs in 3 AZs with 200 keys. In the lab, L injects faults."),
@@ -227,17 +252,19 @@ class LabPanel(Panel):
         self._connection = command.without_context
         exists = (self._connection.settings.lab_home / "context.toml").exists()
         left_out = _EMPTY if exists else _KEPT
-        options = [Option(value, each.name) for value, each in _STARTS.items() if value != left_out]
-        self._scenario = ChoiceList(options, _KEPT if exists else "key")
+        options = [Option(value, start.name) for value, start in _STARTS.items() if value != left_out]
+        preselected = _KEPT if exists else "key"
+        self._scenario = ChoiceList(options, preselected)
         self._scenario.id = "scenario"
-        self._said, self._button = Detail(classes="said"), Button("Start the lab", compact=True)
+        self._messages = Detail(classes="said")
+        self._button = Button("Start the lab", compact=True)
 
     def compose(self) -> ComposeResult:
         """What the lab is, the choices, and the button."""
         yield Static("A cluster on this machine.\nEmulated: no AWS, no cost.", classes="field")
         yield Static("Start with", classes="label")
         yield self._scenario
-        yield self._said
+        yield self._messages
         yield HorizontalGroup(self._button, classes="buttons")
 
     def on_mount(self) -> None:
@@ -247,7 +274,7 @@ class LabPanel(Panel):
     @on(Choice.Chosen)
     def _describe(self) -> None:
         if not self._button.disabled:
-            _say(self._said, [((_STARTS[self._scenario.value].says, TextRole.MUTED),)])
+            _show_lines(self._messages, [((_STARTS[self._scenario.value].says, TextRole.MUTED),)])
 
     @on(Button.Pressed)
     @on(ChoiceList.Taken)
@@ -261,12 +288,12 @@ class LabPanel(Panel):
     @work(description="")
     async def _start_lab(self) -> None:
         starting = _line(Mark.PENDING, "Starting the lab")
-        _say(self._said, [starting])
+        _show_lines(self._messages, [starting])
         try:
-            async for said in stream(partial(self._steps, self._scenario.value)):
-                _say(self._said, [starting, ((f"  {said[-1].lstrip(' 0123456789')}", TextRole.MUTED),)])
+            async for messages in stream(partial(self._steps, self._scenario.value)):
+                _show_lines(self._messages, [starting, ((f"  {messages[-1].lstrip(' 0123456789')}", TextRole.MUTED),)])
         except HsmctlError as error:
-            _say(self._said, _error_lines(error))
+            _show_lines(self._messages, _error_lines(error))
             self._button.disabled = False
         else:
             self.post_message(Chosen(context=LAB))
@@ -277,18 +304,25 @@ class LabPanel(Panel):
         from hsmctl.lab_client.scenario import Clear, Inject, Scenario
         from hsmctl.lab_client.values import LabFault, LabOptions
 
-        lab, start = self._connection.use(LabRunner), _STARTS[chosen]
+        lab = self._connection.use(LabRunner)
+        start = _STARTS[chosen]
         options = lab.status().options or LabOptions()
         yield from lab.up(options, empty=chosen in (_EMPTY, _KEPT))
         if chosen not in (_EMPTY, _KEPT):
-            fault = Inject(LabFault(name=start.fault, key=start.key), min(2, options.hsms) if start.key else None, None)
-            steps = (Clear(None), fault) if start.fault else (Clear(None),)
-            for _ in lab.scenarios().play(Scenario(title=start.name, says="", steps=steps)):
+            steps: list[Clear | Inject] = [Clear(None)]
+            if start.fault:
+                hsm_number = None
+                if start.key:
+                    hsm_number = min(2, options.hsms)
+                steps.append(Inject(LabFault(name=start.fault, key=start.key), hsm_number, None))
+            for _ in lab.scenarios().play(Scenario(title=start.name, says="", steps=tuple(steps))):
                 yield "preparing the scenario"  # its own lines would give the answer away
 
 
 def _select(names: Mapping[str, str], value: str | None) -> Select[str]:
-    options = [(Text(printable(name)), each) for each, name in names.items()]  # typing finds Text, but not Content
+    options = [
+        (Text(printable(name)), option_value) for option_value, name in names.items()
+    ]  # typing finds Text, but not Content
     first = Select.NULL if value is None else value
     return Select(options, prompt="Choose", value=first, allow_blank=value is None, compact=True)
 
@@ -306,5 +340,5 @@ def _error_lines(error: HsmctlError) -> list[Spans]:
     return [_line(Mark.BAD, str(error)), (("  ", TextRole.PLAIN), (error.hint, TextRole.MUTED))]
 
 
-def _say(pane: Detail, lines: Sequence[Spans]) -> None:
+def _show_lines(pane: Detail, lines: Sequence[Spans]) -> None:
     pane.draw(lambda room: [part for line in lines for part in wrap_spans(line, room.width)])

@@ -25,6 +25,8 @@ from textual.events import DescendantFocus, ScreenResume
 from textual.geometry import Size
 
 if TYPE_CHECKING:
+    from hsmctl.screens.state.last_known import LastKnown
+
     from hsmctl.aws.cluster import Cluster
     from hsmctl.status.rules.problem import Problem
 
@@ -38,7 +40,7 @@ class FleetScreen(OverallScreen):
     def __init__(self, sessions: SessionGroup) -> None:
         self.clusters: Table[Cluster] = Table((), lambda cluster: cluster.cluster_id, id="clusters")
         connection = sessions.members[0].connection
-        self._last_known = None if sessions.many else read_last_known(connection)
+        self._last_known = _last_known_state(sessions)
         self._problems_panel = ProblemPanel(connection.clock.now, of_several=True)
         self._on_problems = False
         self._figures = Detail()
@@ -70,8 +72,15 @@ class FleetScreen(OverallScreen):
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line."""
         if self.cluster is None:
-            return (*((DESCRIBE,) if self.fleet.error else ()), NEW, REFRESH, MORE)
-        first = CEREMONY if needs_initialization(self) else FIX if self.problem else CHECK
+            if self.fleet.error:
+                return DESCRIBE, NEW, REFRESH, MORE
+            return NEW, REFRESH, MORE
+        if needs_initialization(self):
+            first = CEREMONY
+        elif self.problem:
+            first = FIX
+        else:
+            first = CHECK
         return OPEN, first, NEW, FILTER, MORE
 
     def body(self) -> ComposeResult:
@@ -92,13 +101,14 @@ class FleetScreen(OverallScreen):
     def move(self, sessions: SessionGroup) -> None:
         """Show other contexts or regions."""
         self._sessions = sessions
-        self._last_known = None if sessions.many else read_last_known(sessions.members[0].connection)
+        self._last_known = _last_known_state(sessions)
         self.clusters.show((), ())
         self.update_data(sessions.fleet)
 
     def show(self) -> None:
         """Show the data once there is any; until then, what was last known."""
-        fleet, now = self.fleet, self.session.connection.clock.now
+        fleet = self.fleet
+        now = self.session.connection.clock.now
         if fleet.answered:
             self._show_answers(fleet)
         else:
@@ -113,11 +123,12 @@ class FleetScreen(OverallScreen):
         from hsmctl.screens.views.fleet_panels import FleetPanels
         from hsmctl.screens.views.fleet_table import cluster_columns, fleet_verdict, worst_first
 
-        found, now = self._sessions.problems, self.session.connection.clock.now()
+        problems = self._sessions.problems
+        now = self.session.connection.clock.now()
         self._problems_panel.show(
-            [each for each in found if fleet.clusters is not None or each.error is not fleet.error]
+            [problem for problem in problems if fleet.clusters is not None or problem.error is not fleet.error]
         )
-        self.verdict.draw(lambda room: fleet_verdict(fleet, found, room.width))
+        self.verdict.draw(lambda room: fleet_verdict(fleet, problems, room.width))
         if fleet.clusters is not None:
             self.clusters.set_empty_text(fleet_empty.no_cluster_lines(self.session))
             columns = self.clusters.rows.columns or cluster_columns(self._sessions)
@@ -136,12 +147,19 @@ class FleetScreen(OverallScreen):
         from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, error_details, problem_lines
 
         problem = self._selected_problem
-        error = problem.error if problem else None if self.cluster else self.fleet.error
+        if problem:
+            error = problem.error
+        elif self.cluster:
+            error = None
+        else:
+            error = self.fleet.error
         if error:
             return error_details(error)
         if problem and problem.about:
             return problem.brief, problem_lines((problem,), width)
-        return (cluster_title(self.cluster), fact_lines(cluster_facts(self.cluster), width)) if self.cluster else None
+        if self.cluster:
+            return (cluster_title(self.cluster), fact_lines(cluster_facts(self.cluster), width))
+        return None
 
     def action_open(self) -> None:
         """Open the screen about the selected problem, or the selected cluster."""
@@ -166,5 +184,13 @@ class FleetScreen(OverallScreen):
         from hsmctl.screens.widgets.facts import cluster_facts
         from hsmctl.screens.widgets.tiles import tile_lines
 
-        tiles = tile_lines(hsm_tiles(self.cluster, self.fleet), room)
-        return [*tiles, *([()] if tiles else []), *fact_lines(cluster_facts(self.cluster), room.width)]
+        lines = list(tile_lines(hsm_tiles(self.cluster, self.fleet), room))
+        if lines:
+            lines.append(())
+        return [*lines, *fact_lines(cluster_facts(self.cluster), room.width)]
+
+
+def _last_known_state(sessions: SessionGroup) -> LastKnown | None:
+    if sessions.many:
+        return None
+    return read_last_known(sessions.members[0].connection)

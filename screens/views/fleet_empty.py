@@ -17,18 +17,20 @@ from hsmctl.base.text_format import age
 _LAB = ("hsmctl lab up", "create a test cluster on this machine, without AWS; then hsmctl ui --lab")
 
 
-def waiting_lines(known: LastKnown | None, now: datetime, width: int) -> list[Spans]:
+def waiting_lines(last_known: LastKnown | None, now: datetime, width: int) -> list[Spans]:
     """Show the verdict until AWS has answered."""
-    if known is None:
+    if last_known is None:
         return verdict_lines(Mark.PENDING, "loading", "Asking AWS for the clusters", width)
-    says = f"This is the state of {age(now, known.at)} ago. Asking AWS for the current one."
+    says = f"This is the state of {age(now, last_known.at)} ago. Asking AWS for the current one."
     return verdict_lines(Mark.PENDING, "last known", says, width)
 
 
-def last_known_lines(known: LastKnown | None) -> Sequence[Spans]:
+def last_known_lines(last_known: LastKnown | None) -> Sequence[Spans]:
     """Show the clusters as they were, dimmed."""
+    if last_known is None:
+        return [()]
     lines: list[Spans] = []
-    for cluster in known.clusters if known else ():
+    for cluster in last_known.clusters:
         lines.append(((f"{cluster.name}  ", TextRole.STRONG), (cluster.verdict, TextRole.MUTED)))
         lines += (((f"  {mark.glyph} ", TextRole.MUTED), (text, TextRole.MUTED)) for mark, text in cluster.lines)
     return lines or [()]
@@ -41,7 +43,9 @@ def no_cluster_lines(session: ContextSession) -> Sequence[Spans]:
         (":region NAME", "look in another region"),
         (":context NAME", "look in another account"),
     ]
-    return ((), *_steps([*steps, *([] if session.lab else [_LAB])]))
+    if not session.lab:
+        steps.append(_LAB)
+    return ((), *_steps(steps))
 
 
 def aws_error_lines(error: HsmctlError, session: ContextSession) -> Iterator[Spans]:

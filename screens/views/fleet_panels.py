@@ -30,7 +30,8 @@ from hsmctl.token.rules.hsm_limits import SESSIONS, limits
 
 _PANEL = 56
 """Least width of a panel."""
-_LEAST, _MOST = 3, 8
+_LEAST = 3
+_MOST = 8
 """Number of rows that each panel shows even if the pane must scroll, and at most."""
 
 
@@ -82,8 +83,14 @@ class FleetPanels:
             for hsm, mark in zip(cluster.hsms, hsm_marks(cluster, self.fleet).values(), strict=True):
                 marks.setdefault(hsm.zone, []).append(mark)
         width = max(map(len, marks), default=0)
-        zones = ((f" {zone:<{width}} {len(its):>4} ", sorted(its, key=rank)) for zone, its in sorted(marks.items()))
-        return [head, *(tuple(merge_spans(((name, TextRole.MUTED), *map(sign, its)))) for name, its in zones)]
+        zones = (
+            (f" {zone:<{width}} {len(zone_marks):>4} ", sorted(zone_marks, key=rank))
+            for zone, zone_marks in sorted(marks.items())
+        )
+        return [
+            head,
+            *(tuple(merge_spans(((name, TextRole.MUTED), *map(sign, zone_marks)))) for name, zone_marks in zones),
+        ]
 
     def _rows(self, source: Callable[[ClusterStatus, Facts], Iterable[PanelRow]]) -> list[PanelRow]:
         rows: list[PanelRow] = []
@@ -97,13 +104,23 @@ class FleetPanels:
 
     def _panel(self, title: str, rows: Sequence[PanelRow], room: Size) -> list[Spans]:
         shown = rows[: room.height]
-        cut = f"   first {len(shown)} of {len(rows)}" if len(shown) < len(rows) else "" if rows else "   none"
+        if len(shown) < len(rows):
+            cut = f"   first {len(shown)} of {len(rows)}"
+        elif rows:
+            cut = ""
+        else:
+            cut = "   none"
         lines: list[Spans] = [((f" {title}", TextRole.HEADING), (cut, TextRole.MUTED))]
-        names = [shortened(cluster_name(row.cluster), 16) + " " if len(self.clusters) > 1 else "" for row in shown]
+        if len(self.clusters) > 1:
+            names = [shortened(cluster_name(row.cluster), 16) + " " for row in shown]
+        else:
+            names = [""] * len(shown)
         margin = max(map(len, names), default=0)
         width = max((len(row.says) for row in shown if row.part is not None), default=0) + 1
         for name, row in zip(names, shown, strict=True):
-            bar = () if row.part is None else gauge(row.part, room.width - margin - width - 6, role(row.mark))
+            bar: Iterable[tuple[str, TextRole]] = ()
+            if row.part is not None:
+                bar = gauge(row.part, room.width - margin - width - 6, role(row.mark))
             texts = (f" {name:<{margin}}", TextRole.STRONG), (row.says.ljust(width), TextRole.PLAIN)
             lines.append(((" ", TextRole.PLAIN), sign(row.mark), *texts, *bar))
         return lines
@@ -118,51 +135,72 @@ class FleetPanels:
     def _sessions(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
         yield from _unknown(status, facts.sessions)
         if isinstance(facts.sessions, Ok):
-            peaks = {name: int(max(one.value for one in seen)) for name, seen in facts.sessions.value.items() if seen}
+            peaks = {
+                name: int(max(sample.value for sample in samples))
+                for name, samples in facts.sessions.value.items()
+                if samples
+            }
             full = {name for name, peak in peaks.items() if 100 * peak >= NEARLY * SESSIONS}
             yield from self._by_hsm(status.cluster, peaks, SESSIONS, full)
 
-    def _by_hsm(self, cluster: Cluster, counts: Mapping[str, int], most: int, odd: Collection[str]) -> list[PanelRow]:
+    def _by_hsm(
+        self, cluster: Cluster, counts: Mapping[str, int], limit: int, flagged: Collection[str]
+    ) -> list[PanelRow]:
         """A row for each HSM; with several clusters, only for the worst of each."""
         rows = []
         for name in (hsm.hsm_id for hsm in cluster.active_hsms):
             if name in counts:
-                mark, part = Mark.ATTENTION if name in odd else Mark.REPORTED, counts[name] / most
+                mark = Mark.ATTENTION if name in flagged else Mark.REPORTED
+                part = counts[name] / limit
                 rows.append(PanelRow(mark, cluster, f"{name} {counts[name]:>6,}", part, part))
             else:
                 rows.append(PanelRow(Mark.UNREADABLE, cluster, f"{name} no recent value"))
-        return rows if len(self.clusters) == 1 else sorted(rows, key=_order)[:1]
+        if len(self.clusters) == 1:
+            return rows
+        return sorted(rows, key=_order)[:1]
 
     def _capacity(self, status: ClusterStatus, _: Facts) -> Iterator[PanelRow]:
-        for each in status.findings:
-            if each.topic is StatusTopic.CAPACITY:
-                says = each.says if each.figure is None else "".join(each.says.partition(each.about)[:2])
-                yield PanelRow(each.mark, status.cluster, says, each.figure, each.figure or 0)
+        for finding in status.findings:
+            if finding.topic is StatusTopic.CAPACITY:
+                if finding.figure is None:
+                    says = finding.says
+                else:
+                    says = "".join(finding.says.partition(finding.about)[:2])
+                yield PanelRow(finding.mark, status.cluster, says, finding.figure, finding.figure or 0)
 
     def _backups(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
-        if found := status.on(StatusTopic.BACKUP):
-            part = (self.now - found.time) / OLDEST_BACKUP if found.time else None
-            says = f"newest {age(self.now, found.time):>6} old" if found.time else found.says
-            yield PanelRow(found.mark, status.cluster, says, part, part or 0)
-        for each in facts.backups.value if isinstance(facts.backups, Ok) and len(self.clusters) == 1 else ():
-            if each.state is BackupState.READY:
-                yield PanelRow(Mark.REPORTED, status.cluster, f"{each.backup_id} {age(self.now, each.created):>6} old")
+        if finding := status.on(StatusTopic.BACKUP):
+            if finding.time:
+                part = (self.now - finding.time) / OLDEST_BACKUP
+                yield PanelRow(finding.mark, status.cluster, f"newest {age(self.now, finding.time):>6} old", part, part)
+            else:
+                yield PanelRow(finding.mark, status.cluster, finding.says)
+        if not isinstance(facts.backups, Ok) or len(self.clusters) != 1:
+            return
+        for backup in facts.backups.value:
+            if backup.state is BackupState.READY:
+                yield PanelRow(
+                    Mark.REPORTED, status.cluster, f"{backup.backup_id} {age(self.now, backup.created):>6} old"
+                )
 
     def _certificates(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
         yield from _unknown(status, facts.expiries)
-        marks = {each.about: each.mark for each in status.problems if each.topic is StatusTopic.CERTIFICATE}
-        for each in facts.expiries.value if isinstance(facts.expiries, Ok) else ():
-            days = (each.expires - self.now).days
-            says = f"{each.expires:%Y-%m-%d} {'expired' if days < 0 else f'in {days:,} d':>11}  {each.what}"
-            yield PanelRow(marks.get(each.what, Mark.REPORTED), status.cluster, says, urgency=-days)
+        marks = {problem.about: problem.mark for problem in status.problems if problem.topic is StatusTopic.CERTIFICATE}
+        if not isinstance(facts.expiries, Ok):
+            return
+        for expiry in facts.expiries.value:
+            days = (expiry.expires - self.now).days
+            time_left = "expired" if days < 0 else f"in {days:,} d"
+            says = f"{expiry.expires:%Y-%m-%d} {time_left:>11}  {expiry.what}"
+            yield PanelRow(marks.get(expiry.what, Mark.REPORTED), status.cluster, says, urgency=-days)
 
     def _operations(self, status: ClusterStatus, _: Facts) -> Iterator[PanelRow]:
         for run in self.fleet.runs:
             if run.running and run.plan.cluster_id == status.cluster.cluster_id:
                 yield PanelRow(Mark.PENDING, status.cluster, f"{run.done}/{len(run.plan.steps)} {run.plan.title}")
-        for each in status.problems:
-            if each.topic is StatusTopic.OPERATION:
-                yield PanelRow(each.mark, status.cluster, each.says)
+        for problem in status.problems:
+            if problem.topic is StatusTopic.OPERATION:
+                yield PanelRow(problem.mark, status.cluster, problem.says)
 
 
 def _order(row: PanelRow) -> tuple[int, float]:

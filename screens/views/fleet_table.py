@@ -52,7 +52,9 @@ def cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]:
         return next((problem.brief for problem in problems_of(cluster, sessions.fleet)), "")
 
     def sync(cluster: Cluster) -> Spans:
-        return result_cell(check(cluster), now()) if cluster.state.in_service else (("–", TextRole.MUTED),)
+        if cluster.state.in_service:
+            return result_cell(check(cluster), now())
+        return (("–", TextRole.MUTED),)
 
     return (
         TableColumn(heading=("CLUSTER",), text=cluster_name, draw=mark, width=10, grows=True),
@@ -78,22 +80,25 @@ def cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]:
     )
 
 
-def fleet_verdict(fleet: FleetState, found: Sequence[Problem], width: int) -> list[Spans]:
+def fleet_verdict(fleet: FleetState, problems: Sequence[Problem], width: int) -> list[Spans]:
     """Show the verdict on all clusters; it only says what was really checked."""
-    mark, word, says = _verdict(fleet, found)
-    skipped = mark is Mark.REPORTED and not all(_users_read(each, fleet) for each in fleet.clusters or ())
-    return verdict_lines(mark, word, f"{says}; users were not checked" if skipped else says, width)
+    mark, word, says = _verdict(fleet, problems)
+    if mark is Mark.REPORTED and not all(_users_read(cluster, fleet) for cluster in fleet.clusters or ()):
+        says += "; users were not checked"
+    return verdict_lines(mark, word, says, width)
 
 
-def _verdict(fleet: FleetState, found: Sequence[Problem]) -> Verdict:
+def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> Verdict:
     clusters = fleet.clusters
     if clusters is None:
         return Verdict(Mark.UNREADABLE, "unknown", "Could not read the clusters")
     total = counted(len(clusters), "cluster")
-    if found:
-        affected = len({each.cluster.cluster_id for each in found if each.cluster})
-        says = counted(len(found), "problem") + (f" in {affected} of {total}" if affected else "")
-        return Verdict(found[0].mark, problem_word(found[0]), says)
+    if problems:
+        affected = len({problem.cluster.cluster_id for problem in problems if problem.cluster})
+        says = counted(len(problems), "problem")
+        if affected:
+            says += f" in {affected} of {total}"
+        return Verdict(problems[0].mark, problem_word(problems[0]), says)
     if fleet.awaited:
         return Verdict(Mark.PENDING, "checking", f"Waiting for {counted(fleet.awaited, 'region')}")
     if not clusters:
@@ -122,34 +127,42 @@ def _origin_columns(sessions: SessionGroup) -> Sequence[TableColumn[Cluster]]:
     def region(cluster: Cluster) -> str:
         return region_word(cluster.region)
 
-    wheres = (
-        TableColumn(heading=("CONTEXT",), text=context, width=8),
-        TableColumn(heading=("REGION",), text=region, width=6),
-    )
-    return wheres[0 if sessions.contexts > 1 else 1 :] if sessions.many else ()
+    if not sessions.many:
+        return ()
+    region_column = TableColumn(heading=("REGION",), text=region, width=6)
+    if sessions.contexts > 1:
+        return TableColumn(heading=("CONTEXT",), text=context, width=8), region_column
+    return (region_column,)
 
 
 def topic_column(sessions: SessionGroup, head: str, topic: StatusTopic, width: int) -> TableColumn[Cluster]:
     """Return a column for one topic of `hsmctl status`, with its worst finding."""
 
-    def found(cluster: Cluster) -> Problem | None:
-        told = sessions.fleet.statuses.get(cluster.cluster_id)
-        return told.on(topic) if told else None
+    def worst_finding(cluster: Cluster) -> Problem | None:
+        status = sessions.fleet.statuses.get(cluster.cluster_id)
+        if status:
+            return status.on(topic)
+        return None
 
     def text(cluster: Cluster) -> str:
-        finding = found(cluster)
+        finding = worst_finding(cluster)
         return finding.brief if finding and finding.cause is not Cause.NOT_USED else "–"
 
     def draw(cluster: Cluster) -> Spans:
-        finding = found(cluster)
+        finding = worst_finding(cluster)
         if finding is None or finding.cause is Cause.NOT_USED:
             return (("–", TextRole.MUTED),)
         bad = finding.severity is not StatusSeverity.OK
         mark = finding.mark
         brief = finding.brief if len(finding.brief) <= width - 2 else ""
-        return sign(mark), (f" {brief}", role(mark) if bad and mark is not Mark.UNREADABLE else TextRole.PLAIN)
+        if bad and mark is not Mark.UNREADABLE:
+            brief_role = role(mark)
+        else:
+            brief_role = TextRole.PLAIN
+        return sign(mark), (f" {brief}", brief_role)
 
-    return TableColumn(heading=(head,), text=text, draw=draw, width=width, from_width=100 if sessions.many else 78)
+    from_width = 100 if sessions.many else 78
+    return TableColumn(heading=(head,), text=text, draw=draw, width=width, from_width=from_width)
 
 
 def _hsms(cluster: Cluster) -> str:
@@ -158,5 +171,6 @@ def _hsms(cluster: Cluster) -> str:
 
 
 def _hsms_drawn(cluster: Cluster) -> Spans:
-    whole = len(cluster.active_hsms) == len(cluster.hsms)
-    return ((_hsms(cluster), TextRole.PLAIN if whole else TextRole.WARN),)
+    all_active = len(cluster.active_hsms) == len(cluster.hsms)
+    count_role = TextRole.PLAIN if all_active else TextRole.WARN
+    return ((_hsms(cluster), count_role),)

@@ -87,9 +87,9 @@ _NEEDS = {
 }
 """The commands that use a key, each with the use that the key must allow."""
 _OF_BOTH_HALVES = ("disable", "enable", "delete")
-_SECONDS = 180.0
+_LISTING_SECONDS = 180.0
 """Time limit for listing keys, including the time to type a password."""
-_TOLD = 6
+_MOST_NAMED = 6
 """Number of keys that a form names; the others are counted."""
 _NO_KEY = (
     (("This user can see no key.", TextRole.STRONG),),
@@ -110,15 +110,31 @@ def _name(row: KeyRow) -> Spans:
 
 
 def _status(row: KeyRow) -> Spans:
-    return ((row.status, TextRole.MUTED if row.mark.tone is Tone.GOOD else role(row.mark)),)
+    if row.mark.tone is Tone.GOOD:
+        status_role = TextRole.MUTED
+    else:
+        status_role = role(row.mark)
+    return ((row.status, status_role),)
 
 
 def _owner(row: KeyRow) -> str:
-    return ", ".join(row.reports[0].owners) if row.reports[0] else ""
+    if row.reports[0]:
+        return ", ".join(row.reports[0].owners)
+    return ""
 
 
 def _fingerprint(row: KeyRow) -> str:
-    return row.key.material.digest[:4].hex() if row.key.material else ""
+    if row.key.material:
+        return row.key.material.digest[:4].hex()
+    return ""
+
+
+def _classes(row: KeyRow) -> str:
+    return " ".join((row.kind, *(half.identity.object_class for half in row.halves)))
+
+
+def _broken_rules(row: KeyRow) -> str:
+    return " ".join(dict.fromkeys(violation.rule.rule_id for violation in row.violations))
 
 
 def _extra(name: str, text: Callable[[KeyRow], str], from_width: int) -> TableColumn[KeyRow]:
@@ -130,7 +146,7 @@ _COLUMNS: tuple[TableColumn[KeyRow], ...] = (
     TableColumn(heading=("TYPE",), text=lambda row: row.key.algorithm, width=8, grows=True),
     TableColumn(
         heading=("CLASS",),
-        text=lambda row: " ".join((row.kind, *(half.identity.object_class for half in row.halves))),
+        text=_classes,
         draw=lambda row: ((row.kind, TextRole.MUTED),),
         width=6,
         grows=True,
@@ -155,7 +171,7 @@ _COLUMNS: tuple[TableColumn[KeyRow], ...] = (
         width=17,
         fills=True,
     ),
-    _extra("LINT", lambda row: " ".join(dict.fromkeys(each.rule.rule_id for each in row.violations)), 150),
+    _extra("LINT", _broken_rules, 150),
 )
 _RANDOM_COLUMNS = tuple(number for number, column in enumerate(_COLUMNS) if column.name in ("ID", "PRINT"))
 
@@ -194,13 +210,18 @@ class KeyScreen(ClusterBaseScreen):
     def selected_id(self) -> str | None:
         """The label of the selected key."""
         row = self.keys_table.current
-        return str(row.key.identity) if row else None
+        if row:
+            return str(row.key.identity)
+        return None
 
     @property
     def chosen(self) -> tuple[KeyRow, ...]:
         """The marked rows, or the selected one."""
-        current = self.keys_table.current
-        return self.keys_table.marked_items or ((current,) if current else ())
+        if marked_rows := self.keys_table.marked_items:
+            return marked_rows
+        if self.keys_table.current:
+            return (self.keys_table.current,)
+        return ()
 
     def show(self) -> None:
         """Show what a new check has found."""
@@ -210,9 +231,10 @@ class KeyScreen(ClusterBaseScreen):
 
     def list_note(self, shown: int, total: int) -> str:
         """Count the marked rows, and the rows by kind."""
-        if shown < total or self.keys_table.marked:
-            picked = f"{len(self.keys_table.marked):,} marked · " if self.keys_table.marked else ""
-            return picked + super().list_note(shown, total)
+        if self.keys_table.marked:
+            return f"{len(self.keys_table.marked):,} marked · {super().list_note(shown, total)}"
+        if shown < total:
+            return super().list_note(shown, total)
         return ", ".join(counted(count, _KINDS.get(kind, kind)) for kind, count in self._rows.kinds.most_common(3))
 
     def describe(self, width: int) -> Description | None:
@@ -262,9 +284,13 @@ class KeyScreen(ClusterBaseScreen):
         if row is None:
             self.warn("no key is selected")
             return
-        others = ("csr", "selfsign", "issue", "sign", "verify") if row.kind == "secret" else ("mac",)
-        allowed = [name for name, use in _NEEDS.items() if use in row.uses and name not in others]
-        allowed += ["wrap"] if "extractable" in row.key.attributes else []
+        if row.kind == "secret":
+            not_for_its_kind = {"csr", "selfsign", "issue", "sign", "verify"}
+        else:
+            not_for_its_kind = {"mac"}
+        allowed = [name for name, use in _NEEDS.items() if use in row.uses and name not in not_for_its_kind]
+        if "extractable" in row.key.attributes:
+            allowed.append("wrap")
         if offers := [offer for offer in self.menu.offers() if offer.command.name in allowed]:
             self.menu.open(f"Use {row.key.identity}", offers)
         elif {"wrap", "unwrap"} & {*row.uses}:
@@ -290,17 +316,28 @@ class KeyScreen(ClusterBaseScreen):
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the cluster and the chosen keys."""
-        known, field = dict(super().form_values(form) or {}), form.field("keys") or form.field("key")
+        values = dict(super().form_values(form) or {})
+        field = form.field("keys") or form.field("key")
         if field is None:
-            return known
-        if not self.chosen or (len(self.chosen) > 1 and not field.several):
-            self.warn(f"{form.path[-1]} takes one key" if self.chosen else "no key is selected")
+            return values
+        verb = form.path[-1]
+        if not self.chosen:
+            self.warn("no key is selected")
             return None
-        keys = [
-            half for row in self.chosen for half in (row.halves if form.path[-1] in _OF_BOTH_HALVES else (row.key,))
-        ]
-        known[field.name] = tuple(map(exact_uris(self._keys()) if form.changes else _pair_uri, keys))
-        return known | ({"terms": ()} if form.field("terms") else {})
+        if len(self.chosen) > 1 and not field.several:
+            self.warn(f"{verb} takes one key")
+            return None
+        if verb in _OF_BOTH_HALVES:
+            keys = [half for row in self.chosen for half in row.halves]
+        else:
+            keys = [row.key for row in self.chosen]
+        if form.changes:
+            values[field.name] = tuple(map(exact_uris(self._keys()), keys))
+        else:
+            values[field.name] = tuple(map(_pair_uri, keys))
+        if form.field("terms"):
+            values["terms"] = ()
+        return values
 
     def arguments(self, takes: ArgumentKind) -> Sequence[str]:
         """Offer the listed keys for completion, too."""
@@ -314,22 +351,24 @@ class KeyScreen(ClusterBaseScreen):
         """Name the chosen keys in the form."""
         if not (form.field("keys") or form.field("key")):
             return ()
-        more = len(self.chosen) - _TOLD
-        lines = [
+        more = len(self.chosen) - _MOST_NAMED
+        lines: list[Spans] = [
             (
                 (f"  {row.key.identity}", TextRole.STRONG),
                 (f"  {row.key.algorithm} {_KINDS.get(row.kind, row.kind)}", TextRole.MUTED),
             )
-            for row in self.chosen[:_TOLD]
+            for row in self.chosen[:_MOST_NAMED]
         ]
-        return [*lines, *((((f"  and {more:,} more", TextRole.STRONG),),) if more > 0 else ())]
+        if more > 0:
+            lines.append(((f"  and {more:,} more", TextRole.STRONG),))
+        return lines
 
     def _keys(self) -> list[Key]:
         return [half for row in self._rows.rows for half in row.halves]
 
     async def _ask(self) -> Listing:
         ask = partial(list_keys, self.session.connection, self.cluster, self.fleet.check(self.cluster))
-        return await call(ask, seconds=_SECONDS)
+        return await call(ask, seconds=_LISTING_SECONDS)
 
     def _listed(self, listing: Listing) -> None:
         self.list_panel.entitle(f"Keys visible to {listing.inventory.user}")
@@ -351,14 +390,12 @@ class KeyScreen(ClusterBaseScreen):
     async def _join(self) -> None:
         if self.own.value is None:
             return
-        check, reports = (
-            self.fleet.check(self.cluster),
-            None if isinstance(self._reports, HsmctlError) else self._reports,
-        )
+        check = self.fleet.check(self.cluster)
+        reports = None if isinstance(self._reports, HsmctlError) else self._reports
         self._joined = check.judgement, check.coverage
         join = partial(key_rows, self.session.connection, self.cluster, self.own.value, check, reports)
         try:
-            self._rows = await call(join, seconds=_SECONDS)
+            self._rows = await call(join, seconds=_LISTING_SECONDS)
         except HsmctlError as error:
             self.own.error = error
         if not self.own.error:
@@ -368,34 +405,38 @@ class KeyScreen(ClusterBaseScreen):
         self.update_header()
 
     def _verdict(self, listing: Listing, width: int) -> list[Spans]:
-        rows, inventory = self._rows, listing.inventory
-        counts = [(mark, word, sum(rows.marks[each] for each in marks)) for mark, word, marks in _COUNTS]
+        rows = self._rows
+        inventory = listing.inventory
+        counts = [(mark, word, sum(rows.marks[row_mark] for row_mark in marks)) for mark, word, marks in _COUNTS]
         (_, _, failed), (_, _, warned), (_, _, unchecked), _ = counts
         if rows.differing:
             verdict = Mark.BAD, "not in sync", f"The HSMs differ in {counted(rows.differing, 'key')}"
         elif failed or warned:
             says = f"{counted(failed + warned, 'key')} did not pass the rules for keys"
-            verdict = Mark.BAD if failed else Mark.ATTENTION, "lint", says
+            lint_mark = Mark.BAD if failed else Mark.ATTENTION
+            verdict = lint_mark, "lint", says
         elif unchecked and self.fleet.check(self.cluster).running:
             verdict = Mark.PENDING, "checking", "Checking that every HSM has every key"
         elif unchecked:
             verdict = Mark.UNPROVEN, "not checked", "Press c to check that every HSM has every key."
         elif rows.rows:
             verdict = Mark.REPORTED, "passed", "Every HSM has these keys"
+        elif inventory.keys:
+            verdict = Mark.PENDING, "reading", "Reading the keys"
         else:
-            verdict = (
-                (Mark.PENDING, "reading", "Reading the keys") if inventory.keys else (Mark.UNPROVEN, "empty", "No keys")
-            )
-        total = f" of {inventory.total:,}" if inventory.total not in (None, len(inventory.keys)) else ""
+            verdict = Mark.UNPROVEN, "empty", "No keys"
+        total = ""
+        if inventory.total not in (None, len(inventory.keys)):
+            total = f" of {inventory.total:,}"
         source = (f"{len(inventory.keys):,}{total} listed on {listing.replica.name}", TextRole.MUTED)
-        found = marked((mark, f"{count:,} {word}") for mark, word, count in counts if count)
-        return [
-            *verdict_lines(*verdict, width),
-            apart(found, (source,), width) if width >= 100 or len(found) < 7 else found,
-        ]
+        tally = marked((mark, f"{count:,} {word}") for mark, word, count in counts if count)
+        if width >= 100 or len(tally) < 7:
+            tally = apart(tally, (source,), width)
+        return [*verdict_lines(*verdict, width), tally]
 
     def _detail(self, room: Size) -> list[Spans]:
-        row, at = self.keys_table.current, self.fleet.check(self.cluster).at
+        row = self.keys_table.current
+        at = self.fleet.check(self.cluster).at
         if row is None:
             return []
         if isinstance(self._reports, HsmctlError):
@@ -403,8 +444,12 @@ class KeyScreen(ClusterBaseScreen):
         elif self._reports is None:
             no_report = "Asking cloudhsm-cli" if self._reported_in is not None else ""
         else:
-            no_report = "Unknown: cloudhsm-cli does not list this key" if row.key.key_type else ""
-        checked = f"{at:%H:%M} UTC" if at else ""
+            no_report = ""
+            if row.key.key_type:
+                no_report = "Unknown: cloudhsm-cli does not list this key"
+        checked = ""
+        if at:
+            checked = f"{at:%H:%M} UTC"
         return key_lines(row, room.width, checked=checked, no_report=no_report)
 
 

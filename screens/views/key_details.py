@@ -42,21 +42,32 @@ def lint_fix(violation: Violation) -> tuple[str, str]:
     rule = violation.rule.rule_id
     if rule not in _FIXES or (rule == "KY-09" and "unshare" not in violation.step):
         return "", ""
-    key, use = shlex.quote(uri_to_type(violation.key.identity, violation.fingerprint)), violation.saw.split()[-1]
+    key = shlex.quote(uri_to_type(violation.key.identity, violation.fingerprint))
+    use = violation.saw.split()[-1]
     return _FIXES[rule][0].format(use=use), _FIXES[rule][1].format(key=key, use=use)
 
 
 def key_lines(row: KeyRow, width: int, *, checked: str, no_report: str) -> list[Spans]:
     """Show a row in full. `checked` is the age of the check; `no_report` says why owners are not known."""
-    key, report, sync = row.key, row.reports[0], row.sync
-    source = ", ".join(filter(None, (sync.source, checked))) if sync.source else "Press c to check now"
+    key = row.key
+    report = row.reports[0]
+    sync = row.sync
+    if sync.source:
+        source = ", ".join(filter(None, (sync.source, checked)))
+    else:
+        source = "Press c to check now"
     lines: list[Spans] = []
     if sync.differs:
         lines += finding_lines(sync.mark, sync.says, f"{source}. Do not delete any copy.", width, fix="Open Sync")
-    for index, each in enumerate(row.violations):
-        fix = "" if index or sync.differs else lint_fix(each)[0]
-        says = f"{capital(each.rule.why)}." + ("" if lint_fix(each)[0] else f" Next: {each.fix}")
-        lines += finding_lines(lint_mark(each), f"This key {each.saw}", says, width, fix=fix, note=each.rule.rule_id)
+    for index, violation in enumerate(row.violations):
+        fix, _ = lint_fix(violation)
+        says = f"{capital(violation.rule.why)}."
+        if not fix:
+            says += f" Next: {violation.fix}"
+        if index > 0 or sync.differs:
+            fix = ""  # the key runs only the first fix
+        title = f"This key {violation.saw}"
+        lines += finding_lines(lint_mark(violation), title, says, width, fix=fix, note=violation.rule.rule_id)
     lines += section(_KINDS.get(row.kind, capital(row.kind)), _facts(row), width)
     if report:
         lines += section("Access", _access(report), width)
@@ -67,39 +78,64 @@ def key_lines(row: KeyRow, width: int, *, checked: str, no_report: str) -> list[
     if not sync.differs:
         lines += [heading("Sync"), *note_lines(sign(sync.mark), sync.says, width), *muted_lines(source, width, 3), ()]
     materials = [half.material for half in reversed(row.halves) if half.material]
-    if material := next((each for each in materials if each.kind is MaterialKind.PUBLIC), next(iter(materials), None)):
-        parts = wrap(material.digest.hex(" ", -2), 39 if width > 40 else 19)
+    if materials:
+        material = next((material for material in materials if material.kind is MaterialKind.PUBLIC), materials[0])
+        line_length = 39 if width > 40 else 19
+        parts = wrap(material.digest.hex(" ", -2), line_length)
         lines += [heading(MATERIALS[material.kind]), *(((f" {part}", TextRole.PLAIN),) for part in parts)]
     return lines
 
 
 def _facts(row: KeyRow) -> Iterator[Fact]:
-    key, public = row.key, row.group.public
+    key = row.key
+    public = row.group.public
     yield "Type", key.algorithm
-    yield "Usage", ", ".join(row.uses) or ("none" if key.key_type else "")
+    without_use = "none" if key.key_type else ""
+    yield "Usage", ", ".join(row.uses) or (without_use)
     yield "ID", key.identity.key_id.hex()
     for half, report in zip(row.halves, row.reports, strict=True):
-        if report:
-            yield ("Private" if half is key else "Public") if public else "Reference", report.reference
+        if not report:
+            continue
+        if not public:
+            yield "Reference", report.reference
+        elif half is key:
+            yield "Private", report.reference
+        else:
+            yield "Public", report.reference
     for half in public:
-        yield "Public label", text(half.identity.label) if half.identity.label != key.identity.label else ""
+        if half.identity.label != key.identity.label:
+            yield "Public label", text(half.identity.label)
     yield "Paired by", row.group.joined_by or ""
 
 
 def _access(report: ReportedKey) -> Iterator[Fact]:
-    users = (user + " (on some HSMs)" * (coverage != FULL) for user, coverage in sorted(report.shared.items()))
-    use, manage = ("unknown" if each is None else each for each in (report.use_quorum, report.manage_quorum))
+    users = []
+    for user, coverage in sorted(report.shared.items()):
+        if coverage == FULL:
+            users.append(user)
+        else:
+            users.append(f"{user} (on some HSMs)")
+    to_use = "unknown" if report.use_quorum is None else report.use_quorum
+    to_manage = "unknown" if report.manage_quorum is None else report.manage_quorum
     yield "Owner", ", ".join(report.owners)
     yield "Shared with", ", ".join(users) or "nobody"
-    yield "Quorum", f"to use: {use}, to manage: {manage}" if use or manage else "not required"
+    if to_use or to_manage:
+        yield "Quorum", f"to use: {to_use}, to manage: {to_manage}"
+    else:
+        yield "Quorum", "not required"
 
 
 def _protection(key: Key) -> Iterator[Fact]:
     def word(name: str, true: str = "yes", false: str = "no") -> str:
-        return "not reported" if name in key.unknown else true if name in key.attributes else false
+        if name in key.unknown:
+            return "not reported"
+        if name in key.attributes:
+            return true
+        return false
 
     yield "Extractable", word("extractable", word("wrap_with_trusted", "only by trusted keys", "yes"))
     yield "Sensitive", word("sensitive")
-    yield "Trusted", "yes" if "trusted" in key.attributes else ""
+    if "trusted" in key.attributes:
+        yield "Trusted", "yes"
     yield "Modifiable", word("modifiable")
     yield "Origin", word("local", "generated on the HSM", "imported or derived")

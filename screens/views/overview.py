@@ -69,9 +69,14 @@ class OverviewScreen(ClusterBaseScreen):
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
         self._problems_panel = ProblemPanel(session.connection.clock.now, of_several=False)
-        self._zones, self._capacity = ZoneCards(), CapacityPanel()
-        self._clients, self._backups, self._events = Detail(), Detail(), Detail()
-        self._sessions, self._sessions_head, self._sessions_axis = Sparkline(summary_function=max), Detail(), Detail()
+        self._zones = ZoneCards()
+        self._capacity = CapacityPanel()
+        self._clients = Detail()
+        self._backups = Detail()
+        self._events = Detail()
+        self._sessions = Sparkline(summary_function=max)
+        self._sessions_head = Detail()
+        self._sessions_axis = Detail()
         self._timeline: Timeline | HsmctlError | None = None
         super().__init__(session, cluster, self._problems_panel.table)
 
@@ -83,7 +88,9 @@ class OverviewScreen(ClusterBaseScreen):
     @property
     def selected_id(self) -> str:
         """The HSM of the selected problem, or the cluster."""
-        return self.problem.hsms[0] if self.problem and self.problem.hsms else self.cluster.cluster_id
+        if self.problem and self.problem.hsms:
+            return self.problem.hsms[0]
+        return self.cluster.cluster_id
 
     @property
     def data_time(self) -> datetime | None:
@@ -95,7 +102,9 @@ class OverviewScreen(ClusterBaseScreen):
         """The commands in the key line."""
         if needs_initialization(self):
             return CEREMONY, FLEET
-        return (OPEN, FIX, CHECK, FLEET) if self.problem else (CHECK, ADD, FLEET)
+        if self.problem:
+            return (OPEN, FIX, CHECK, FLEET)
+        return (CHECK, ADD, FLEET)
 
     @property
     def _status(self) -> ClusterStatus | None:
@@ -124,7 +133,9 @@ class OverviewScreen(ClusterBaseScreen):
 
     def show(self) -> None:
         """Show the current data."""
-        cluster, status, now = self.cluster, self._status, self.session.connection.clock.now
+        cluster = self.cluster
+        status = self._status
+        now = self.session.connection.clock.now
         self.verdict.draw(cache(self._verdict))  # it shows no age, so the same lines serve until there is new data
         self._problems_panel.show(self.cluster_problems())
         if self.problem and self.focused is None:
@@ -167,18 +178,24 @@ class OverviewScreen(ClusterBaseScreen):
 
     def describe(self, width: int) -> Description | None:
         """The selected problem in full, and the facts of the cluster."""
-        wrong = [*problem_lines((self.problem,), width), ()] if self.problem else []
-        return cluster_title(self.cluster), [*wrong, *fact_lines(cluster_facts(self.cluster), width)]
+        problem_text = []
+        if self.problem:
+            problem_text = [*problem_lines((self.problem,), width), ()]
+        return cluster_title(self.cluster), [*problem_text, *fact_lines(cluster_facts(self.cluster), width)]
 
     @on(HsmTile.Clicked)
     def _tile_clicked(self, event: HsmTile.Clicked) -> None:
         self.action_go("hsm", event.hsm_id)
 
     def _show_zones(self) -> None:
-        size, found = self.app.size, len(problems_of(self.cluster, self.fleet))
+        size = self.app.size
         tall = size.height >= 36
-        others = (22 if tall else 14) + (min(found, 6 if tall else 2) + 4 if found else 0)
-        self._zones.show(figures_by_zone(self.cluster, self.fleet), Size(size.width, max(4, size.height - others)))
+        other_panels_height = 22 if tall else 14
+        if problems := problems_of(self.cluster, self.fleet):
+            most_problems = 6 if tall else 2
+            other_panels_height += min(len(problems), most_problems) + 4
+        room = Size(size.width, max(4, size.height - other_panels_height))
+        self._zones.show(figures_by_zone(self.cluster, self.fleet), room)
 
     def _verdict(self, room: Size) -> list[Spans]:
         cluster = self.cluster
@@ -186,27 +203,35 @@ class OverviewScreen(ClusterBaseScreen):
         areas: list[Span] = [SPACE]
         gap = "  " if self.has_class("-narrow") else "    "
         for mark, name in area_marks(cluster, self.fleet):
-            its = role(mark) if mark and is_problem(mark) else TextRole.PLAIN if mark else TextRole.MUTED
-            areas += [sign(mark) if mark else ("–", TextRole.MUTED), (f" {name}{gap}", its)]
+            if mark and is_problem(mark):
+                name_role = role(mark)
+            elif mark:
+                name_role = TextRole.PLAIN
+            else:
+                name_role = TextRole.MUTED
+            if mark:
+                bullet = sign(mark)
+            else:
+                bullet = ("–", TextRole.MUTED)
+            areas += [bullet, (f" {name}{gap}", name_role)]
         areas[-1] = areas[-1][0].rstrip(), areas[-1][1]
         return [*verdict_lines(*cluster_verdict(cluster, self.fleet), room.width, note, most=2), tuple(areas)]
 
     def _event_lines(self, room: Size) -> Sequence[Spans]:
-        return (
-            list(recent_events.event_lines(self._timeline, self.cluster.cluster_id, room))
-            if self._timeline
-            else READING
-        )
+        if self._timeline:
+            return list(recent_events.event_lines(self._timeline, self.cluster.cluster_id, room))
+        return READING
 
     def _show_sessions(self) -> None:
         """Plot the sum of the minutes for which every HSM with values has one."""
         facts = self._status.facts if self._status else None
         series = facts.sessions.value.values() if facts and isinstance(facts.sessions, Ok) else ()
-        sums, seen = Counter[datetime](), Counter[datetime]()
+        sums = Counter[datetime]()
+        hsm_counts = Counter[datetime]()
         for sample in (sample for of_hsm in series for sample in of_hsm):
             sums[sample.at] += int(sample.value)
-            seen[sample.at] += 1
-        minutes = sorted(at for at in sums if seen[at] == max(seen.values()))
+            hsm_counts[sample.at] += 1
+        minutes = sorted(at for at in sums if hsm_counts[at] == max(hsm_counts.values()))
         values = [sums[at] for at in minutes]
         show_series(self._sessions, values)
         if not (values and facts):
@@ -214,10 +239,8 @@ class OverviewScreen(ClusterBaseScreen):
             self._sessions_axis.show([])
             return
         latest = (f" {values[-1]:,}", TextRole.STRONG), (" now", TextRole.PLAIN)
-        peak, first = (
-            ((f"peak {max(values):,}", TextRole.MUTED),),
-            ((f" {age(facts.at, minutes[0])} ago", TextRole.MUTED),),
-        )
+        peak = ((f"peak {max(values):,}", TextRole.MUTED),)
+        first = ((f" {age(facts.at, minutes[0])} ago", TextRole.MUTED),)
         self._sessions_head.draw(lambda room: [apart(latest, peak, room.width)])
         if len(values) > 1:
             self._sessions_axis.draw(lambda room: [apart(first, (("now", TextRole.MUTED),), room.width)])

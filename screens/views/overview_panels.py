@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.mark_rank import rank
@@ -31,13 +31,26 @@ READING: list[Spans] = [(SPACE, sign(Mark.PENDING), (" reading", TextRole.MUTED)
 
 
 def _row(mark: Mark | None, name: str, value: str | Spans, width: int) -> Spans:
-    its = role(mark) if mark and mark.tone is not Tone.GOOD else TextRole.PLAIN
-    right = ((value, its),) if isinstance(value, str) else value
-    return apart((SPACE, sign(mark) if mark else SPACE, (f" {name}", TextRole.PLAIN)), right, width)
+    if mark and mark.tone is not Tone.GOOD:
+        value_role = role(mark)
+    else:
+        value_role = TextRole.PLAIN
+    right: Spans
+    if isinstance(value, str):
+        right = ((value, value_role),)
+    else:
+        right = value
+    if mark:
+        bullet = sign(mark)
+    else:
+        bullet = SPACE
+    return apart((SPACE, bullet, (f" {name}", TextRole.PLAIN)), right, width)
 
 
 def _words(mark: Mark | None, text: str, width: int) -> list[Spans]:
-    return list(wrap_spans((SPACE, *((sign(mark), SPACE) if mark else ()), (text, TextRole.MUTED)), width))
+    if mark:
+        return list(wrap_spans((SPACE, sign(mark), SPACE, (text, TextRole.MUTED)), width))
+    return list(wrap_spans((SPACE, (text, TextRole.MUTED)), width))
 
 
 def client_lines(status: ClusterStatus | None, room: Size) -> list[Spans]:
@@ -48,21 +61,34 @@ def client_lines(status: ClusterStatus | None, room: Size) -> list[Spans]:
     if isinstance(outcome, Failed):
         return _words(Mark.UNREADABLE, str(outcome.error), room.width)
     if outcome is None or not outcome.value.verdicts:
-        return _words(None, "No client to check. Press 5 to add one." if status.cluster.hsms else "No HSM", room.width)
+        if status.cluster.hsms:
+            return _words(None, "No client to check. Press 5 to add one.", room.width)
+        return _words(None, "No HSM", room.width)
     reach = outcome.value
     marks = {name: _client_mark(status, name) for name in reach.verdicts}
     names = sorted(marks, key=lambda name: rank(marks[name]))
     margin = max(map(len, names))
     lines: list[Spans] = []
-    for name in names if len(names) <= room.height else names[: room.height - 1]:
+    if len(names) <= room.height:
+        shown_names = names
+    else:
+        shown_names = names[: room.height - 1]
+    for name in shown_names:
         mark = marks[name]
-        through = reach.links.get(name, "") if room.width >= _ROOMY else ""
+        through = ""
+        if room.width >= _ROOMY:
+            through = reach.links.get(name, "")
         left = SPACE, sign(mark), (f" {name:<{margin}}  ", TextRole.PLAIN), (through, TextRole.MUTED)
         word = "reached" if has_reached_all(status.facts, name) else "allowed"
         count = f"{reach.reached.get(name, 0)}/{reach.hsms} {word}"
-        lines.append(apart(left, ((count, TextRole.PLAIN if mark.tone is Tone.GOOD else role(mark)),), room.width))
-    more = len(names) - len(lines)
-    return [*lines, *([((f"   and {more} more", TextRole.MUTED),)] if more else [])]
+        if mark.tone is Tone.GOOD:
+            count_role = TextRole.PLAIN
+        else:
+            count_role = role(mark)
+        lines.append(apart(left, ((count, count_role),), room.width))
+    if more := len(names) - len(lines):
+        lines.append(((f"   and {more} more", TextRole.MUTED),))
+    return lines
 
 
 def _client_mark(status: ClusterStatus, client: str) -> Mark:
@@ -73,32 +99,51 @@ def backup_lines(status: ClusterStatus | None, now: datetime, room: Size) -> lis
     """Show the newest backup, how long backups are kept, and on which days one was made."""
     if status is None or status.facts is None:
         return READING
-    outcome, cluster = status.facts.backups, status.cluster
+    outcome = status.facts.backups
+    cluster = status.cluster
     if not isinstance(outcome, Ok):
-        return _words(Mark.UNREADABLE, str(outcome.error) if outcome else "not read", room.width)
-    ready = [each for each in outcome.value if each.state is BackupState.READY and each.created]
-    newest = max((each.created for each in ready if each.created), default=None)
-    finding = next((it for it in status.findings if it.topic is StatusTopic.BACKUP and not it.about), None)
-    days = {each.created.date() for each in ready if each.created}
+        if outcome:
+            why = str(outcome.error)
+        else:
+            why = "not read"
+        return _words(Mark.UNREADABLE, why, room.width)
+    ready = [backup for backup in outcome.value if backup.state is BackupState.READY and backup.created]
+    newest = max((backup.created for backup in ready if backup.created), default=None)
+    finding = next(
+        (finding for finding in status.findings if finding.topic is StatusTopic.BACKUP and not finding.about), None
+    )
+    days = {backup.created.date() for backup in ready if backup.created}
     last_days = [(now - timedelta(days=back)).date() for back in reversed(range(_DAYS))]
     gap = " " if room.width >= _ROOMY else ""
-    marks: list[Span] = [
-        (f"{gap}■", TextRole.GOOD) if day in days else (f"{gap}·", TextRole.MUTED) for day in last_days
-    ]
+    marks: list[Span] = [_day_sign(day, days, gap) for day in last_days]
+    latest_mark = finding.mark if finding else None
+    if newest:
+        latest_age = f"{age(now, newest)} ago"
+    else:
+        latest_age = "none"
+    if cluster.backup_retention_days:
+        retention = counted(cluster.backup_retention_days, "day")
+    else:
+        retention = "?"
+    if gap:
+        days_label = f"Last {_DAYS} days"
+    else:
+        days_label = f"{_DAYS} days"
     rows: list[tuple[Mark | None, str, str | Spans]] = [
-        (finding.mark if finding else None, "Latest", f"{age(now, newest)} ago" if newest else "none"),
+        (latest_mark, "Latest", latest_age),
         _restore_test(status.facts.last_drill, now),
-        (None, "Retention", counted(cluster.backup_retention_days, "day") if cluster.backup_retention_days else "?"),
-        (None, f"Last {_DAYS} days" if gap else f"{_DAYS} days", tuple(marks)),
+        (None, "Retention", retention),
+        (None, days_label, tuple(marks)),
         (None, "Ready to restore", f"{len(ready):,}"),
     ]
-    return [_row(*each, room.width) for each in rows]
+    return [_row(*row, room.width) for row in rows]
 
 
 def _restore_test(drill: PastDrill | None, now: datetime) -> tuple[Mark | None, str, str]:
     if drill is None:
         return None, "Restore test", "none"
-    return Mark.REPORTED if drill.passed else Mark.BAD, "Restore test", f"{age(now, drill.at)} ago"
+    mark = Mark.REPORTED if drill.passed else Mark.BAD
+    return mark, "Restore test", f"{age(now, drill.at)} ago"
 
 
 class Meter(Area):
@@ -106,7 +151,8 @@ class Meter(Area):
 
     def __init__(self, what: str) -> None:
         self.what = what
-        self._label, self._figure = Detail(), Detail(classes="figure")
+        self._label = Detail()
+        self._figure = Detail(classes="figure")
         self._bar = ProgressBar(1.0, show_eta=False, show_percentage=False)
         super().__init__(self._label, self._bar, self._figure, classes="meter")
         self._label.show([((f" {capital(what)}", TextRole.PLAIN),)])
@@ -114,15 +160,25 @@ class Meter(Area):
     def show(self, part: float | None, most: int, mark: Mark) -> None:
         """Show this part of the limit; None if it is not known."""
         self._bar.update(progress=round(min(1.0, part or 0), 2))
-        its = TextRole.PLAIN if mark.tone is Tone.GOOD else role(mark)
+        if mark.tone is Tone.GOOD:
+            figure_role = TextRole.PLAIN
+        else:
+            figure_role = role(mark)
 
         def figure(room: Size) -> list[Spans]:
             if room.width < len(" 16,666 of 16,666 "):
-                return [(("    ?" if part is None else f"{part:>5.0%}", its),)]
-            used = "?" if part is None else f"{round(part * most):,}"
+                if part is None:
+                    percent = "    ?"
+                else:
+                    percent = f"{part:>5.0%}"
+                return [((percent, figure_role),)]
+            if part is None:
+                used = "?"
+            else:
+                used = f"{round(part * most):,}"
             if part and part > 1:
-                return [((f" {used}", its), (f" (limit {most:,})", TextRole.MUTED))]
-            return [((f"{used:>7}", its), (f" of {most:,}", TextRole.MUTED))]
+                return [((f" {used}", figure_role), (f" (limit {most:,})", TextRole.MUTED))]
+            return [((f"{used:>7}", figure_role), (f" of {most:,}", TextRole.MUTED))]
 
         self._figure.draw(figure)
 
@@ -131,22 +187,36 @@ class CapacityPanel(Panel):
     """The limits of the cluster, and whether it survives the loss of a zone."""
 
     def __init__(self) -> None:
-        self._meters, self._zones = [Meter(each) for each in ("keys", "sessions", "HSMs", "users")], Detail()
+        self._meters = [Meter(what) for what in ("keys", "sessions", "HSMs", "users")]
+        self._zones = Detail()
         super().__init__("Capacity", *self._meters, self._zones)
 
     def show(self, cluster: Cluster, status: ClusterStatus | None) -> None:
         """Show the figures of the status."""
-        most = limits(cluster.hsm_type)
-        found = {each.about: each for each in (status.findings if status else ()) if each.topic is StatusTopic.CAPACITY}
-        for meter, limit in zip(self._meters, (most.keys, SESSIONS, HSMS, most.users), strict=True):
-            finding = found.get(meter.what)
-            part = len(cluster.hsms) / HSMS if meter.what == "HSMs" else finding.figure if finding else None
-            meter.show(part, limit, finding.mark if finding else Mark.REPORTED)
+        type_limits = limits(cluster.hsm_type)
+        findings = status.findings if status else ()
+        by_subject = {finding.about: finding for finding in findings if finding.topic is StatusTopic.CAPACITY}
+        for meter, limit in zip(self._meters, (type_limits.keys, SESSIONS, HSMS, type_limits.users), strict=True):
+            finding = by_subject.get(meter.what)
+            part: float | None = None
+            if meter.what == "HSMs":
+                part = len(cluster.hsms) / HSMS
+            elif finding:
+                part = finding.figure
+            mark = finding.mark if finding else Mark.REPORTED
+            meter.show(part, limit, mark)
         self._zones.draw(lambda room: [tuple(fit_spans(line, room.width)) for line in _zone_loss(cluster)])
 
 
 def _zone_loss(cluster: Cluster) -> Iterator[Spans]:
     zones = [hsm.zone for hsm in cluster.active_hsms]
     if zones:
-        left = len(zones) - max(map(zones.count, zones))
-        yield ((f" If an AZ fails, {counted(left, 'HSM')} {'remains' if left == 1 else 'remain'}", TextRole.MUTED),)
+        remaining = len(zones) - max(map(zones.count, zones))
+        verb = "remains" if remaining == 1 else "remain"
+        yield ((f" If an AZ fails, {counted(remaining, 'HSM')} {verb}", TextRole.MUTED),)
+
+
+def _day_sign(day: date, days: set[date], gap: str) -> Span:
+    if day in days:
+        return (f"{gap}■", TextRole.GOOD)
+    return (f"{gap}·", TextRole.MUTED)

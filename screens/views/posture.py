@@ -56,28 +56,32 @@ def mark_of(result: PostureResult) -> Mark:
 
 def _outcome(result: PostureResult) -> Spans:
     mark = mark_of(result)
-    word = result.severity if result.outcome is PostureOutcome.BROKEN else _WORDS.get(result.outcome, result.outcome)
-    return sign(mark), (f" {word}", role(mark) if result.outcome is PostureOutcome.BROKEN else TextRole.PLAIN)
+    if result.outcome is PostureOutcome.BROKEN:
+        return sign(mark), (f" {result.severity}", role(mark))
+    return sign(mark), (f" {_WORDS.get(result.outcome, result.outcome)}", TextRole.PLAIN)
 
 
-def _seen(result: PostureResult) -> str:
-    return "; ".join(each.says for each in result.observations if each.outcome is result.outcome) or result.rule.says
+def _observed(result: PostureResult) -> str:
+    return (
+        "; ".join(observation.says for observation in result.observations if observation.outcome is result.outcome)
+        or result.rule.says
+    )
 
 
 _ORDER = {outcome: index for index, outcome in enumerate(PostureOutcome)}
 COLUMNS: tuple[TableColumn[PostureResult], ...] = (
-    TableColumn(heading=("RULE",), text=lambda each: each.rule.rule_id, width=6),
+    TableColumn(heading=("RULE",), text=lambda result: result.rule.rule_id, width=6),
     TableColumn(
         heading=("RESULT",),
-        text=lambda each: f"{each.outcome} {_WORDS.get(each.outcome, '')} {each.severity}",
+        text=lambda result: f"{result.outcome} {_WORDS.get(result.outcome, '')} {result.severity}",
         draw=_outcome,
-        sort_key=lambda each: _ORDER[each.outcome],
+        sort_key=lambda result: _ORDER[result.outcome],
         width=10,
         grows=True,
     ),
-    TableColumn(heading=("SEEN",), text=_seen, width=30, fills=True),
+    TableColumn(heading=("SEEN",), text=_observed, width=30, fills=True),
     TableColumn(
-        heading=("REQUIREMENT",), text=lambda each: each.rule.says, role=TextRole.MUTED, width=50, from_width=120
+        heading=("REQUIREMENT",), text=lambda result: result.rule.says, role=TextRole.MUTED, width=50, from_width=120
     ),
 )
 
@@ -91,7 +95,9 @@ class PostureScreen(ClusterBaseScreen):
     own: OwnData[PostureReport]
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        self.rules: Table[PostureResult] = Table(COLUMNS, lambda each: (each.rule.rule_id, each.scope), id="posture")
+        self.rules: Table[PostureResult] = Table(
+            COLUMNS, lambda result: (result.rule.rule_id, result.scope), id="posture"
+        )
         what = "the cluster, its network, IAM, CloudTrail and alarms"
         self.own = OwnData(self, what, self._ask, show=lambda report: self.rules.show(report.results), judge=_verdict)
         super().__init__(session, cluster, self.rules)
@@ -99,8 +105,10 @@ class PostureScreen(ClusterBaseScreen):
     @property
     def selected_id(self) -> str | None:
         """The next command for the selected rule, else its id."""
-        found = self.rules.current
-        return next(_fixes(found), found.rule.rule_id) if found else None
+        result = self.rules.current
+        if result:
+            return next(_fixes(result), result.rule.rule_id)
+        return None
 
     @property
     def detail_title(self) -> str:
@@ -110,8 +118,10 @@ class PostureScreen(ClusterBaseScreen):
     @property
     def selected_fix(self) -> Fix:
         """The fix of the selected rule."""
-        found = self.rules.current
-        return finding_fix(next(_fixes(found), "")) if found else NO_FIX
+        result = self.rules.current
+        if result:
+            return finding_fix(next(_fixes(result), ""))
+        return NO_FIX
 
     async def _ask(self) -> PostureReport:
         options = PostureOptions(ids=(self._cluster.cluster_id,), seconds=SECONDS)
@@ -119,29 +129,48 @@ class PostureScreen(ClusterBaseScreen):
 
     def _detail(self, room: Size) -> list[Spans]:
         """What was seen, why it matters, and the next commands."""
-        found, width = self.rules.current, room.width
-        if found is None:
+        result = self.rules.current
+        width = room.width
+        if result is None:
             return []
-        open_ = found.outcome in (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)
-        title = f"Required: {found.rule.says}" if open_ else capital(found.rule.says)
-        why = f"{capital(found.rule.why)}." if open_ else ""
-        lines = [*finding_lines(mark_of(found), title, why, width, fix=fix_title(self.selected_fix)), heading("Seen")]
-        for each in found.observations:
-            known = f" ({each.grade}, {instant(each.at)})" if each.at else f" ({each.grade})" if each.grade else ""
-            waived = f": accepted, {each.waiver}" if each.waiver else ""
-            lines += note_lines(("·", TextRole.MUTED), f"{each.says}{known}{waived}", width)
-        about = ("Severity", found.severity), ("Source", found.rule.basis), ("About", found.scope)
-        return [*lines, (), *command_lines(_fixes(found), width), *section("Rule", about, width)]
+        if result.outcome in (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN):
+            title = f"Required: {result.rule.says}"
+            why = f"{capital(result.rule.why)}."
+        else:
+            title = capital(result.rule.says)
+            why = ""
+        lines = [*finding_lines(mark_of(result), title, why, width, fix=fix_title(self.selected_fix)), heading("Seen")]
+        for observation in result.observations:
+            if observation.at:
+                evidence = f" ({observation.grade}, {instant(observation.at)})"
+            elif observation.grade:
+                evidence = f" ({observation.grade})"
+            else:
+                evidence = ""
+            waived = ""
+            if observation.waiver:
+                waived = f": accepted, {observation.waiver}"
+            lines += note_lines(("·", TextRole.MUTED), f"{observation.says}{evidence}{waived}", width)
+        about = ("Severity", result.severity), ("Source", result.rule.basis), ("About", result.scope)
+        return [*lines, (), *command_lines(_fixes(result), width), *section("Rule", about, width)]
 
 
 def _fixes(result: PostureResult) -> Iterator[str]:
-    return iter(dict.fromkeys(each.fix for each in result.observations if each.fix))
+    return iter(dict.fromkeys(observation.fix for observation in result.observations if observation.fix))
 
 
 def _verdict(report: PostureReport, width: int) -> list[Spans]:
-    counts = Counter(each.outcome for each in report.results)
-    broken, unknown = counts[PostureOutcome.BROKEN], counts[PostureOutcome.UNKNOWN]
+    counts = Counter(result.outcome for result in report.results)
+    broken = counts[PostureOutcome.BROKEN]
+    unknown = counts[PostureOutcome.UNKNOWN]
     mark = mark_of(report.results[0])
-    word = "failed" if broken else "incomplete" if unknown else "passed"
-    says = ", ".join(f"{counts[each]} {_WORDS.get(each, each)}" for each in PostureOutcome if counts[each])
+    if broken:
+        word = "failed"
+    elif unknown:
+        word = "incomplete"
+    else:
+        word = "passed"
+    says = ", ".join(
+        f"{counts[outcome]} {_WORDS.get(outcome, outcome)}" for outcome in PostureOutcome if counts[outcome]
+    )
     return verdict_lines(mark, word, f"{counted(len(report.results), 'rule')}: {says}", width)

@@ -31,18 +31,20 @@ class ProblemPanel(Panel):
 
     def __init__(self, now: Callable[[], datetime], *, of_several: bool) -> None:
         """`of_several` means that the problems may be those of several clusters, so that each names its own."""
-        self._now, self._of_several = now, of_several
+        self._now = now
+        self._of_several = of_several
         self.table: Table[Problem] = Table((), lambda problem: problem.identity, id="attention")
         self._selected = Detail()
         super().__init__("Problems", self.table, self._selected, classes="fitted")
         self.display = False
 
-    def show(self, found: Sequence[Problem]) -> None:
+    def show(self, problems: Sequence[Problem]) -> None:
         """Show these problems."""
-        self.display = bool(found)
-        self.entitle(f"Problems ({len(found)})")
-        self.note("! lists all" if len(found) > 2 else "")
-        self.table.show(found, problem_columns(found, self._now, of_several=self._of_several))
+        self.display = bool(problems)
+        self.entitle(f"Problems ({len(problems)})")
+        note = "! lists all" if len(problems) > 2 else ""
+        self.note(note)
+        self.table.show(problems, problem_columns(problems, self._now, of_several=self._of_several))
 
     @on(Table.Moved)
     def _moved(self) -> None:
@@ -52,12 +54,16 @@ class ProblemPanel(Panel):
         problem = self.table.current
         if problem is None:
             return []
-        details, most = problem.details, 3 if self.screen.has_class("-tall") else 1
-        told = f"{details.effect} {details.caution}".strip() if details else ""
-        if not told and len(problem.says) > room.width - (40 if self._of_several else 24):  # its row is cut
-            told = sentence(problem.says.partition(": ")[2] or problem.says)
-        told = told or f"Next: {next_step_text(problem.next_step)}"
-        lines = wrap_spans((("   ", TextRole.PLAIN), (told, TextRole.MUTED)), room.width, most)
+        details = problem.details
+        most_lines = 3 if self.screen.has_class("-tall") else 1
+        explanation = ""
+        if details:
+            explanation = f"{details.effect} {details.caution}".strip()
+        beside_width = 40 if self._of_several else 24
+        if not explanation and len(problem.says) > room.width - (beside_width):  # its row is cut
+            explanation = sentence(problem.says.partition(": ")[2] or problem.says)
+        explanation = explanation or f"Next: {next_step_text(problem.next_step)}"
+        lines = wrap_spans((("   ", TextRole.PLAIN), (explanation, TextRole.MUTED)), room.width, most_lines)
         return [*lines, problem_keys(problem, room.width)]
 
 
@@ -65,38 +71,51 @@ def problem_keys(problem: Problem, width: int) -> Spans:
     """Show the keys that deal with a problem."""
     from hsmctl.screens.views.fix import fix_action
 
-    fix, details = fix_action(problem.next_step), problem.details
-    keys = {"f": fix.title} if fix else {}
+    fix = fix_action(problem.next_step)
+    details = problem.details
+    keys = {}
+    if fix:
+        keys = {"f": fix.title}
     if details and (not fix or fix.line != "check"):
         keys["c"] = "Check again"
-    if details and width >= _ROOMY and any(step.action == "evidence" for step in details.steps):
-        keys |= {} if fix and fix.line == "evidence" else {"e": "Save a file for AWS Support"}
+    fix_saves_evidence = fix and fix.line == "evidence"
+    offers_evidence = details and any(step.action == "evidence" for step in details.steps)
+    if offers_evidence and not fix_saves_evidence and width >= _ROOMY:
+        keys["e"] = "Save a file for AWS Support"
     keys["enter"] = "Evidence" if details else "Details"
     return ("   ", TextRole.PLAIN), *(span for pair in keys.items() for span in keycap(*pair))
 
 
 def problem_columns(
-    found: Sequence[Problem], now: Callable[[], datetime], *, of_several: bool
+    problems: Sequence[Problem], now: Callable[[], datetime], *, of_several: bool
 ) -> tuple[TableColumn[Problem], ...]:
     """Return the columns for problems. A cluster's name is dimmed if the line above has the same."""
-    again = {one.identity for above, one in pairwise(found) if _whose(above) == _whose(one)}
+    same_cluster_as_above = {
+        problem.identity for above, problem in pairwise(problems) if _whose(above) == _whose(problem)
+    }
 
     def origin(problem: Problem) -> Spans:
-        said = TextRole.MUTED if problem.identity in again else TextRole.STRONG
-        return sign(problem.mark), (f" {_whose(problem)}", said)
+        name_role = TextRole.MUTED if problem.identity in same_cluster_as_above else TextRole.STRONG
+        return sign(problem.mark), (f" {_whose(problem)}", name_role)
 
     def what(problem: Problem) -> Spans:
         words = sentence(problem.says)
-        return ((words, TextRole.PLAIN),) if of_several else (sign(problem.mark), (f" {words}", TextRole.STRONG))
+        if of_several:
+            return ((words, TextRole.PLAIN),)
+        return (sign(problem.mark), (f" {words}", TextRole.STRONG))
 
     def since(problem: Problem) -> datetime | None:
         return problem.details.since if problem.details else None
 
     def began(problem: Problem) -> str:
-        return f"since {moment:%H:%M} UTC" if (moment := since(problem)) else ""
+        if moment := since(problem):
+            return f"since {moment:%H:%M} UTC"
+        return ""
 
     def lasts(problem: Problem) -> str:
-        return age(now(), moment) if (moment := since(problem)) else ""
+        if moment := since(problem):
+            return age(now(), moment)
+        return ""
 
     whose = TableColumn(heading=(), text=_whose, draw=origin, width=5, grows=True)
     times: tuple[TableColumn[Problem], ...] = (
@@ -104,13 +123,21 @@ def problem_columns(
         TableColumn(heading=(), text=lasts, role=TextRole.MUTED, width=6, align_right=True),
     )
     text = TableColumn(heading=(), text=lambda problem: problem.says, draw=what, width=20, fills=True)
-    return (*((whose,) if of_several else ()), text, *(times if any(map(since, found)) else ()))
+    columns = []
+    if of_several:
+        columns.append(whose)
+    columns.append(text)
+    if any(map(since, problems)):
+        columns += times
+    return tuple(columns)
 
 
 def sentence(text: str) -> str:
     """Begin with a capital letter, unless the first word is a name."""
     first = text.partition(" ")[0]
-    return text[:1].upper() + text[1:] if first.lower() in _OPENERS else text
+    if first.lower() in _OPENERS:
+        return text[:1].upper() + text[1:]
+    return text
 
 
 _OPENERS = frozenset({"a", "all", "could", "initialized", "key", "keys", "last", "no", "on", "only", "operation"})
@@ -120,4 +147,6 @@ _OPENERS |= {"rule", "the", "there", "user"}
 def _whose(problem: Problem) -> str:
     if problem.cluster:
         return cluster_name(problem.cluster)
-    return problem.where or ("operation" if problem.about else "AWS")
+    if problem.where:
+        return problem.where
+    return "operation" if problem.about else "AWS"

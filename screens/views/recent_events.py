@@ -38,17 +38,21 @@ def event_lines(timeline: Timeline | HsmctlError, cluster_id: str, room: Size) -
     if isinstance(timeline, HsmctlError):
         yield SPACE, sign(Mark.UNREADABLE), (f" Could not read the events: {timeline}", TextRole.PLAIN)
         return
-    if unread := dict.fromkeys(SOURCES[each.source] for each in timeline.unread):
+    if unread := dict.fromkeys(SOURCES[gap.source] for gap in timeline.unread):
         yield SPACE, sign(Mark.UNREADABLE), (f" Could not read {', '.join(unread)}; 8 shows why", TextRole.PLAIN)
     shown = list(folded(filter(_matters, timeline.happenings)))
     if not shown and not unread:
         yield ((" Nothing changed in the last 24 hours", TextRole.MUTED),)
     for group in reversed(shown[-max(1, room.height) :]):
-        each, times = group.members[-1], len(group.members)
-        what = f"{capital(group.kind)} ({times:,} times)" if times > 1 and not each.failed else _what(each, cluster_id)
-        left = (f" {each.at:%H:%M} ", TextRole.MUTED), _sign(each), (f" {what}", TextRole.PLAIN)
-        who = fit_spans(((each.who.rpartition("/")[2], TextRole.PLAIN),), _WHO)
-        yield apart(left, (*who, (f" {SOURCES[each.source]:<10}", TextRole.MUTED)), room.width)
+        event = group.members[-1]
+        times = len(group.members)
+        if times > 1 and not event.failed:
+            what = f"{capital(group.kind)} ({times:,} times)"
+        else:
+            what = _what(event, cluster_id)
+        left = (f" {event.at:%H:%M} ", TextRole.MUTED), _sign(event), (f" {what}", TextRole.PLAIN)
+        who = fit_spans(((event.who.rpartition("/")[2], TextRole.PLAIN),), _WHO)
+        yield apart(left, (*who, (f" {SOURCES[event.source]:<10}", TextRole.MUTED)), room.width)
 
 
 def _matters(event: TimelineEvent) -> bool:
@@ -58,9 +62,14 @@ def _matters(event: TimelineEvent) -> bool:
 
 
 def _sign(event: TimelineEvent) -> tuple[str, TextRole]:
-    return sign(mark) if (mark := event_mark(event)) else SPACE
+    if mark := event_mark(event):
+        return sign(mark)
+    return SPACE
 
 
 def _what(event: TimelineEvent, cluster_id: str) -> str:
     about = [name for name in event.on if name != cluster_id and name not in event.says]
-    return event_title(event).replace(cluster_id, "this cluster") + (f"  {about[0]}" if len(about) == 1 else "")
+    title = event_title(event).replace(cluster_id, "this cluster")
+    if len(about) == 1:
+        return f"{title}  {about[0]}"
+    return title

@@ -58,9 +58,9 @@ class RecoveryRow(NamedTuple):
 
 
 def _report(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
-    found = connection.use(RecoveryReports).report(cluster, seconds=SECONDS)
-    groups = {"Backups": found.home, "Failover": found.standby}
-    return [RecoveryRow(about, each) for about, findings in groups.items() for each in findings]
+    report = connection.use(RecoveryReports).report(cluster, seconds=SECONDS)
+    groups = {"Backups": report.home, "Failover": report.standby}
+    return [RecoveryRow(about, finding) for about, findings in groups.items() for finding in findings]
 
 
 def _zones(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
@@ -68,11 +68,11 @@ def _zones(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
         cluster, connection.use(WhatIfs).key_reader(connection.stored_login(cluster)), SECONDS
     )
     groups = {f"If {loss.name} fails": after(facts, loss).findings for loss in losses(cluster)}
-    return [RecoveryRow(about, each) for about, findings in groups.items() for each in findings]
+    return [RecoveryRow(about, finding) for about, findings in groups.items() for finding in findings]
 
 
 def _capacity(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
-    return [RecoveryRow("Capacity", each.finding) for each in connection.use(Capacities).read(cluster, SECONDS)]
+    return [RecoveryRow("Capacity", capacity.finding) for capacity in connection.use(Capacities).read(cluster, SECONDS)]
 
 
 def _topic(finding: RecoveryFinding) -> str:
@@ -107,7 +107,7 @@ class RecoveryScreen(ClusterBaseScreen):
     main_commands: ClassVar[tuple[UiCommand, ...]] = (FIX, DRILL, FORMS[0], REFRESH, FILTER)
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        self._found: dict[str, list[RecoveryRow]] = {}
+        self._rows_by_part: dict[str, list[RecoveryRow]] = {}
         self._times: dict[str, datetime] = {}
         self._reading = set(_PARTS)
         self.rows: Table[RecoveryRow] = Table(COLUMNS, lambda row: (row.about, row.finding.topic), id="recovery")
@@ -122,18 +122,24 @@ class RecoveryScreen(ClusterBaseScreen):
     def selected_id(self) -> str | None:
         """The next command for the selected statement, else its text."""
         row = self.rows.current
-        return row.finding.fix or row.finding.says if row else None
+        if row:
+            return row.finding.fix or row.finding.says
+        return None
 
     @property
     def detail_title(self) -> str:
         """What the selected statement is about."""
-        return self.rows.current.about or "Details" if self.rows.current else "Details"
+        if self.rows.current:
+            return self.rows.current.about or "Details"
+        return "Details"
 
     @property
     def selected_fix(self) -> Fix:
         """The fix of the selected statement."""
         row = self.rows.current
-        return finding_fix(row.finding.fix) if row else NO_FIX
+        if row:
+            return finding_fix(row.finding.fix)
+        return NO_FIX
 
     def on_mount(self) -> None:
         """Read all parts."""
@@ -155,14 +161,15 @@ class RecoveryScreen(ClusterBaseScreen):
 
     @work(group="recovery")
     async def _read(self, part: str) -> None:
-        connection, cluster = self.session.connection, self.cluster
+        connection = self.session.connection
+        cluster = self.cluster
         try:
-            self._found[part] = await call(lambda: _PARTS[part](connection, cluster), seconds=2 * SECONDS)
+            self._rows_by_part[part] = await call(lambda: _PARTS[part](connection, cluster), seconds=2 * SECONDS)
         except HsmctlError as error:
-            self._found[part] = [RecoveryRow("", unread(part, Failed(error)))]
+            self._rows_by_part[part] = [RecoveryRow("", unread(part, Failed(error)))]
         self._times[part] = connection.clock.now()
         self._reading.discard(part)
-        rows = (row for name in _PARTS for row in self._found.get(name, ()))
+        rows = (row for name in _PARTS for row in self._rows_by_part.get(name, ()))
         self.rows.show(sorted(rows, key=lambda row: list(FindingLevel).index(row.finding.level)))
         self.verdict.update()
         self.update_header()
@@ -170,25 +177,29 @@ class RecoveryScreen(ClusterBaseScreen):
     def _verdict(self, room: Size) -> list[Spans]:
         levels = Counter(row.finding.level for row in self.rows.rows.items)
         level = FindingLevel.worst(levels, FindingLevel.OK)
-        says = ", ".join(f"{levels[each]} {word}" for each, word in _WORDS.items() if levels[each])
+        says = ", ".join(
+            f"{levels[counted_level]} {word}" for counted_level, word in _WORDS.items() if levels[counted_level]
+        )
         if self._reading and level is not FindingLevel.BAD:
             verdict = Mark.PENDING, "reading", "Reading backups, regions, keys and clients"
         else:
             verdict = level.mark, _VERDICTS[level], f"{counted(levels.total(), 'check')}: {says}"
-        parts = (
-            (Mark.PENDING if part in self._reading else worst(row.finding for row in self._found[part]).mark, part)
-            for part in _PARTS
-        )
+        parts = ((self._part_mark(part), part) for part in _PARTS)
         return [*verdict_lines(*verdict, room.width), marked(parts)]
+
+    def _part_mark(self, part: str) -> Mark:
+        if part in self._reading:
+            return Mark.PENDING
+        return worst(row.finding for row in self._rows_by_part[part]).mark
 
     def _detail(self, room: Size) -> list[Spans]:
         if self.rows.current is None:
             return []
-        found, width = self.rows.current.finding, room.width
-        return [
-            *finding_lines(
-                found.level.mark, _topic(found), capital(found.says), width, fix=fix_title(self.selected_fix)
-            ),
-            *command_lines((found.fix,), width),
-            *((heading("About"), *muted_lines(", ".join(found.names), width)) if found.names else ()),
-        ]
+        finding = self.rows.current.finding
+        width = room.width
+        fix = fix_title(self.selected_fix)
+        lines = finding_lines(finding.level.mark, _topic(finding), capital(finding.says), width, fix=fix)
+        lines += command_lines((finding.fix,), width)
+        if finding.names:
+            lines += [heading("About"), *muted_lines(", ".join(finding.names), width)]
+        return lines

@@ -55,21 +55,34 @@ class Compared(NamedTuple):
     @property
     def identity(self) -> tuple[object, ...]:
         """Identifies the row in the next check."""
-        return self.finding.identity if self.finding else (self.kind, self.mark, self.reference)
+        if self.finding:
+            return self.finding.identity
+        return (self.kind, self.mark, self.reference)
+
+
+def _drawn_name(row: Compared) -> Spans:
+    name_role = TextRole.STRONG if row.finding else TextRole.PLAIN
+    return sign(row.mark), (f" {row.name}", name_role)
+
+
+def _drawn_result(row: Compared) -> Spans:
+    if row.mark is Mark.REPORTED:
+        return ((row.result, TextRole.PLAIN),)
+    return ((row.result, role(row.mark)),)
 
 
 COLUMNS: tuple[TableColumn[Compared], ...] = (
     TableColumn(
         heading=("ITEM",),
         text=lambda row: row.name,
-        draw=lambda row: (sign(row.mark), (f" {row.name}", TextRole.STRONG if row.finding else TextRole.PLAIN)),
+        draw=_drawn_name,
         width=22,
         grows=True,
     ),
     TableColumn(
         heading=("RESULT",),
         text=lambda row: row.result,
-        draw=lambda row: ((row.result, TextRole.PLAIN if row.mark is Mark.REPORTED else role(row.mark)),),
+        draw=_drawn_result,
         width=20,
         fills=True,
     ),
@@ -79,8 +92,10 @@ COLUMNS: tuple[TableColumn[Compared], ...] = (
 def finding_row(finding: CoverageFinding) -> Compared:
     """Return the row of a finding."""
     name = _METRICS.get(finding.name, finding.name)
-    name = f"User {name}" if finding.kind is EvidenceKind.USER else name
-    name = f"Connection: {name}" if finding.kind is EvidenceKind.CONNECTION else name
+    if finding.kind is EvidenceKind.USER:
+        name = f"User {name}"
+    elif finding.kind is EvidenceKind.CONNECTION:
+        name = f"Connection: {name}"
     result = _CAUSES.get(finding.cause, finding.says)
     return Compared(finding.severity.mark, name, result, finding.kind, finding)
 
@@ -91,11 +106,12 @@ def compared_rows(report: CoverageReport, *, unfolded: bool) -> Iterator[Compare
     for item in report.compared:
         kind = _kind(item)
         if unfolded and item.checked and kind is EvidenceKind.KEY:
-            named = {reference for each in report.problems for reference in each.references}
-            for key in (key for key in report.evidence.keys or () if key.reference not in named):
+            with_problem = {reference for problem in report.problems for reference in problem.references}
+            for key in (key for key in report.evidence.keys or () if key.reference not in with_problem):
                 yield Compared(Mark.REPORTED, key.label or key.reference, item.result, kind, None, key.reference)
         else:
-            yield Compared(Mark.REPORTED if item.checked else Mark.UNPROVEN, item.item, item.result, kind)
+            mark = Mark.REPORTED if item.checked else Mark.UNPROVEN
+            yield Compared(mark, item.item, item.result, kind)
 
 
 def _kind(item: ComparedItem) -> EvidenceKind:
@@ -111,14 +127,18 @@ def row_clues(row: Compared, evidence: ClusterEvidence) -> Iterator[Clue]:
         if row.kind is EvidenceKind.QUORUM:
             yield Clue("The HSMs need the same approvals", f'No value is "inconsistent". {reached}', _CLI)
         else:
-            says = f'{"Its" if row.reference else "Their"} cluster-coverage is "full". {reached}'
+            whose = "Its" if row.reference else "Their"
+            says = f'{whose} cluster-coverage is "full". {reached}'
             yield Clue(f"Found {row.result}", says, _CLI)
     metric = {EvidenceKind.KEY: KEY_METRIC, EvidenceKind.USER: USER_METRIC}.get(row.kind, "")
     if counts := evidence.counts.get(metric):
-        low, high = min(counts.values()), max(counts.values())
-        on = f"{len(counts)} of {counted(len(evidence.active), 'HSM')}"
-        same = f"{metric} is {low:,} on {on}." if low == high else f"{metric} is between {low:,} and {high:,}."
-        yield Clue(f"The {row.kind} counts {'are equal' if low == high else 'differ'}", same, "CloudWatch")
+        low = min(counts.values())
+        high = max(counts.values())
+        hsms_counted = f"{len(counts)} of {counted(len(evidence.active), 'HSM')}"
+        if low == high:
+            yield Clue(f"The {row.kind} counts are equal", f"{metric} is {low:,} on {hsms_counted}.", "CloudWatch")
+        else:
+            yield Clue(f"The {row.kind} counts differ", f"{metric} is between {low:,} and {high:,}.", "CloudWatch")
 
 
 def _unseen(row: Compared, evidence: ClusterEvidence) -> Clue:
@@ -134,66 +154,84 @@ def row_members(row: Compared, report: CoverageReport, most: int) -> Sequence[st
     evidence = report.evidence
     if row.mark is not Mark.REPORTED or row.reference:
         return ()
-    wrong = {name for each in report.problems for name in (each.references or (each.name,))}
+    with_problem = {name for problem in report.problems for name in (problem.references or (problem.name,))}
     if row.kind is EvidenceKind.KEY:
-        keys = (evidence.keys or ())[: most + len(wrong)]
-        return sorted({key.label or key.reference for key in keys if key.reference not in wrong})
+        keys = (evidence.keys or ())[: most + len(with_problem)]
+        return sorted({key.label or key.reference for key in keys if key.reference not in with_problem})
     if row.kind is EvidenceKind.USER:
-        return [f"{user.name} ({user.role})" for user in evidence.users or () if user.name not in wrong]
+        return [f"{user.name} ({user.role})" for user in evidence.users or () if user.name not in with_problem]
     if row.kind is EvidenceKind.ANCHOR:
-        return [each.reference for each in evidence.anchors or () if each.reference not in wrong]
+        return [anchor.reference for anchor in evidence.anchors or () if anchor.reference not in with_problem]
     return [f"{service}: {value or 'off'}" for service, value in (evidence.values or {}).items()]
 
 
 def key_logs(report: CoverageReport) -> Mapping[str, Sequence[tuple[str, AuditEntry]]]:
     """Return what each HSM logged about the keys that differ, by their reference, newest first."""
-    wanted = {reference for each in report.problems for reference in each.references}
-    found: dict[str, list[tuple[str, AuditEntry]]] = {}
+    wanted = {reference for problem in report.problems for reference in problem.references}
+    by_reference: dict[str, list[tuple[str, AuditEntry]]] = {}
     for hsm_id, entries in report.evidence.logs.items():
         for entry in entries:
             for reference in wanted.intersection(f"0x{handle:016x}" for handle in entry.handles):
-                found.setdefault(reference, []).append((hsm_id, entry))
-    return {name: sorted(its, key=lambda pair: pair[1].at, reverse=True) for name, its in found.items()}
+                by_reference.setdefault(reference, []).append((hsm_id, entry))
+    return {name: sorted(entries, key=lambda pair: pair[1].at, reverse=True) for name, entries in by_reference.items()}
 
 
 def log_lines(entries: Sequence[tuple[str, AuditEntry]], height: int) -> list[Spans]:
     """Show as many entries of audit logs as fit."""
-    lines: list[Spans] = [
-        (
-            (f" {entry.at:%m-%d %H:%M:%S}  ", TextRole.MUTED),
-            (f"{hsm_id}  {entry.opcode}", TextRole.PLAIN),
-            (f"  {entry.user}  {entry.response if entry.code else ''}", TextRole.MUTED),
+    lines: list[Spans] = []
+    for hsm_id, entry in entries[: max(0, height - 2)]:
+        response = entry.response if entry.code else ""
+        time = f" {entry.at:%m-%d %H:%M:%S}  ", TextRole.MUTED
+        lines.append(
+            (time, (f"{hsm_id}  {entry.opcode}", TextRole.PLAIN), (f"  {entry.user}  {response}", TextRole.MUTED))
         )
-        for hsm_id, entry in entries[: max(0, height - 2)]
-    ]
-    return [(), heading("The key in the audit logs", "UTC, last 24 h"), *lines] if lines else []
+    if lines:
+        return [(), heading("The key in the audit logs", "UTC, last 24 h"), *lines]
+    return []
 
 
 def hsm_lines(report: CoverageReport, hsms: Sequence[HsmCounts], room: Size) -> Iterator[Spans]:
     """Show CloudWatch's counts, a line for each HSM; if not all fit, the worst ones and a count of the others."""
-    most = max((each.keys or 0 for each in hsms), default=0)
-    users = max((each.users or 0 for each in hsms), default=0)
-    marked = [(_hsm_mark(each, most, users), each) for each in sorted(hsms, key=lambda each: (each.zone, each.hsm_id))]
+    most_keys = max((hsm.keys or 0 for hsm in hsms), default=0)
+    most_users = max((hsm.users or 0 for hsm in hsms), default=0)
+    marked = [
+        (_hsm_mark(hsm, most_keys, most_users), hsm) for hsm in sorted(hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
+    ]
     folded: list[tuple[Mark, HsmCounts]] = []
     if len(marked) >= room.height:
         marked.sort(key=lambda pair: rank(pair[0]))
-        marked, folded = marked[: max(0, room.height - 2)], marked[max(0, room.height - 2) :]
-    width = max((len(each.hsm_id) for each in hsms), default=0)
+        fitting = max(0, room.height - 2)
+        folded = marked[fitting:]
+        marked = marked[:fitting]
+    width = max((len(hsm.hsm_id) for hsm in hsms), default=0)
     plot = min(60, room.width - width - 24)
     gaps = "Gap in keys, last hour" if plot >= 22 else "Gap, 1 h"
     yield ((f" {'HSM':<{width + 2}}  AZ    Keys  Users  {gaps}", TextRole.MUTED),)
-    for mark, each in marked:
-        its = role(mark) if is_problem(mark) else TextRole.PLAIN
+    for mark, hsm in marked:
+        if is_problem(mark):
+            name_role = role(mark)
+        else:
+            name_role = TextRole.PLAIN
+        if hsm.keys == most_keys:
+            keys_role = TextRole.PLAIN
+        else:
+            keys_role = role(mark)
+        if hsm.users == most_users:
+            users_role = TextRole.PLAIN
+        else:
+            users_role = role(mark)
         yield (
-            *(SPACE, sign(mark), (f" {each.hsm_id:<{width}}", its), (f"  {each.zone[-2:]:<2}", TextRole.MUTED)),
-            (f"{_number(each.keys):>8}", TextRole.PLAIN if each.keys == most else role(mark)),
-            (f"{_number(each.users):>7}  ", TextRole.PLAIN if each.users == users else role(mark)),
-            *_gaps(report, each, plot),
+            *(SPACE, sign(mark), (f" {hsm.hsm_id:<{width}}", name_role), (f"  {hsm.zone[-2:]:<2}", TextRole.MUTED)),
+            (f"{_number(hsm.keys):>8}", keys_role),
+            (f"{_number(hsm.users):>7}  ", users_role),
+            *_gaps(report, hsm, plot),
         )
     if folded:
         mark = folded[0][0]
-        same = f" with {counted(most, 'key')} each" if mark is Mark.REPORTED else ""
-        yield SPACE, sign(mark), (f" {counted(len(folded), 'more HSM')}{same}", TextRole.MUTED)
+        key_count = ""
+        if mark is Mark.REPORTED:
+            key_count = f" with {counted(most_keys, 'key')} each"
+        yield SPACE, sign(mark), (f" {counted(len(folded), 'more HSM')}{key_count}", TextRole.MUTED)
 
 
 def _hsm_mark(hsm: HsmCounts, keys: int, users: int) -> Mark:
@@ -205,7 +243,9 @@ def _hsm_mark(hsm: HsmCounts, keys: int, users: int) -> Mark:
 
 
 def _number(count: int | None) -> str:
-    return "?" if count is None else f"{count:,}"
+    if count is None:
+        return "?"
+    return f"{count:,}"
 
 
 def _gaps(report: CoverageReport, hsm: HsmCounts, width: int) -> Iterator[Span]:
@@ -213,5 +253,11 @@ def _gaps(report: CoverageReport, hsm: HsmCounts, width: int) -> Iterator[Span]:
     if (now := report.evidence.at) and width > 0:
         bars = over_time(hsm.gaps, now - timedelta(hours=1), now, width)
         signs = {None: ("·", TextRole.LINE), False: ("▁", TextRole.GOOD), True: ("▆", TextRole.BAD)}
-        for gap, run in groupby(None if value is None else value > 0 for value in bars):
+        for gap, run in groupby(_has_gap(value) for value in bars):
             yield signs[gap][0] * len(list(run)), signs[gap][1]
+
+
+def _has_gap(value: float | None) -> bool | None:
+    if value is None:
+        return None
+    return value > 0

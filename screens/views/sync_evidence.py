@@ -9,7 +9,7 @@ from textwrap import wrap
 from hsmctl.screens.state.hints import ui_hint
 from hsmctl.screens.widgets.column import apart, wrap_spans
 from hsmctl.screens.widgets.detail import fact_lines, heading, in_columns
-from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.tinted import tinted
 from textual.geometry import Size
 
@@ -26,10 +26,12 @@ _KEYS = {StepAction.HOLD: ":hold", StepAction.CHECK: "c", StepAction.EVIDENCE: "
 def finding_lines(finding: CoverageFinding, room: Size) -> list[Spans]:
     """Show the facts, the evidence and the conclusion. The less room, the less is shown beside the conclusion."""
     source = "CloudWatch" if finding.source is EvidenceLevel.CONTROL else "cloudhsm-cli"
-    said = finding.says[:1].upper() + finding.says[1:]
-    clues = finding.clues or (Clue(f"{finding.kind.capitalize()} {finding.name}", said, source),)
+    sentence = finding.says[:1].upper() + finding.says[1:]
+    clues = finding.clues or (Clue(f"{finding.kind.capitalize()} {finding.name}", sentence, source),)
     mark = finding.severity.mark
-    since = f"{finding.since:%Y-%m-%d %H:%M} UTC" if finding.since else ""
+    since = ""
+    if finding.since:
+        since = f"{finding.since:%Y-%m-%d %H:%M} UTC"
     named = ((name.capitalize(), value) for name, value in finding.facts)
     facts = [
         line
@@ -37,7 +39,9 @@ def finding_lines(finding: CoverageFinding, room: Size) -> list[Spans]:
         for line in fact_lines([(pair[0].ljust(6), pair[1])], room.width)
     ]
     whole = clue_lines(clues, mark, room.width)
-    forms = [*facts, (), *whole] if facts else whole, whole, clue_lines(clues, mark, room.width, short=True)
+    forms = [whole, clue_lines(clues, mark, room.width, short=True)]
+    if facts:
+        forms.insert(0, [*facts, (), *whole])
     return next((form for form in forms if len(form) <= room.height), clue_lines(clues[-1:], mark, room.width))
 
 
@@ -45,19 +49,31 @@ def clue_lines(clues: Sequence[Clue], mark: Mark, width: int, *, short: bool = F
     """Show numbered clues on a line that leads to the conclusion, which has this sign."""
     lines: list[Spans] = []
     for number, clue in enumerate(clues, 1):
-        last, concludes = number == len(clues), clue.source == _INFERRED
-        source = _SOURCES.get(clue.source, f"reported by {clue.source}"), TextRole.WARN if concludes else TextRole.MUTED
-        lead = sign(mark) if concludes else (str(number), TextRole.HEADING)
-        rail: Spans = SPACE, (" " if last else "│", TextRole.LINE)
+        last = number == len(clues)
+        concludes = clue.source == _INFERRED
+        source_role = TextRole.WARN if concludes else TextRole.MUTED
+        source = _SOURCES.get(clue.source, f"reported by {clue.source}"), source_role
+        if concludes:
+            lead = sign(mark)
+        else:
+            lead = (str(number), TextRole.HEADING)
+        stroke = " " if last else "│"
+        rail: Spans = SPACE, (stroke, TextRole.LINE)
         first, *more = wrap(clue.title, max(20, width - len(source[0]) - 6), break_on_hyphens=False)
-        says = wrap(clue.says, max(20, width - 5), break_on_hyphens=False) if last or not short else ()
+        says = []
+        if last or not short:
+            says = wrap(clue.says, max(20, width - 5), break_on_hyphens=False)
         block = [
             apart((SPACE, lead, (f"  {first}", TextRole.STRONG)), (source,), width),
             *((*rail, (f"  {line}", TextRole.STRONG)) for line in more),
             *((*rail, (f"  {line}", TextRole.PLAIN)) for line in says),
         ]
-        lines += tinted(block, role(mark)) if concludes else block
-        lines += [] if last or short else [rail]
+        if concludes:
+            lines += tinted(block, role(mark))
+        else:
+            lines += block
+        if not last and not short:
+            lines.append(rail)
     return lines
 
 
@@ -70,34 +86,54 @@ def name_lines(title: str, names: Sequence[str], room: Size) -> list[Spans]:
     rows = min(room.height - 2, -(-len(names) // count))
     cells: list[Spans] = [((f" {name}", TextRole.MUTED),) for name in names[: rows * count]]
     columns = [cells[start : start + rows] for start in range(0, len(cells), rows)]
-    return [(), heading(title, "a lists all keys" if len(cells) < len(names) else ""), *in_columns(columns, width)]
+    note = "a lists all keys" if len(cells) < len(names) else ""
+    return [(), heading(title, note), *in_columns(columns, width)]
 
 
 def step_lines(steps: Sequence[NextStep], caution: str, room: Size) -> list[Spans]:
     """Show the steps with their keys, as fully as the room allows; `f` does the first one that is open."""
-    current = next((each for each in steps if each.command and not each.done), None)
+    current = next((step for step in steps if step.command and not step.done), None)
     sentences = wrap_spans((SPACE, sign(Mark.ATTENTION), (f" {caution}", TextRole.STRONG)), room.width)
-    warning = tinted(sentences, TextRole.WARN) if caution else []
-    blocks = [list(_step(each, room.width, current=each is current)) for each in steps]
-    told = [block if each is current else block[:1] for each, block in zip(steps, blocks, strict=True)]
+    warning = []
+    if caution:
+        warning = tinted(sentences, TextRole.WARN)
+    blocks = [list(_step(step, room.width, current=step is current)) for step in steps]
+    brief_blocks = []
+    for step, block in zip(steps, blocks, strict=True):
+        if step is current:
+            brief_blocks.append(block)
+        else:
+            brief_blocks.append(block[:1])
     forms = (
         [line for block in (*blocks, warning) if block for line in ((), *block)][1:],
         [line for block in (*blocks, warning) for line in block],
-        [line for block in (*told, warning) for line in block],
+        [line for block in (*brief_blocks, warning) for line in block],
     )
-    only = next((block for each, block in zip(steps, blocks, strict=True) if each is current), blocks[0])
+    current_block = next((block for step, block in zip(steps, blocks, strict=True) if step is current), blocks[0])
     return next(
-        (form for form in forms if len(form) <= room.height), only[: max(1, room.height - len(warning))] + warning
+        (form for form in forms if len(form) <= room.height),
+        current_block[: max(1, room.height - len(warning))] + warning,
     )
 
 
 def _step(step: NextStep, width: int, *, current: bool) -> Iterator[Spans]:
-    lead: Span = sign(Mark.REPORTED) if step.done else ("●", TextRole.HEADING) if current else ("○", TextRole.MUTED)
-    key = "" if step.done else "f" if current else _KEYS.get(step.action, "")
-    title: Spans = SPACE, lead, (f" {step.title}", TextRole.STRONG if current else TextRole.PLAIN)
-    yield apart(title, ((f" {key} ", TextRole.KEYCAP),) if key else (), width)
+    if step.done:
+        lead = sign(Mark.REPORTED)
+        key = ""
+    elif current:
+        lead = "●", TextRole.HEADING
+        key = "f"
+    else:
+        lead = "○", TextRole.MUTED
+        key = _KEYS.get(step.action, "")
+    title_role = TextRole.STRONG if current else TextRole.PLAIN
+    cap: Spans = ()
+    if key:
+        cap = ((f" {key} ", TextRole.KEYCAP),)
+    yield apart((SPACE, lead, (f" {step.title}", title_role)), cap, width)
     says = step.says.replace(" as case.json", " to a file")  # the screen asks for the name
-    yield from wrap_spans((("   ", TextRole.PLAIN), (says, TextRole.MUTED)), width) if says else ()
+    if says:
+        yield from wrap_spans((("   ", TextRole.PLAIN), (says, TextRole.MUTED)), width)
     if step.action is StepAction.REPAIR and step.command:
         yield from wrap_spans((("   ", TextRole.PLAIN), (ui_hint(step.command), TextRole.ACCENT)), width)
 
@@ -110,19 +146,34 @@ def option_lines(options: Sequence[tuple[str, str]], room: Size) -> list[Spans]:
     ]
     if sum(map(len, blocks)) > room.height:
         return [(SPACE, (f"{line:<24}", TextRole.ACCENT), (says, TextRole.MUTED)) for line, says in options]
-    spaced = sum(map(len, blocks)) + len(blocks) <= room.height + 1
-    return [line for block in blocks for line in (*block, *[()] * spaced)]
+    room_for_blank_lines = sum(map(len, blocks)) + len(blocks) <= room.height + 1
+    if room_for_blank_lines:
+        return [line for block in blocks for line in (*block, ())]
+    return [line for block in blocks for line in block]
+
+
+def _result(check: PastCheck) -> tuple[str, str]:
+    """All passed checks have the same result, whatever their counts."""
+    if check.well:
+        return check.verdict, ""
+    return check.verdict, check.says
 
 
 def past_lines(past: Sequence[PastCheck], room: Size) -> Iterator[Spans]:
     """Show the earlier checks, newest first; those in a row with the same result share an entry."""
-    runs = groupby(reversed(past), key=lambda check: (check.verdict, "" if check.well else check.says))
+    runs = groupby(reversed(past), key=_result)
     for _, (_, run) in zip(range(room.height), runs, strict=False):
         newest, *older = run
-        since = f", {len(older) + 1:,} checks" if older else ""
-        since += f" since {older[-1].at:%m-%d %H:%M}" if older and room.width > 60 else ""
+        since = ""
+        if older:
+            since = f", {len(older) + 1:,} checks"
+        if older and room.width > 60:
+            since += f" since {older[-1].at:%m-%d %H:%M}"
         mark = SyncVerdict(newest.verdict).mark
-        word = "No differences" if newest.well else newest.verdict.capitalize()
+        if newest.well:
+            word = "No differences"
+        else:
+            word = newest.verdict.capitalize()
         yield (
             SPACE,
             sign(mark),

@@ -42,27 +42,37 @@ _CHECKS = "Checks"
 
 def replica_lines(check: SyncCheck, room: Size) -> Sequence[Spans]:
     """Show each replica with its earlier results and problems; tiles if there are too many."""
-    found = {each.replica: each.marks for each in sparks(check.past)} if len(check.past) > 1 else {}
-    if not found or len(check.replicas) + 1 > room.height:
+    marks_by_replica = {}
+    if len(check.past) > 1:
+        marks_by_replica = {spark.replica: spark.marks for spark in sparks(check.past)}
+    if not marks_by_replica or len(check.replicas) + 1 > room.height:
         return tile_lines(replica_tiles(check), room)
     names = zone_names(replica.group for replica in check.replicas)
     width = max(len(replica.name) for replica in check.replicas)
     reasons = check.judgement.reasons if check.judgement else {}
-    left = room.width - _NAMED - width
-    columns = max(_LEAST, left - max(map(len, reasons.values())) - 2 if reasons else left)
-    past = min(columns, max(len(_CHECKS), *map(len, found.values())))
+    chart_room = room.width - _NAMED - width
+    if reasons:
+        chart_room -= max(map(len, reasons.values())) + 2
+    columns = max(_LEAST, chart_room)
+    past = min(columns, max(len(_CHECKS), *map(len, marks_by_replica.values())))
     lines: list[Spans] = [((f"      {_title(check.noun):<{width}}  AZ          Keys  {_CHECKS}", TextRole.MUTED),)]
     for number, replica in enumerate(check.replicas, 1):
-        mark, marks = replica_mark(replica.name, check), found.get(replica.name, "")[-columns:]
-        well = marks.strip("▁ ") == ""
+        mark = replica_mark(replica.name, check)
+        marks = marks_by_replica.get(replica.name, "")[-columns:]
+        always_passed = marks.strip("▁ ") == ""
+        if rank(mark) <= rank(Mark.PENDING):
+            name_role = role(mark)
+        else:
+            name_role = TextRole.PLAIN
+        chart_role = TextRole.MUTED if always_passed else TextRole.WARN
         lines.append(
             (
                 (f" {number:02} ", TextRole.MUTED),
                 sign(mark),
-                (f" {replica.name:<{width}}", role(mark) if rank(mark) <= rank(Mark.PENDING) else TextRole.PLAIN),
+                (f" {replica.name:<{width}}", name_role),
                 (f"  {names[replica.group]:<4}", TextRole.MUTED),
                 (f"  {key_count(check, replica.name):>10}  ", TextRole.PLAIN),
-                (f"{marks:<{past}}", TextRole.MUTED if well else TextRole.WARN),
+                (f"{marks:<{past}}", chart_role),
                 (f"  {reasons.get(replica.name, '')}", TextRole.PLAIN),
             )
         )
@@ -99,13 +109,13 @@ def key_holding_lines(row: ComparedKey, check: SyncCheck, width: int, *, whole: 
     held = _held(row, judgement)
     usual = frozenset.intersection(*(key.attributes for keys in held for key in keys))
     numbers = {replica.name: number for number, replica in enumerate(check.replicas, 1)}
-    seen = [
+    holdings = [
         (cell, held[index], numbers[reading.replica.name])
         for index, (cell, reading) in enumerate(zip(row.cells, judgement.report.readings, strict=True))
     ]
     groups = [
-        (cell, _print(keys, usual), [number for *_, number in members])
-        for (cell, keys), members in groupby(sorted(seen, key=_order), key=lambda one: one[:2])
+        (cell, _fingerprint_text(keys, usual), [number for *_, number in members])
+        for (cell, keys), members in groupby(sorted(holdings, key=_order), key=lambda holding: holding[:2])
     ]
     margin = max(len(shown) for _, shown, _ in groups) + 2
     return [
@@ -116,7 +126,9 @@ def key_holding_lines(row: ComparedKey, check: SyncCheck, width: int, *, whole: 
 
 
 def _who(group: Sequence[int], check: SyncCheck, *, whole: bool) -> str:
-    return _named(group, check) if whole or len(group) <= _FEW else _numbered(group, check.noun)
+    if whole or len(group) <= _FEW:
+        return _named(group, check)
+    return _numbered(group, check.noun)
 
 
 def _named(group: Sequence[int], check: SyncCheck) -> str:
@@ -132,7 +144,7 @@ def _numbered(group: Sequence[int], noun: str) -> str:
             runs[-1].append(number)
         else:
             runs.append([number])
-    ranges = (f"{run[0]:02}" if len(run) == 1 else f"{run[0]:02}–{run[-1]:02}" for run in runs)
+    ranges = (_range_text(run) for run in runs)
     return f"{len(group)} {noun}s: {', '.join(ranges)}"
 
 
@@ -144,8 +156,8 @@ def _held(row: ComparedKey, judgement: CheckSummary) -> Sequence[Held]:
     return [() if cell is Cell.UNREADABLE else keys for cell in row.cells]
 
 
-def _order(seen: tuple[Cell, Held, int]) -> tuple[int, str, int]:
-    cell, held, number = seen
+def _order(holding: tuple[Cell, Held, int]) -> tuple[int, str, int]:
+    cell, held, number = holding
     return rank(_MARKS[cell]), repr(held), number
 
 
@@ -160,14 +172,24 @@ def _lines(cell: Cell, shown: str, replicas: str, width: int) -> Iterable[Spans]
     yield from (((margin + line, TextRole.PLAIN),) for line in more)
 
 
-def _print(held: Held, usual: frozenset[str]) -> str:
+def _fingerprint_text(held: Held, usual: frozenset[str]) -> str:
     """Return the fingerprint, its source, and attributes that not every replica has."""
     if not held:
         return ""
-    prints = "+".join(key.material.digest[:8].hex() if key.material else "–" for key in held)
-    origins = "+".join(dict.fromkeys(key.material.kind if key.material else "no fingerprint" for key in held))
-    odd = sorted({name for key in held for name in key.attributes} - usual)
-    return " ".join((prints, origins, *(f"+{name}" for name in odd)))
+    prints = "+".join(map(_short_digest, held))
+    origins = "+".join(dict.fromkeys(map(_digest_origin, held)))
+    unusual = sorted({name for key in held for name in key.attributes} - usual)
+    return " ".join((prints, origins, *(f"+{name}" for name in unusual)))
+
+
+def _short_digest(key: Key) -> str:
+    if key.material:
+        return key.material.digest[:8].hex()
+    return "–"
+
+
+def _digest_origin(key: Key) -> str:
+    return key.material.kind if key.material else "no fingerprint"
 
 
 _FIXED = 20 + 12 + 6 + 4
@@ -190,7 +212,9 @@ def matrix_rows(check: SyncCheck, *, unfolded: bool) -> Sequence[Line]:
     judgement = check.judgement
     if judgement is None:
         return ()
-    return judgement.report.rows if unfolded else (*judgement.different, *judgement.agreements)
+    if unfolded:
+        return judgement.report.rows
+    return (*judgement.different, *judgement.agreements)
 
 
 def row_identity(line: Line) -> Hashable:
@@ -221,12 +245,15 @@ def _groups(replicas: Sequence[Replica]) -> list[list[tuple[int, Replica]]]:
 
 def _indexes(check: SyncCheck) -> tuple[int | None, ...]:
     """Return each replica's position in the report, or None if it has not answered."""
-    names = [reading.replica.name for reading in check.report.readings] if check.report else []
-    return tuple(names.index(replica.name) if replica.name in names else None for replica in check.replicas)
+    positions = {}
+    if check.report:
+        positions = {reading.replica.name: index for index, reading in enumerate(check.report.readings)}
+    return tuple(positions.get(replica.name) for replica in check.replicas)
 
 
 def _pitch(replicas: int, groups: int, width: int) -> int:
-    room = (width - _FIXED - groups - 12 * (width >= 110)) // max(1, replicas)
+    state_width = 12 if width >= 110 else 0
+    room = (width - _FIXED - groups - state_width) // max(1, replicas)
     return next((pitch for pitch in _PITCHES if pitch <= room), 1)
 
 
@@ -234,7 +261,7 @@ def _replica_column(
     members: Sequence[tuple[int, Replica]], indexes: Sequence[int | None], zone: str, pitch: int
 ) -> TableColumn[Line]:
     """Return the column for the replicas of one zone."""
-    mine = tuple(indexes[number] for number, _ in members)
+    zone_indexes = tuple(indexes[number] for number, _ in members)
     numbers = [f"{number + 1:02}" for number, _ in members]
     if pitch >= _NAME_FROM_WIDTH:
         below = tuple(
@@ -246,16 +273,22 @@ def _replica_column(
     else:
         below = ("".join(number[0] for number in numbers), "".join(number[1] for number in numbers))
     width = pitch * len(members)
-    title = f"AZ {zone}" if len(zone) + 3 <= width and len(zone) <= 2 else zone
+    if len(zone) + 3 <= width and len(zone) <= 2:
+        title = f"AZ {zone}"
+    else:
+        title = zone
+
+    def saved(line: Line) -> dict[str, str]:
+        cells = _cells(line, zone_indexes)
+        return {replica.name: str(cell or "asked") for (_, replica), cell in zip(members, cells, strict=True)}
+
     return TableColumn(
         heading=(title, *below),
         text=lambda _: "",
-        draw=lambda line: _drawn(_cells(line, mine), pitch),
+        draw=lambda line: _drawn(_cells(line, zone_indexes), pitch),
         width=width,
         sortable=False,
-        saved=lambda line: {
-            replica.name: str(cell or "asked") for (_, replica), cell in zip(members, _cells(line, mine), strict=True)
-        },
+        saved=saved,
     )
 
 
@@ -274,16 +307,20 @@ def _drawn(cells: tuple[Cell | None, ...], pitch: int) -> Spans:
 
 
 def _name(line: Line) -> str:
-    return str(line.identity) if isinstance(line, ComparedKey) else _agreeing(line)
+    if isinstance(line, ComparedKey):
+        return str(line.identity)
+    return _agreeing(line)
 
 
 def _agreeing(keys: AgreeingKeys) -> str:
-    return f"{counted(keys.count, 'key')} {'agrees' if keys.count == 1 else 'agree'}"
+    verb = "agrees" if keys.count == 1 else "agree"
+    return f"{counted(keys.count, 'key')} {verb}"
 
 
 def _key(line: Line) -> Spans:
     mark = _MARKS[line.worst]
-    return sign(mark), (f" {_name(line)}", TextRole.STRONG if is_problem(mark) else TextRole.PLAIN)
+    name_role = TextRole.STRONG if is_problem(mark) else TextRole.PLAIN
+    return sign(mark), (f" {_name(line)}", name_role)
 
 
 def _type(line: Line) -> str:
@@ -291,7 +328,9 @@ def _type(line: Line) -> str:
 
 
 def _state(line: Line) -> str:
-    return _WORDS.get(line.worst, line.worst) if isinstance(line, ComparedKey) else ""
+    if isinstance(line, ComparedKey):
+        return _WORDS.get(line.worst, line.worst)
+    return ""
 
 
 def _copies(line: Line, indexes: tuple[int | None, ...]) -> str:
@@ -303,3 +342,9 @@ def _copies(line: Line, indexes: tuple[int | None, ...]) -> str:
 def _count_copies(cells: tuple[Cell | None, ...]) -> int:
     """Count the copies; unreadable replicas do not count."""
     return sum(cell not in _ABSENT for cell in cells)
+
+
+def _range_text(run: Sequence[int]) -> str:
+    if len(run) == 1:
+        return f"{run[0]:02}"
+    return f"{run[0]:02}–{run[-1]:02}"

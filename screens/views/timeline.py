@@ -69,7 +69,10 @@ class TimelineRow:
     def what(self) -> str:
         """What happened."""
         if self.several:
-            kind = event_title(self.last) if self.last.failed else capital(self.fold.kind)
+            if self.last.failed:
+                kind = event_title(self.last)
+            else:
+                kind = capital(self.fold.kind)
             return f"{kind} ({len(self.fold.members):,} times)"
         return event_title(self.last)
 
@@ -80,21 +83,29 @@ def event_rows(events: Sequence[TimelineEvent], opened: Collection[Hashable]) ->
         line = TimelineRow(fold=fold)
         if line.several and line.identity in opened:
             yield TimelineRow(fold=fold, unfolded=True)
-            yield from (TimelineRow(fold=EventGroup((each,)), within=True) for each in reversed(fold.members))
+            yield from (TimelineRow(fold=EventGroup((event,)), within=True) for event in reversed(fold.members))
         else:
             yield line
 
 
 def event_details(line: TimelineRow, width: int) -> list[Spans]:
     """Show all details of an event, or a summary of a group."""
-    first, last, mark = line.fold.first, line.last, event_mark(line.last)
-    lines = finding_lines(mark, line.what, last.failed, width) if mark else []
-    time = f"{instant(first.at)} to {instant(last.at)}" if line.several else instant(last.at)
-    what = ("What", "" if mark else line.what), ("Time", time), ("Where", " ".join(last.on))
+    first = line.fold.first
+    last = line.last
+    mark = event_mark(line.last)
+    lines = []
+    if mark:
+        lines = finding_lines(mark, line.what, last.failed, width)
+    if line.several:
+        time = f"{instant(first.at)} to {instant(last.at)}"
+    else:
+        time = instant(last.at)
+    title = "" if mark else line.what
+    what = ("What", title), ("Time", time), ("Where", " ".join(last.on))
     lines += section("Event", what, width) + section("Caller", (("Who", last.who), ("Address", last.address)), width)
     source = ("Name", f"{SOURCES[last.source]}, {last.grade}"), ("Operation", last.what), ("Reference", last.reference)
     newest = line.fold.members[: -_NEWEST - 1 : -1] if line.several else ()
-    members = ((f"{each.at:%H:%M:%S}", event_title(each)) for each in newest)
+    members = ((f"{event.at:%H:%M:%S}", event_title(event)) for event in newest)
     return [*lines, *section("Source", source, width), *section("Newest of them (enter lists all)", members, width)]
 
 
@@ -109,8 +120,24 @@ def _searched(line: TimelineRow) -> str:
 
 def _what(line: TimelineRow) -> Spans:
     mark = event_mark(line.last)
-    fold = "▼ " if line.unfolded else "► " if line.several else "  " if line.within else ""
-    return sign(mark) if mark else SPACE, (f" {fold}", TextRole.ACCENT), (line.what, TextRole.PLAIN)
+    if line.unfolded:
+        fold = "▼ "
+    elif line.several:
+        fold = "► "
+    elif line.within:
+        fold = "  "
+    else:
+        fold = ""
+    if mark:
+        bullet = sign(mark)
+    else:
+        bullet = SPACE
+    return bullet, (f" {fold}", TextRole.ACCENT), (line.what, TextRole.PLAIN)
+
+
+def _drawn_where(line: TimelineRow) -> Spans:
+    subjects = [name for name in line.last.on if not name.startswith("cluster-")]
+    return ((shortened(where(subjects), _NAME), TextRole.MUTED),)
 
 
 EVENT_COLUMNS: tuple[TableColumn[TimelineRow], ...] = (
@@ -120,9 +147,7 @@ EVENT_COLUMNS: tuple[TableColumn[TimelineRow], ...] = (
     TableColumn(
         heading=("WHERE",),
         text=lambda line: " ".join(line.last.on),
-        draw=lambda line: (
-            (shortened(where([it for it in line.last.on if it[:8] != "cluster-"]), _NAME), TextRole.MUTED),
-        ),
+        draw=_drawn_where,
         width=_NAME,
         from_width=100,
     ),
@@ -146,21 +171,23 @@ _NONE: tuple[Spans, ...] = (
     (("No events were found in this period.", TextRole.STRONG),),
     ((":since 7d", TextRole.ACCENT), ("  shows the last 7 days; CloudTrail is up to 15 minutes late", TextRole.MUTED)),
 )
-_OWN = (SINCE, UNTIL, SESSIONS, ALARMS)
+_TIMELINE_COMMANDS = (SINCE, UNTIL, SESSIONS, ALARMS)
 
 
 class TimelineScreen(ClusterBaseScreen):
     """The timeline of one cluster."""
 
     split = ""
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_TIMELINE_COMMANDS)
     reload_seconds = 30.0  # CloudTrail allows only two requests per second
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, SESSIONS, ALARMS, SINCE, FILTER)
     own: OwnData[Timeline]
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        self._since, self._until = USUAL, ""
-        self._sessions = self._alarms = False
+        self._since = USUAL
+        self._until = ""
+        self._shows_logins = False
+        self._only_alarms = False
         self._counts = Counter[Importance]()
         self._opened: frozenset[Hashable] = frozenset()
         """The groups that are open."""
@@ -205,90 +232,107 @@ class TimelineScreen(ClusterBaseScreen):
 
     def action_since(self, wanted: str = "") -> None:
         """Set the beginning of the period."""
-        self._ask_for(wanted or USUAL, self._until)
+        self._set_period(wanted or USUAL, self._until)
 
     def action_until(self, wanted: str = "") -> None:
         """Set the end of the period; without one, show events until now and keep reading new ones."""
-        self._ask_for(self._since, "" if wanted == "now" else wanted)
+        until = "" if wanted == "now" else wanted
+        self._set_period(self._since, until)
 
     def action_sessions(self) -> None:
         """Show or hide logins and logouts."""
-        self._sessions = not self._sessions
+        self._shows_logins = not self._shows_logins
         self._fill(self.own.value)
 
     def action_alarms(self) -> None:
         """Show only alarms, or all events."""
-        self._alarms = not self._alarms
+        self._only_alarms = not self._only_alarms
         self._fill(self.own.value)
 
     async def _ask(self) -> Timeline:
         connection = self.session.connection
         now = connection.clock.now()
-        since, until = parse_time(self._since, now), parse_time(self._until, now) if self._until else now
+        since = parse_time(self._since, now)
+        if self._until:
+            until = parse_time(self._until, now)
+        else:
+            until = now
         read = partial(read_events, connection, self._cluster.cluster_id, since, until, SECONDS)
         return await call(read, seconds=2 * SECONDS)
 
-    def _ask_for(self, since: str, until: str) -> None:
+    def _set_period(self, since: str, until: str) -> None:
         """Change the period, if it is valid."""
         now = self.session.connection.clock.now()
         try:
-            begin, end = parse_time(since, now), parse_time(until, now) if until else now
+            begin = parse_time(since, now)
+            end = now
+            if until:
+                end = parse_time(until, now)
         except UsageError as error:
             self.warn(f"{error} · {error.hint}")
             return
         if begin >= end:
             self.warn(f"{instant(begin)} is not earlier than {instant(end)}")
             return
-        self._since, self._until = since, until
+        self._since = since
+        self._until = until
         self.reload()
 
-    def _fill(self, found: Timeline | None) -> None:
-        if found:
-            self._counts = Counter(each.weight for each in found.happenings)
-            self.events.show(list(event_rows([*filter(self._wanted, found.happenings)], self._opened)))
-            until = f"{found.until:%m-%d %H:%M}" if self._until else "now"
-            self.list_panel.entitle(
-                f"{'Alarms' if self._alarms else 'Events'} from {found.since:%m-%d %H:%M} to {until} (UTC)"
-            )
+    def _fill(self, timeline: Timeline | None) -> None:
+        if timeline:
+            self._counts = Counter(event.weight for event in timeline.happenings)
+            self.events.show(list(event_rows([*filter(self._wanted, timeline.happenings)], self._opened)))
+            if self._until:
+                until = f"{timeline.until:%m-%d %H:%M}"
+            else:
+                until = "now"
+            noun = "Alarms" if self._only_alarms else "Events"
+            self.list_panel.entitle(f"{noun} from {timeline.since:%m-%d %H:%M} to {until} (UTC)")
             self.verdict.update()
             self.update_header()
 
     def list_note(self, shown: int, total: int) -> str:
         """Count the rows, and the hidden logins."""
-        hidden = 0 if self._sessions or self._alarms else self._counts[Importance.SESSION]
-        return super().list_note(shown, total) + (f" · e shows {counted(hidden, 'session event')}" if hidden else "")
+        note = super().list_note(shown, total)
+        logins = self._counts[Importance.SESSION]
+        if logins and not self._shows_logins and not self._only_alarms:
+            note += f" · e shows {counted(logins, 'session event')}"
+        return note
 
     def _wanted(self, event: TimelineEvent) -> bool:
-        if self._alarms:
+        if self._only_alarms:
             return event.weight is Importance.ALARM
-        return self._sessions or event.weight is not Importance.SESSION
+        return self._shows_logins or event.weight is not Importance.SESSION
 
-    def _verdict(self, found: Timeline, width: int) -> Iterator[Spans]:
+    def _verdict(self, timeline: Timeline, width: int) -> Iterator[Spans]:
         """Count alarms and changes, and name the sources that could not be read."""
-        alarms, changes = self._counts[Importance.ALARM], self._counts[Importance.CHANGE]
+        alarms = self._counts[Importance.ALARM]
+        changes = self._counts[Importance.CHANGE]
         says = f"{counted(alarms, 'alarm')} and {counted(changes, 'other event')}"
         if alarms:
             yield from verdict_lines(Mark.ATTENTION, "alarms", says, width, "Alarms: deletions, wider access, failures")
-        elif found.unread:
+        elif timeline.unread:
             yield from verdict_lines(
                 Mark.UNREADABLE, "incomplete", f"{counted(changes, 'event')} in the other sources", width
             )
         else:
             says = f"{counted(changes, 'event')}; nothing was deleted, opened or refused"
             yield from verdict_lines(Mark.REPORTED, "no alarms", says, width, "CloudTrail is up to 15 min late")
-        for why, sources in _reasons(found.unread).items():
+        for why, sources in _reasons(timeline.unread).items():
             yield from note_lines(sign(Mark.UNREADABLE), f"Could not read {listed(sources, _NAMED)}: {why}", width)
 
     def _detail(self, room: Size) -> list[Spans]:
         line = self.events.current
-        return event_details(line, room.width) if line else []
+        if line:
+            return event_details(line, room.width)
+        return []
 
 
 def _reasons(unread: Sequence[SourceRead]) -> Mapping[str, Sequence[str]]:
     """Group the sources that could not be read by reason."""
     reasons: dict[str, list[str]] = {}
-    for each in unread:
-        reasons.setdefault(str(each.error or each.remark), []).append(f"{each.source} {each.name}")
+    for reading in unread:
+        reasons.setdefault(str(reading.error or reading.remark), []).append(f"{reading.source} {reading.name}")
     return reasons
 
 
@@ -302,7 +346,9 @@ def parse_time(text: str, now: datetime) -> datetime:
     if ago:
         return now - timedelta(seconds=int(ago[1]) * _UNITS[ago[2]])
     try:
-        found = datetime.fromisoformat(text.strip())
+        moment = datetime.fromisoformat(text.strip())
     except ValueError:
         raise UsageError(text, "it is not a time; use 24h or 2026-11-28T02:10", ":since 24h") from None
-    return found if found.tzinfo else found.replace(tzinfo=UTC)
+    if moment.tzinfo:
+        return moment
+    return moment.replace(tzinfo=UTC)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import partial
+from math import ceil
 from typing import NamedTuple
 
 from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of
@@ -45,30 +46,42 @@ class HsmFigures(NamedTuple):
 
 def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFigures]]:
     """Return the HSMs of each zone, also of zones without one."""
-    status, report = fleet.statuses.get(cluster.cluster_id), fleet.check(cluster).coverage
+    status = fleet.statuses.get(cluster.cluster_id)
+    report = fleet.check(cluster).coverage
     facts = status.facts if status else None
     at = fleet.check(cluster).at
     if facts and isinstance(facts.coverage, Ok) and not (report and at and at > facts.at):
         report = facts.coverage.value
     counts = report.evidence.counts if report else {}
-    keys, free = counts.get(KEY_METRIC, {}), counts.get(USER_METRIC, {})
+    keys = counts.get(KEY_METRIC, {})
+    free_user_slots = counts.get(USER_METRIC, {})
     sessions = facts.sessions.value if facts and isinstance(facts.sessions, Ok) else {}
-    marks, problems = hsm_marks(cluster, fleet), problems_of(cluster, fleet)
+    marks = hsm_marks(cluster, fleet)
+    problems = problems_of(cluster, fleet)
 
     def figures(hsm: Hsm) -> HsmFigures:
-        name, found = hsm.hsm_id, [each for each in problems if hsm.hsm_id in each.hsms]
-        behind = max(keys.values()) - keys[name] if name in keys and found else 0
+        name = hsm.hsm_id
+        own_problems = [problem for problem in problems if hsm.hsm_id in problem.hsms]
+        if name in keys and own_problems:
+            behind = max(keys.values()) - keys[name]
+        else:
+            behind = 0
         state = hsm.state.replace("_in_progress", "…").replace("_", " ")
-        if hsm.state is HsmState.ACTIVE and found:
-            state = f"{counted(behind, 'key')} behind" if behind else found[0].brief
-        users = limits(cluster.hsm_type).users - free[name] if name in free else None
-        series = [each.value for each in sessions.get(name, ())]
+        if hsm.state is HsmState.ACTIVE and own_problems:
+            if behind:
+                state = f"{counted(behind, 'key')} behind"
+            else:
+                state = own_problems[0].brief
+        users = None
+        if name in free_user_slots:
+            users = limits(cluster.hsm_type).users - free_user_slots[name]
+        series = [sample.value for sample in sessions.get(name, ())]
         return HsmFigures(name, marks[name], state, keys.get(name), users, series, behind > 0)
 
     zones = sorted({*cluster.subnets, *(hsm.zone for hsm in cluster.hsms)})
-    hsms = sorted(map(figures, cluster.hsms), key=lambda each: (not _troubled(each), each.hsm_id))
+    hsms = sorted(map(figures, cluster.hsms), key=lambda hsm: (not _troubled(hsm), hsm.hsm_id))
     zone_of = {hsm.hsm_id: hsm.zone for hsm in cluster.hsms}
-    return {zone: [each for each in hsms if zone_of[each.hsm_id] == zone] for zone in zones}
+    return {zone: [hsm for hsm in hsms if zone_of[hsm.hsm_id] == zone] for zone in zones}
 
 
 class HsmTile(Detail):
@@ -82,13 +95,19 @@ class HsmTile(Detail):
             self.hsm_id = hsm_id
 
     def __init__(self) -> None:
-        self._plot, self._hsm_id = Sparkline(summary_function=max), ""
+        self._plot = Sparkline(summary_function=max)
+        self._hsm_id = ""
         super().__init__(self._plot)
 
     def show_hsm(self, hsm: HsmFigures) -> None:
         """Show these figures."""
         self._hsm_id = hsm.hsm_id
-        self.set_classes(("-bad" if hsm.mark.tone is Tone.BAD else "-warn") if _troubled(hsm) else "")
+        if not _troubled(hsm):
+            self.set_classes("")
+        elif hsm.mark.tone is Tone.BAD:
+            self.set_classes("-bad")
+        else:
+            self.set_classes("-warn")
         show_series(self._plot, hsm.sessions)
         self.draw(lambda room: _tile_lines(hsm, room.width - 1))
 
@@ -116,15 +135,26 @@ class ZoneCards(Area):
     def show(self, zones: Mapping[str, Sequence[HsmFigures]], room: Size) -> None:
         """Show the HSMs in at most this room."""
         width = room.width // max(1, len(zones)) - 4
-        most = max((len(each) for each in zones.values()), default=0)
-        fitting = (each for each in range(1, width // _TILE.width + 1) if -(-most // each) * _TILE.height < room.height)
-        across = max(fitting, default=0) if most else 0
-        across = min(across, most)
-        lines = max((len(_lines(each, Size(width + 1, room.height - 2))) for each in zones.values()), default=0)
-        height = -(-most // across) * _TILE.height - 1 if across else lines
-        self._zones, self._across, self._height = zones, across, height
-        self.styles.height = height + 2 if zones else 0
-        if self._shape != (shape := (across, *((zone, across and len(each)) for zone, each in zones.items()))):
+        most_hsms = max((len(hsms) for hsms in zones.values()), default=0)
+        tile_counts = range(1, width // _TILE.width + 1)
+        fitting = (count for count in tile_counts if ceil(most_hsms / count) * _TILE.height < room.height)
+        across = min(max(fitting, default=0), most_hsms)
+        lines = max((len(_lines(hsms, Size(width + 1, room.height - 2))) for hsms in zones.values()), default=0)
+        height = lines
+        if across:
+            height = ceil(most_hsms / across) * _TILE.height - 1
+        self._zones = zones
+        self._across = across
+        self._height = height
+        if zones:
+            self.styles.height = height + 2
+        else:
+            self.styles.height = 0
+        # Tiles are widgets, so their number is part of the shape; lines are only drawn.
+        shape: tuple[object, ...] = (across, *self._zones)
+        if across:
+            shape += tuple(map(len, zones.values()))
+        if shape != self._shape:
             self._shape = shape
             self.call_later(self._rebuild)
         else:
@@ -150,7 +180,12 @@ class ZoneCards(Area):
                 tile.show_hsm(hsm)
             for lines in panel.query_children(Detail):
                 lines.draw(partial(_lines, hsms))
-                panel.note("keys" if hsms and len(hsms) <= self._height else counted(len(hsms), "HSM") * bool(hsms))
+                if not hsms:
+                    panel.note("")
+                elif len(hsms) <= self._height:
+                    panel.note("keys")
+                else:
+                    panel.note(counted(len(hsms), "HSM"))
 
 
 def _troubled(hsm: HsmFigures) -> bool:
@@ -158,15 +193,28 @@ def _troubled(hsm: HsmFigures) -> bool:
 
 
 def _count(number: float | None, noun: str = "") -> str:
-    return f"? {noun}s".removesuffix(" s") if number is None else counted(int(number), noun) if noun else f"{number:,}"
+    if number is None:
+        return f"? {noun}s".removesuffix(" s")
+    if noun:
+        return counted(int(number), noun)
+    return f"{number:,}"
 
 
 def _tile_lines(hsm: HsmFigures, width: int) -> list[Spans]:
     name = SPACE, sign(hsm.mark), (f" {hsm.hsm_id}", TextRole.STRONG)
-    its = role(hsm.mark) if _troubled(hsm) else TextRole.GOOD if hsm.state == "active" else TextRole.ACCENT
-    state = tuple(fit_spans(((hsm.state.capitalize(), its),), width - len(hsm.hsm_id) - 4, right=True))
-    keys = (f"   {_count(hsm.keys, 'key')}", TextRole.BAD if hsm.behind else TextRole.PLAIN)
-    sessions = _count(hsm.sessions[-1] if hsm.sessions else None, "session")
+    if _troubled(hsm):
+        state_role = role(hsm.mark)
+    elif hsm.state == "active":
+        state_role = TextRole.GOOD
+    else:
+        state_role = TextRole.ACCENT
+    state = tuple(fit_spans(((hsm.state.capitalize(), state_role),), width - len(hsm.hsm_id) - 4, right=True))
+    keys_role = TextRole.BAD if hsm.behind else TextRole.PLAIN
+    keys = (f"   {_count(hsm.keys, 'key')}", keys_role)
+    latest_sessions = None
+    if hsm.sessions:
+        latest_sessions = hsm.sessions[-1]
+    sessions = _count(latest_sessions, "session")
     return [
         apart(name, state, width),
         apart((keys,), ((_count(hsm.users, "user"), TextRole.MUTED),), width),
@@ -178,18 +226,20 @@ def _lines(hsms: Sequence[HsmFigures], room: Size) -> list[Spans]:
     """A line for each HSM, in several columns if they fit; else a sign for each, and the lines of the worst."""
     if not hsms:
         return [((" No HSM", TextRole.MUTED),)]
-    across = min(max(1, room.width // _LINE), -(-len(hsms) // max(1, room.height)))
-    rows = -(-len(hsms) // across)
+    across = min(max(1, room.width // _LINE), ceil(len(hsms) / max(1, room.height)))
+    rows = ceil(len(hsms) / across)
     if rows <= room.height:
         width = room.width // across
-        return [tuple(span for each in hsms[row::rows] for span in _line(each, width)) for row in range(rows)]
-    each_line = max(1, room.width // 2)
-    parts = (hsms[start : start + each_line] for start in range(0, len(hsms), each_line))
-    signs = [tuple(span for each in part for span in (SPACE, sign(each.mark))) for part in parts]
-    return [*signs, *(_line(each, room.width) for each in hsms if _troubled(each))][: max(1, room.height)]
+        return [tuple(span for hsm in hsms[row::rows] for span in _line(hsm, width)) for row in range(rows)]
+    per_line = max(1, room.width // 2)
+    parts = (hsms[start : start + per_line] for start in range(0, len(hsms), per_line))
+    signs = [tuple(span for hsm in part for span in (SPACE, sign(hsm.mark))) for part in parts]
+    return [*signs, *(_line(hsm, room.width) for hsm in hsms if _troubled(hsm))][: max(1, room.height)]
 
 
 def _line(hsm: HsmFigures, width: int) -> Spans:
-    its = role(hsm.mark) if _troubled(hsm) else None
-    name = SPACE, sign(hsm.mark), (f" {hsm.hsm_id}", its or TextRole.PLAIN)
-    return apart(name, ((_count(hsm.keys), its or TextRole.MUTED),), width)
+    trouble_role = None
+    if _troubled(hsm):
+        trouble_role = role(hsm.mark)
+    name = SPACE, sign(hsm.mark), (f" {hsm.hsm_id}", trouble_role or TextRole.PLAIN)
+    return apart(name, ((_count(hsm.keys), trouble_role or TextRole.MUTED),), width)
