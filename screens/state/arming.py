@@ -6,6 +6,7 @@ Until then, a command that changes anything asks first. On a real cluster the re
 from __future__ import annotations
 
 from datetime import datetime, timedelta
+from math import ceil
 
 from hsmctl.base.errors import Denied
 from hsmctl.base.settings import check_may_write
@@ -18,7 +19,7 @@ class Arming:
     """Whether changes are allowed in one context."""
 
     def __init__(self, connection: Connection) -> None:
-        self._hsmctl = connection
+        self._connection = connection
         self._until: datetime | None = None
 
     @property
@@ -31,12 +32,13 @@ class Arming:
         """Minutes left, rounded up."""
         if self._until is None:
             return 0
-        return max(0, -(-(self._until - self._hsmctl.clock.now()) // timedelta(minutes=1)))
+        time_left = self._until - self._connection.clock.now()
+        return max(0, ceil(time_left / timedelta(minutes=1)))
 
     @property
     def needs_reason(self) -> bool:
         """Whether the context is protected."""
-        context = self._hsmctl.context
+        context = self._connection.context
         return bool(context.name and not context.read_only and context.protect)
 
     def arm(self, reason: str = "") -> None:
@@ -45,14 +47,14 @@ class Arming:
         Raises:
             Denied: the context is read-only, or it is protected and no reason is given.
         """
-        context = self._hsmctl.context
+        context = self._connection.context
         if self.needs_reason and not reason:
             raise Denied(f"context {context.name}", "it is protected and needs a reason", ":arm REASON")
         check_may_write(context, reason)
-        self._hsmctl.break_glass = reason if context.protect else ""
-        self._until = self._hsmctl.clock.now() + LIFE
+        self._connection.break_glass = reason if context.protect else ""
+        self._until = self._connection.clock.now() + LIFE
 
     def disarm(self) -> None:
         """Forbid changes; running ones continue."""
         self._until = None
-        self._hsmctl.break_glass = ""
+        self._connection.break_glass = ""

@@ -85,9 +85,9 @@ async def stream(source: Callable[[], Iterator[T]]) -> AsyncIterator[tuple[T, ..
     One thread runs the whole generator, which keeps its own time limit.
     """
 
-    def run(tell: Callable[[T], None]) -> None:
+    def run(emit: Callable[[T], None]) -> None:
         for item in source():
-            tell(item)
+            emit(item)
 
     async for batch in stream_calls(run):
         yield batch
@@ -100,24 +100,24 @@ async def stream_calls(work: Callable[[Callable[[T], None]], object]) -> AsyncIt
     """
     loop = asyncio.get_running_loop()
     items: list[T] = []
-    news = asyncio.Event()
+    wake_up = asyncio.Event()
     stopped = threading.Event()
 
     def arrived(item: T) -> None:
         items.append(item)
-        news.set()
+        wake_up.set()
 
-    def tell(item: T) -> None:
+    def emit(item: T) -> None:
         if stopped.is_set():
-            raise _Unheard
+            raise _ReaderGone
         loop.call_soon_threadsafe(arrived, item)
 
-    running = asyncio.wrap_future(_POOL.submit(lambda: work(tell)))
-    running.add_done_callback(lambda _: news.set())
+    running = asyncio.wrap_future(_POOL.submit(lambda: work(emit)))
+    running.add_done_callback(lambda _: wake_up.set())
     try:
         while not running.done() or items:
-            await news.wait()
-            news.clear()
+            await wake_up.wait()
+            wake_up.clear()
             batch = tuple(items)
             items.clear()
             if batch:
@@ -128,7 +128,7 @@ async def stream_calls(work: Callable[[Callable[[T], None]], object]) -> AsyncIt
         running.cancel()
 
 
-class _Unheard(Exception):
+class _ReaderGone(Exception):
     """Ends work whose results are no longer read."""
 
 

@@ -66,15 +66,18 @@ class CheckSummary:
 def summarize(report: Report) -> CheckSummary:
     """Summarize a report, on a thread."""
     different = (*report.differences, *report.unsettled)
-    kinds = Counter(row.cells for row in report.rows)
+    distinct_rows = Counter(row.cells for row in report.rows)
     names = [reading.replica.name for reading in report.readings]
+    worst = {}
+    if distinct_rows:
+        worst = dict(zip(names, _weakest(distinct_rows), strict=True))
     return CheckSummary(
         report=report,
         words=report.words,
         different=different,
         wrong=len(report.differences),
         agreements=tuple(_agreeing(report.rows[len(different) :])),
-        worst=dict(zip(names, _weakest(kinds), strict=True)) if kinds else {},
+        worst=worst,
         problems=comparison_problems(report),
         reasons=dict(_reasons(report, different)),
         listed=_listed(report),
@@ -87,15 +90,17 @@ def _agreeing(rows: Sequence[ComparedKey]) -> Iterator[AgreeingKeys]:
         yield AgreeingKeys(worst=rows[0].worst, count=len(rows), cells=_weakest({row.cells for row in rows}))
 
 
-def _weakest(kinds: Iterable[tuple[Cell, ...]]) -> tuple[Cell, ...]:
+def _weakest(rows: Iterable[tuple[Cell, ...]]) -> tuple[Cell, ...]:
     """Return the weakest result of each replica."""
-    return tuple(min(column, key=lambda cell: rank(CELLS[cell])) for column in zip(*kinds, strict=True))
+    return tuple(min(column, key=lambda cell: rank(CELLS[cell])) for column in zip(*rows, strict=True))
 
 
 def _listed(report: Report) -> Mapping[Identity, tuple[Key, ...]]:
     first = next((reading.outcome.value for reading in report.readings if isinstance(reading.outcome, Ok)), None)
     listed: dict[Identity, tuple[Key, ...]] = {}
-    for key in first.keys if first else ():
+    if first is None:
+        return listed
+    for key in first.keys:
         listed[key.identity] = (*listed.get(key.identity, ()), key)
     return listed
 
@@ -112,8 +117,10 @@ def _reasons(report: Report, different: Sequence[ComparedKey]) -> Iterator[tuple
             if row.cells[index] in _SHORT:
                 keys.setdefault(row.cells[index], []).append(str(row.identity))
         if keys:
-            yield name, " · ".join(f"{_SHORT[cell]} {_few(names)}" for cell, names in keys.items())
+            yield name, " · ".join(f"{_SHORT[cell]} {_name_or_count(names)}" for cell, names in keys.items())
 
 
-def _few(names: Sequence[str]) -> str:
-    return names[0] if len(names) == 1 else counted(len(names), "key")
+def _name_or_count(names: Sequence[str]) -> str:
+    if len(names) == 1:
+        return names[0]
+    return counted(len(names), "key")

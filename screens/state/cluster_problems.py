@@ -55,7 +55,10 @@ def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
         return problems[0].mark
     check = fleet.check(cluster)
     # What a check of the evidence found is among the problems, unless it was repaired since.
-    mark = Mark.REPORTED if check.coverage else check_mark(check)
+    if check.coverage:
+        mark = Mark.REPORTED
+    else:
+        mark = check_mark(check)
     if cluster.cluster_id in fleet.statuses or rank(mark) < rank(Mark.PENDING):
         return mark
     return waiting_mark(fleet)
@@ -67,7 +70,9 @@ def check_mark(check: SyncCheck) -> Mark:
         mark = check.report.verdict.mark
         if mark is Mark.UNREADABLE and all(reading.replica.absent for reading in check.report.unreadable):
             mark = Mark.PARTIAL
-        return mark if check.complete or rank(mark) < rank(Mark.UNREADABLE) else Mark.PENDING
+        if check.complete or rank(mark) < rank(Mark.UNREADABLE):
+            return mark
+        return Mark.PENDING
     if check.coverage is not None:
         return check.coverage.verdict.mark
     if check.running:

@@ -76,28 +76,32 @@ class ClusterProgress:
     @property
     def open_operation(self) -> Operation | None:
         """The `cluster up` that is running or was interrupted."""
-        found = self.operation
-        return found if found and found.state is OperationState.OPEN and found.left else None
+        operation = self.operation
+        if operation and operation.state is OperationState.OPEN and operation.left:
+            return operation
+        return None
 
     @cached_property
     def records(self) -> Mapping[Stage, tuple[StepRecord, ...]]:
         """The steps of the operation."""
-        found: dict[Stage, tuple[StepRecord, ...]] = {}
+        records_by_stage: dict[Stage, tuple[StepRecord, ...]] = {}
         if operation := self.operation:
             for name, numbers in stages(operation.plan.steps).items():
-                found[_OF_PLAN[name]] = (*found.get(_OF_PLAN[name], ()), *(operation.steps[n - 1] for n in numbers))
-        return found
+                stage = _OF_PLAN[name]
+                records = (operation.steps[number - 1] for number in numbers)
+                records_by_stage[stage] = (*records_by_stage.get(stage, ()), *records)
+        return records_by_stage
 
     @cached_property
     def passed(self) -> Mapping[Stage, Mark]:
         """The steps that lie behind, each with what is known about it."""
-        seen = self._seen()
+        marks = self._shown_by_cluster()
         for stage, records in self.records.items():
-            if any(each.state is not StepState.DONE for each in records):
-                seen.pop(stage, None)
+            if any(record.state is not StepState.DONE for record in records):
+                marks.pop(stage, None)
             elif stage in (Stage.PREPARE, Stage.CLIENT, Stage.USERS):
-                seen[stage] = Mark.REPORTED
-        return seen
+                marks[stage] = Mark.REPORTED
+        return marks
 
     @cached_property
     def current(self) -> Stage | None:
@@ -109,64 +113,88 @@ class ClusterProgress:
     @property
     def usually_left(self) -> timedelta:
         """How long the rest of the operation usually takes on AWS."""
-        left = self.open_operation.left if self.open_operation else ()
-        return sum((each.step.usual for each in left if each.step.usual), timedelta())
+        if self.open_operation is None:
+            return timedelta()
+        return sum((record.step.usual for record in self.open_operation.left if record.step.usual), timedelta())
 
-    def _seen(self) -> dict[Stage, Mark]:
+    def _shown_by_cluster(self) -> dict[Stage, Mark]:
         """What the cluster and its files show. They say nothing about client hosts and users."""
-        cluster, stored = self.cluster, self.initialization
+        cluster = self.cluster
+        stored = self.initialization
         if cluster is None:
             return {}
-        sent, active = not needs_signature(cluster), not needs_activation(cluster)
-        same = self.status is None or self.status.stage is not InitializationStep.CHANGED
+        sent = not needs_signature(cluster)
+        active = not needs_activation(cluster)
+        csr_unchanged = self.status is None or self.status.stage is not InitializationStep.CHANGED
         reached = {
             Stage.PREPARE: True,
             Stage.CLUSTER: cluster.state is not ClusterState.CREATE_IN_PROGRESS,
             Stage.FIRST_HSM: bool(cluster.active_hsms) and (sent or bool(cluster.certificates.csr)),
-            Stage.VERIFY: sent or (same and bool(stored.verified_sha256)),
-            Stage.SIGN: sent or (same and bool(stored.signed_sha256)),
+            Stage.VERIFY: sent or (csr_unchanged and bool(stored.verified_sha256)),
+            Stage.SIGN: sent or (csr_unchanged and bool(stored.signed_sha256)),
             Stage.CLIENT: sent,
             Stage.INITIALIZE: sent and cluster.state is not ClusterState.INITIALIZE_IN_PROGRESS,
             Stage.ACTIVATE: active,
             Stage.USERS: active,
             Stage.MORE_HSMS: active and len({hsm.zone for hsm in cluster.active_hsms}) > 1,
         }
-        verified = Mark.ATTENTION if stored.unverified else Mark.PROVED if stored.statements else Mark.UNPROVEN
+        if stored.unverified:
+            verified = Mark.ATTENTION
+        elif stored.statements:
+            verified = Mark.PROVED
+        else:
+            verified = Mark.UNPROVEN
         marks = {Stage.VERIFY: verified, Stage.CLIENT: Mark.UNPROVEN, Stage.USERS: Mark.UNPROVEN}
         return {stage: marks.get(stage, Mark.REPORTED) for stage, holds in reached.items() if holds}
 
 
 def read_progress(connection: Connection, cluster_id: str, started_here: Collection[str]) -> ClusterProgress:
     """Read the progress of a cluster; without an id, of the last new one that is unfinished or was started here."""
-    kept = (OperationState.OPEN, OperationState.FINISHED)
-    ups = [each for each in reversed(connection.operations.all()) if each.plan.noun == NOUN and each.state in kept]
-    if not cluster_id:
-        ups = [each for each in ups if each.state is OperationState.OPEN or each.operation_id in started_here]
-        where = (connection.account.region, connection.account.caller().account) if ups else None
-        ups = [each for each in ups if (each.plan.region, each.plan.account) == where]
-    operation = next((each for each in ups if cluster_id in ("", each.target)), None)
-    name = cluster_id or (operation.found.get("cluster_id", "") if operation else "")
-    target = name or (operation.target if operation else "")
-    stopped = tuple(each for each in connection.use(UnfinishedWorkFinder).interrupted() if each.target == target)
+    operation = _last_up(connection, cluster_id, started_here)
+    name = cluster_id
+    target = cluster_id
+    if operation and not cluster_id:
+        name = operation.found.get("cluster_id", "")
+        target = name or operation.target
+    interrupted = connection.use(UnfinishedWorkFinder).interrupted()
+    stopped = tuple(candidate for candidate in interrupted if candidate.target == target)
     progress = ClusterProgress(at=connection.clock.now(), operation=operation, interrupted=stopped)
-    cluster = next(iter(connection.account.clusters([name])), None) if name else None
+    cluster = None
+    if name:
+        cluster = next(iter(connection.account.clusters([name])), None)
     if cluster is None:
         return progress
-    store, checker = connection.initializations, connection.use(CertificateChecker)
-    return replace(
+    store = connection.initializations
+    checker = connection.use(CertificateChecker)
+    progress = replace(
         progress,
         cluster=cluster,
         status=connection.use(Initializations).standing(cluster),
         initialization=store.load(name),
         certificates={file: checker.describe(pem) for file in (ANCHOR, SIGNED) if (pem := store.document(name, file))},
         transcript=store.transcript(name),
-        sources=_sources(connection, cluster) if needs_activation(cluster) else None,
     )
+    if needs_activation(cluster):
+        return replace(progress, sources=_sources(connection, cluster))
+    return progress
+
+
+def _last_up(connection: Connection, cluster_id: str, started_here: Collection[str]) -> Operation | None:
+    """Return the cluster's last `cluster up`; without an id, the last here that is open or was started here."""
+    states = (OperationState.OPEN, OperationState.FINISHED)
+    ups = [up for up in reversed(connection.operations.all()) if up.plan.noun == NOUN and up.state in states]
+    if cluster_id:
+        return next((up for up in ups if up.target == cluster_id), None)
+    ups = [up for up in ups if up.state is OperationState.OPEN or up.operation_id in started_here]
+    if not ups:
+        return None  # without asking AWS for the account
+    region_and_account = connection.account.region, connection.account.caller().account
+    return next((up for up in ups if (up.plan.region, up.plan.account) == region_and_account), None)
 
 
 def _sources(connection: Connection, cluster: Cluster) -> tuple[str, ...] | HsmctlError:
     names = {entry.source: f"{entry.name} ({entry.source})" for entry in connection.context.clients}
     try:
-        return tuple(names.get(each, each) for each in connection.use(AwsClusterGroups).sources(cluster))
+        return tuple(names.get(source, source) for source in connection.use(AwsClusterGroups).sources(cluster))
     except HsmctlError as error:
         return error

@@ -69,7 +69,10 @@ def _summary(cluster: Cluster, problems: Sequence[Problem]) -> str:
     """Count what is wrong; the list below the banner names it."""
     if all(problem.details and problem.cause is Cause.MISSING for problem in problems):
         hsms = {name for problem in problems for name in problem.hsms}
-        where = f"{len(hsms)} of {counted(len(cluster.hsms), 'HSM')}" if hsms else "some HSMs"
+        if hsms:
+            where = f"{len(hsms)} of {counted(len(cluster.hsms), 'HSM')}"
+        else:
+            where = "some HSMs"
         verb = "is" if len(problems) == 1 else "are"
         return f"{counted(len(problems), 'key')} {verb} missing on {where}"
     names = list(dict.fromkeys(map(_named, problems)))
@@ -97,7 +100,10 @@ def area_marks(cluster: Cluster, fleet: FleetState) -> Iterator[tuple[Mark | Non
     """Yield the sign and the name of each area; None for an area that there is nothing to say about."""
     active = len(cluster.active_hsms)
     total = len(cluster.hsms)
-    hsms = counted(total, "HSM") if active == total else f"{active} of {total} HSMs"
+    if active == total:
+        hsms = counted(total, "HSM")
+    else:
+        hsms = f"{active} of {total} HSMs"
     yield _area_mark(cluster, fleet, "hsm", StatusTopic.HSM), f"{hsms} active"
     yield _keys_mark(cluster, fleet), "Key sync"
     for name, screen, topic in _AREAS:

@@ -142,8 +142,13 @@ class UiCommand(NamedTuple):
             return f"go({self.name!r}, {argument!r})"
         if self.form:
             return f"form({self.name!r}, {argument!r})"
-        name = f"app.{self.name}" if self.of_app else self.name
-        return f"{name}({argument!r})" if self.takes else name
+        if self.of_app:
+            name = f"app.{self.name}"
+        else:
+            name = self.name
+        if self.takes:
+            return f"{name}({argument!r})"
+        return name
 
     def binding(self) -> Binding:
         """Return the key binding. The configuration can change its keys by the command's name."""
@@ -204,13 +209,21 @@ def completions(
     name, space, rest = line.lstrip().partition(" ")
     if not space:
         beginning = [command for command in commands if command.name.startswith(name)]
-        names = (command.name for command in sorted(beginning, key=lambda it: (it.name != name, not it.noun)))
-        return (*names, *(each for command in commands for each in command.aliases if name and each.startswith(name)))
+        names = (
+            command.name for command in sorted(beginning, key=lambda command: (command.name != name, not command.noun))
+        )
+        return (
+            *names,
+            *(alias for command in commands for alias in command.aliases if name and alias.startswith(name)),
+        )
     takes = next(
         (command.takes for command in commands if name in (command.name, *command.aliases)), ArgumentKind.NOTHING
     )
-    found = paths(rest.strip()) if takes is ArgumentKind.PATH else arguments(takes)
-    return tuple(f"{name} {argument}" for argument in found if argument.startswith(rest.strip()))
+    if takes is ArgumentKind.PATH:
+        candidates = paths(rest.strip())
+    else:
+        candidates = arguments(takes)
+    return tuple(f"{name} {argument}" for argument in candidates if argument.startswith(rest.strip()))
 
 
 def form_command(name: str, says: str, *path: str, changes: bool = True) -> UiCommand:

@@ -59,16 +59,16 @@ def read_events(connection: Connection, cluster_id: str, since: datetime, until:
     Raises:
         HsmctlError: the cluster cannot be read.
     """
-    found = connection.use(Timelines).collect(cluster_id, since, until, seconds)
+    timeline = connection.use(Timelines).collect(cluster_id, since, until, seconds)
     try:
-        own = [*_checks(connection.history.checks(cluster_id, since), cluster_id)]
-        own += _new_keys(connection.journal.records(), cluster_id)
+        local_events = [*_checks(connection.history.checks(cluster_id, since), cluster_id)]
+        local_events += _new_keys(connection.journal.records(), cluster_id)
     except HsmctlError as error:
         return replace(
-            found, looked=(*found.looked, SourceRead(source=EventSource.JOURNAL, name="checks", error=error))
+            timeline, looked=(*timeline.looked, SourceRead(source=EventSource.JOURNAL, name="checks", error=error))
         )
-    events = (*found.happenings, *(each for each in own if since <= each.at <= until))
-    return replace(found, happenings=tuple(sorted(events, key=lambda each: each.at)))
+    events = (*timeline.happenings, *(event for event in local_events if since <= event.at <= until))
+    return replace(timeline, happenings=tuple(sorted(events, key=lambda event: event.at)))
 
 
 def event_title(event: TimelineEvent) -> str:
@@ -77,7 +77,10 @@ def event_title(event: TimelineEvent) -> str:
     if event.failed and event.source is not EventSource.JOURNAL:
         if event.source is not EventSource.AUDIT:
             return f"{event.what} refused: {event.failed}"
-        says = "login failed" if event.what == "CN_LOGIN" else f"failed: {says}"
+        if event.what == "CN_LOGIN":
+            says = "login failed"
+        else:
+            says = f"failed: {says}"
     elif event.source is EventSource.AUDIT:
         says = re.sub(r"^(.*?key(?: pair)?) (\w+ed\b.*) \(key (0x\w+)(?:, key \w+)?\)$", r"\1 \3 \2", says)
         says = re.sub(r"^(crypto user|admin|user) (created|deleted) (\S+)$", r"\1 \3 \2", says)
@@ -91,34 +94,47 @@ def event_mark(event: TimelineEvent) -> Mark | None:
     """Return the symbol of a failure, an alarm or a passed check; None for all other events."""
     if event.failed:
         return Mark.ATTENTION if event.what == "CN_LOGIN" else Mark.BAD
-    return Mark.ATTENTION if event.weight is Importance.ALARM else Mark.REPORTED if event.what == _CHECK else None
+    if event.weight is Importance.ALARM:
+        return Mark.ATTENTION
+    if event.what == _CHECK:
+        return Mark.REPORTED
+    return None
 
 
 def _checks(checks: Sequence[PastCheck], cluster_id: str) -> Iterator[TimelineEvent]:
     """Yield the first and the last of each series of checks with the same verdict."""
-    for _, same in groupby(sorted(checks, key=lambda each: each.at), key=lambda each: each.verdict):
-        series = list(same)
-        for check in (series[0], *series[1:][-1:]):
+    for _, same_verdict in groupby(sorted(checks, key=lambda check: check.at), key=lambda check: check.verdict):
+        series = list(same_verdict)
+        first_and_last = (series[0], *series[1:][-1:])
+        for check in first_and_last:
             differs = check.exit == ExitCode.NO
+            if check.well:
+                outcome = "passed"
+            elif differs:
+                outcome = "failed"
+            else:
+                outcome = "was incomplete"
+            weight = Importance.CHANGE if check.well else Importance.ALARM
+            failure = check.says if differs else ""
             yield TimelineEvent(
                 at=check.at,
                 source=EventSource.JOURNAL,
                 what=_CHECK,
-                says=f"{_CHECK} {'passed' if check.well else 'failed' if differs else 'was incomplete'}",
+                says=f"{_CHECK} {outcome}",
                 who="",
                 on=(cluster_id,),
-                weight=Importance.CHANGE if check.well else Importance.ALARM,
-                failed=check.says if differs else "",
+                weight=weight,
+                failed=failure,
             )
 
 
 def _new_keys(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Iterator[TimelineEvent]:
     """Yield the keys generated from this machine; the audit log has no labels."""
-    ours = False
+    of_this_cluster = False
     for record in records:
         if record.get("kind") == "key-generate":
-            ours = record.get("cluster_id") == cluster_id
-        elif record.get("kind") == "key-generated" and ours and record.get("at"):
+            of_this_cluster = record.get("cluster_id") == cluster_id
+        elif record.get("kind") == "key-generated" and of_this_cluster and record.get("at"):
             yield TimelineEvent(
                 at=datetime.fromisoformat(str(record["at"])),
                 source=EventSource.JOURNAL,

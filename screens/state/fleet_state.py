@@ -73,14 +73,14 @@ class FleetState(NamedTuple):
         """Whether every source has answered for every cluster."""
         if self.clusters is None or self.awaited:
             return False
-        return all(each.cluster_id in self.statuses and self.check(each).complete for each in self.clusters)
+        return all(cluster.cluster_id in self.statuses and self.check(cluster).complete for cluster in self.clusters)
 
     @property
     def loading(self) -> bool:
         """Whether a first answer or a check is still awaited."""
         if self.clusters is None or self.awaited:
             return True
-        return any(each.cluster_id not in self.statuses or self.check(each).running for each in self.clusters)
+        return any(cluster.cluster_id not in self.statuses or self.check(cluster).running for cluster in self.clusters)
 
     def check(self, cluster: Cluster) -> SyncCheck:
         """Return the last check of a cluster, or an empty one."""
@@ -90,10 +90,16 @@ class FleetState(NamedTuple):
 
     def cluster(self, name: str) -> Cluster | None:
         """Return the only cluster with this id or Name tag."""
-        found = self.called(name)
-        return found[0] if len(found) == 1 else None
+        matches = self.called(name)
+        if len(matches) == 1:
+            return matches[0]
+        return None
 
     def called(self, name: str) -> list[Cluster]:
         """Return the cluster with this id, or all with this Name tag."""
-        known = {each.cluster_id: each for each in reversed(self.clusters or ())}  # two contexts may show one cluster
-        return [known[name]] if name in known else [each for each in known.values() if each.tags.get("Name") == name]
+        by_id = {
+            cluster.cluster_id: cluster for cluster in reversed(self.clusters or ())
+        }  # two contexts may show one cluster
+        if name in by_id:
+            return [by_id[name]]
+        return [cluster for cluster in by_id.values() if cluster.tags.get("Name") == name]

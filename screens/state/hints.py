@@ -55,7 +55,9 @@ def ui_hint(hint: str) -> str:
     """Add the UI's commands to a hint that names shell commands."""
     named = re.findall(rf"hsmctl (?:--lab )?({'|'.join(UI_NAMES)})\b", hint)
     here = ", ".join(dict.fromkeys(f":{UI_NAMES[name]}" for name in named))
-    return f"{hint} (here {here})" if here else hint
+    if here:
+        return f"{hint} (here {here})"
+    return hint
 
 
 def ui_line(fix: Fix) -> str:
@@ -63,7 +65,9 @@ def ui_line(fix: Fix) -> str:
     words = fix.command.split()[1:]
     for path in _SUGGESTED:
         if words[: len(path.split())] == path.split():
-            hsm = words[2] if path in _ABOUT_AN_HSM else ""
+            hsm = ""
+            if path in _ABOUT_AN_HSM:
+                hsm = words[2]
             return f"{UI_NAMES[path]} {hsm}".strip()
     return ""
 
@@ -77,4 +81,6 @@ def next_step_text(fix: Fix) -> str:
 
 def error_text(error: HsmctlError) -> str:
     """Return an error and its next step in one line."""
-    return f"{error} · {ui_hint(error.hint)}" if error.hint else str(error)
+    if error.hint:
+        return f"{error} · {ui_hint(error.hint)}"
+    return str(error)

@@ -30,8 +30,10 @@ _METRICS = {
     "unhealthy": UNHEALTHY,
     "temperature": "HsmTemperature",
 }
-_CHECKS, _CLUSTER_CHECKS = "sync check", "cluster sync"
-"""Checks that read this HSM, and those that judge only the whole cluster."""
+_CHECKS = "sync check"
+"""Checks that read this HSM."""
+_CLUSTER_CHECKS = "cluster sync"
+"""Checks that judge only the whole cluster."""
 
 
 class HsmSeries(NamedTuple):
@@ -59,35 +61,40 @@ class HsmHistory(NamedTuple):
 
 def read_history(connection: Connection, cluster: Cluster, hsm_ids: Sequence[str], since: datetime) -> HsmHistory:
     """Read all measures at once, on a thread; one that fails hides no other."""
-    names, clock = (*_METRICS, _CHECKS), connection.clock
+    names = (*_METRICS, _CHECKS)
+    clock = connection.clock
     read = partial(_read, connection, cluster, hsm_ids, since)
-    found = {
-        name: HsmSeries(name, (), outcome.error) if isinstance(outcome, Failed) else outcome.value
-        for name, outcome in each(names, read, clock=clock, deadline=clock.monotonic() + SECONDS)
-    }
-    return HsmHistory(since, clock.now(), tuple(found[name] for name in names))
+    series = {}
+    for name, outcome in each(names, read, clock=clock, deadline=clock.monotonic() + SECONDS):
+        if isinstance(outcome, Failed):
+            series[name] = HsmSeries(name, (), outcome.error)
+        else:
+            series[name] = outcome.value
+    return HsmHistory(since, clock.now(), tuple(series[name] for name in names))
 
 
 def _read(connection: Connection, cluster: Cluster, hsm_ids: Sequence[str], since: datetime, name: str) -> HsmSeries:
     if name == _CHECKS:
         checks = connection.history.checks(cluster.cluster_id, since)
-        name = _CLUSTER_CHECKS if checks and not checks[-1].replicas else name
+        if checks and not checks[-1].replicas:
+            name = _CLUSTER_CHECKS
         return HsmSeries(name, tuple(_failures(checks, hsm_ids)), absent="no check in this period")
     span = connection.clock.now() - since
-    found = connection.use(AwsMetrics).samples(cluster.cluster_id, hsm_ids, _METRICS[name], span)
-    samples = [one for of_hsm in found.values() for one in of_hsm]
+    samples_by_hsm = connection.use(AwsMetrics).samples(cluster.cluster_id, hsm_ids, _METRICS[name], span)
+    samples = [sample for of_hsm in samples_by_hsm.values() for sample in of_hsm]
     if name == "users":  # CloudWatch counts the users that can still be created
-        samples = [Sample(one.at, limits(cluster.hsm_type).users - one.value) for one in samples]
-    samples.sort(key=lambda one: (one.at, one.value))
+        samples = [Sample(sample.at, limits(cluster.hsm_type).users - sample.value) for sample in samples]
+    samples.sort(key=lambda sample: (sample.at, sample.value))
     unpublished = name == "temperature" and cluster.hsm_type != HSM1  # user guide, hsm-metrics-cw
-    return HsmSeries(name, samples, absent="not published" if unpublished else "no value in this period")
+    absent = "not published" if unpublished else "no value in this period"
+    return HsmSeries(name, samples, absent=absent)
 
 
 def _failures(checks: Sequence[PastCheck], hsm_ids: Sequence[str]) -> Iterator[Sample]:
     """Yield 1 for each failed check, else 0. Where HSMs cannot be asked one by one, the cluster's result counts."""
     for check in checks:
-        own = [replica for replica in check.replicas if replica.name in hsm_ids]
-        if own:
-            yield Sample(check.at, float(any(replica.keys is None or replica.wrong for replica in own)))
+        own_replicas = [replica for replica in check.replicas if replica.name in hsm_ids]
+        if own_replicas:
+            yield Sample(check.at, float(any(replica.keys is None or replica.wrong for replica in own_replicas)))
         elif not check.replicas:
             yield Sample(check.at, float(not check.well))

@@ -106,7 +106,9 @@ class KeyRow(NamedTuple):
     def kind(self) -> str:
         """Its class in a word."""
         object_class = self.key.identity.object_class
-        return "pair" if self.group.public else _CLASSES.get(object_class, object_class)
+        if self.group.public:
+            return "pair"
+        return _CLASSES.get(object_class, object_class)
 
     @property
     def uses(self) -> list[str]:
@@ -116,8 +118,8 @@ class KeyRow(NamedTuple):
     @property
     def usage(self) -> str:
         """What the key is for, in few words."""
-        own = self.key.attributes
-        return ", ".join(use for use in _USES if use in own and _IMPLIED.get(use) not in own)
+        attributes = self.key.attributes
+        return ", ".join(use for use in _USES if use in attributes and _IMPLIED.get(use) not in attributes)
 
 
 class KeyRows(NamedTuple):
@@ -135,15 +137,18 @@ def list_keys(connection: Connection, cluster: Cluster, check: SyncCheck) -> Lis
     Raises:
         HsmctlError: no token answered.
     """
-    replicas, troubled = connection.replicas(cluster), check.judgement.reasons if check.judgement else ()
-    own = [each for each in replicas if each.cluster_id == cluster.cluster_id]
-    own = own or [each for each in replicas if not each.cluster_id]
-    if replicas and not own:
+    replicas = connection.replicas(cluster)
+    troubled = check.judgement.reasons if check.judgement else ()
+    candidates = [replica for replica in replicas if replica.cluster_id == cluster.cluster_id]
+    candidates = candidates or [replica for replica in replicas if not replica.cluster_id]
+    if replicas and not candidates:
         fix = f'add a token with cluster = "{cluster.cluster_id}" to the context: hsmctl help configuration'
         raise Conflict("the keys cannot be read", "the context's tokens belong to other clusters", fix)
-    if not own:
+    if not candidates:
         raise Conflict("the keys cannot be read", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
-    return connection.use(Keys).list(sorted(own, key=lambda each: each.name in troubled), seconds=_LISTING_SECONDS)
+    return connection.use(Keys).list(
+        sorted(candidates, key=lambda replica: replica.name in troubled), seconds=_LISTING_SECONDS
+    )
 
 
 def read_reports(connection: Connection, replica: Replica) -> Reports:
@@ -168,37 +173,54 @@ def key_rows(
     keys = (*listing.inventory.keys, *_elsewhere(listing, check))
     violations = _violations(connection, cluster, listing, reports, connection.clock.now())
     evidence = check.coverage.evidence if check.coverage else None
-    checked = reports_of(evidence.keys or ()) if evidence else {}
-    report = check.report if check.complete else None
-    compared = {row.identity: row for row in report.rows} if report else {}
-    names = tuple(reading.replica.name for reading in report.readings) if report else ()
-    singly = set(names) <= {hsm.hsm_id for hsm in cluster.hsms}
-    known: dict[tuple[Cell, ...], KeySync] = {}
+    checked_reports: Reports = {}
+    if evidence:
+        checked_reports = reports_of(evidence.keys or ())
+    compared: dict[Identity, ComparedKey] = {}
+    replica_names: list[str] = []
+    if check.complete and check.report:
+        compared = {row.identity: row for row in check.report.rows}
+        replica_names = [reading.replica.name for reading in check.report.readings]
+    compared_hsms = set(replica_names) <= {hsm.hsm_id for hsm in cluster.hsms}
+    noun = "HSM" if compared_hsms else "token"
+    sync_by_cells: dict[tuple[Cell, ...], KeySync] = {}  # most keys have the same cells
 
-    def sync(key: Key, own: ReportedKey | None) -> KeySync:
+    def sync_of(key: Key, report: ReportedKey | None) -> KeySync:
         if row := compared.get(key.identity):
-            if row.cells not in known:
-                known[row.cells] = _of_comparison(row, names, "HSM" if singly else "token")
-            if singly or known[row.cells].differs:
-                return known[row.cells]
-        found = matching(key, checked)
-        if evidence and len(found) == 1:
-            return _of_report(found[0]) or _of_coverage(found[0], evidence)
-        return (_of_report(own) if own else None) or _UNCHECKED
+            if row.cells not in sync_by_cells:
+                sync_by_cells[row.cells] = _of_comparison(row, replica_names, noun)
+            # Tokens that agree say nothing about the HSMs behind them.
+            if compared_hsms or sync_by_cells[row.cells].differs:
+                return sync_by_cells[row.cells]
+        checked_report = _only_report(key, checked_reports)
+        if evidence and checked_report:
+            return _of_report(checked_report) or _of_coverage(checked_report, evidence)
+        if report:
+            return _of_report(report) or _UNCHECKED
+        return _UNCHECKED
 
-    def row(group: KeyGroup) -> KeyRow:
+    def row_of(group: KeyGroup) -> KeyRow:
         halves = group.key, *group.public
-        own = [found[0] if len(found := matching(half, reports or checked)) == 1 else None for half in halves]
-        state = min(map(sync, halves, own), key=lambda each: rank(each.mark))
-        broken = [each for half in halves for each in violations.get((half.identity, half.material), ())]
-        broken.sort(key=lambda each: rank(lint_mark(each)))
-        if broken and not state.differs:
-            return KeyRow(group, lint_mark(broken[0]), _lint_words(broken[0]), state, broken, own)
-        return KeyRow(group, state.mark, state.brief, state, broken, own)
+        half_reports = [_only_report(half, reports or checked_reports) for half in halves]
+        sync = min(map(sync_of, halves, half_reports), key=lambda half_sync: rank(half_sync.mark))
+        broken = [violation for half in halves for violation in violations.get((half.identity, half.material), ())]
+        broken.sort(key=lambda violation: rank(lint_mark(violation)))
+        if broken and not sync.differs:
+            return KeyRow(group, lint_mark(broken[0]), _lint_words(broken[0]), sync, broken, half_reports)
+        return KeyRow(group, sync.mark, sync.brief, sync, broken, half_reports)
 
-    rows = sorted(map(row, group_pairs(keys)), key=_order)
-    marks, kinds = Counter(each.mark for each in rows), Counter(each.kind for each in rows)
-    return KeyRows(rows, marks, kinds, sum(each.sync.differs for each in rows))
+    rows = sorted(map(row_of, group_pairs(keys)), key=_order)
+    marks = Counter(row.mark for row in rows)
+    kinds = Counter(row.kind for row in rows)
+    return KeyRows(rows, marks, kinds, sum(row.sync.differs for row in rows))
+
+
+def _only_report(key: Key, reports: Reports) -> ReportedKey | None:
+    """Return the report of a key, unless none or several match it."""
+    matches = matching(key, reports)
+    if len(matches) == 1:
+        return matches[0]
+    return None
 
 
 def _order(row: KeyRow) -> tuple[bool, int, bytes, str, bytes]:
@@ -209,7 +231,9 @@ def _order(row: KeyRow) -> tuple[bool, int, bytes, str, bytes]:
 def _lint_words(violation: Violation) -> str:
     if violation.rule.rule_id == "KY-09" and "shared" not in violation.saw:
         return "no quorum"
-    return _LINT_WORDS.get(violation.rule.rule_id, violation.saw) if violation.key.identity.label else "no label"
+    if violation.key.identity.label:
+        return _LINT_WORDS.get(violation.rule.rule_id, violation.saw)
+    return "no label"
 
 
 def _violations(
@@ -217,26 +241,31 @@ def _violations(
 ) -> Mapping[tuple[Identity, object], Sequence[Violation]]:
     names = [listing.replica.name, *(hsm.hsm_id for hsm in cluster.hsms)]
     births = connection.use(KeyLinter).origins(listing.replica, names)
-    records = KeyRecords(now=now, births=births, reports=reports) if reports else KeyRecords(now=now, births=births)
-    found = defaultdict(list)
-    for each in judge(listing.inventory.keys, LintOptions(), records).findings:
-        found[each.key.identity, each.key.material].append(each)
-    return dict(found)  # type: ignore[arg-type]
+    if reports:
+        records = KeyRecords(now=now, births=births, reports=reports)
+    else:
+        records = KeyRecords(now=now, births=births)
+    by_key = defaultdict(list)
+    for violation in judge(listing.inventory.keys, LintOptions(), records).findings:
+        by_key[violation.key.identity, violation.key.material].append(violation)
+    return dict(by_key)  # type: ignore[arg-type]
 
 
 def _elsewhere(listing: Listing, check: SyncCheck) -> Iterator[Key]:
     """Yield the keys that the check missed on the listed HSM, and that it still lacks."""
-    report, here = check.report, {key.identity for key in listing.inventory.keys}
-    names = [reading.replica.name for reading in report.readings] if report else []
-    if check.judgement and listing.replica.name in names:
+    if check.judgement is None:
+        return
+    listed_identities = {key.identity for key in listing.inventory.keys}
+    names = [reading.replica.name for reading in check.judgement.report.readings]
+    if listing.replica.name in names:
         for row in check.judgement.different:
-            if row.identity not in here and row.cells[names.index(listing.replica.name)] is Cell.MISSING:
+            if row.identity not in listed_identities and row.cells[names.index(listing.replica.name)] is Cell.MISSING:
                 yield from next(filter(None, row.holdings), ())
 
 
 def _of_comparison(row: ComparedKey, names: Sequence[str], noun: str) -> KeySync:
     def having(cell: Cell) -> str:
-        return listed([name for name, its in zip(names, row.cells, strict=True) if its is cell], 3)
+        return listed([name for name, replica_cell in zip(names, row.cells, strict=True) if replica_cell is cell], 3)
 
     if row.worst in _DIFFERENCES:
         brief, says = _DIFFERENCES[row.worst]
@@ -253,8 +282,10 @@ def _of_report(report: ReportedKey) -> KeySync | None:
     source = "Reported by cloudhsm-cli"
     if report.coverage not in (FULL, SESSION, UNKNOWN):
         return KeySync(Mark.BAD, "not on every HSM", "Missing on at least one HSM", source)
-    shared = any(each not in (FULL, UNKNOWN) for each in report.shared.values())
-    if names := [*report.differing, *(("sharing",) if shared else ())]:
+    names = list(report.differing)
+    if any(coverage not in (FULL, UNKNOWN) for coverage in report.shared.values()):
+        names.append("sharing")
+    if names:
         if "key-check-value" in names:
             return KeySync(Mark.DIFFERENT, "different value", "Different key value on at least one HSM", source)
         return KeySync(Mark.ATTRIBUTES, "attributes differ", f"The HSMs differ in {', '.join(names)}", source)
@@ -273,5 +304,8 @@ def _of_coverage(report: ReportedKey, evidence: ClusterEvidence) -> KeySync:
 
 
 def _everywhere(hsms: int, source: str) -> KeySync:
-    where = f"all {hsms} HSMs" if hsms > 1 else "the only HSM"
+    if hsms > 1:
+        where = f"all {hsms} HSMs"
+    else:
+        where = "the only HSM"
     return KeySync(Mark.REPORTED, f"on {where}", f"On {where}", source)

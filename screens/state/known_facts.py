@@ -60,14 +60,16 @@ class KnownFacts:
 
     def _status(self, cluster: Cluster, fleet: FleetState, now: datetime) -> tuple[_Sources, ClusterStatus]:
         check = fleet.check(cluster)
-        read = self._read.get(cluster.cluster_id)
+        status_facts = self._read.get(cluster.cluster_id)
         stored = self.stored.get(cluster.cluster_id)
         hold = _hold(cluster, fleet)
-        sources = _Sources((cluster, hold), (read, stored, check.coverage, check.judgement, check.error, check.at))
-        before = self._judged.get(cluster.cluster_id)
-        if before and before[0].are(sources):
-            return before
-        facts = replace(read or Facts(cluster=cluster, at=now), cluster=cluster, hold=hold)
+        sources = _Sources(
+            (cluster, hold), (status_facts, stored, check.coverage, check.judgement, check.error, check.at)
+        )
+        previous = self._judged.get(cluster.cluster_id)
+        if previous and previous[0].are(sources):
+            return previous
+        facts = replace(status_facts or Facts(cluster=cluster, at=now), cluster=cluster, hold=hold)
         if stored:
             facts = replace(facts, known_problems=stored.known_problems, last_check=stored.last_check)
         return sources, cluster_status(_with_own_check(facts, check))

@@ -46,19 +46,22 @@ def read_last_known(connection: Connection) -> LastKnown | None:
     """Read the file of this context and region."""
     try:
         at, clusters = json.loads(_path(connection).read_bytes())
-        found = [
+        known_clusters = [
             KnownCluster(str(name), str(verdict), [(Mark[mark], str(text)) for mark, text in lines])
             for name, verdict, lines in clusters
         ]
-        return LastKnown(datetime.fromisoformat(at).astimezone(), found)
+        return LastKnown(datetime.fromisoformat(at).astimezone(), known_clusters)
     except (OSError, ValueError, TypeError, KeyError, RecursionError):
         return None
 
 
-def keep_last_known(connection: Connection, known: LastKnown) -> None:
+def keep_last_known(connection: Connection, last_known: LastKnown) -> None:
     """Write the file; an error is only logged."""
-    clusters = [(*each[:2], [(mark.name, text) for mark, text in each.lines]) for each in known.clusters]
+    clusters = []
+    for cluster in last_known.clusters:
+        lines = [(mark.name, text) for mark, text in cluster.lines]
+        clusters.append((cluster.name, cluster.verdict, lines))
     try:
-        write_private(_path(connection), json.dumps((known.at.isoformat(), clusters)).encode())
+        write_private(_path(connection), json.dumps((last_known.at.isoformat(), clusters)).encode())
     except OSError as error:
         _log.warning("%s: %s", _path(connection), error.strerror)

@@ -23,13 +23,16 @@ class OtherContexts:
     def contexts(self) -> Sequence[str]:
         """Return their names."""
         environ = self.command.environ
-        lab = (folders(environ).lab_home / "context.toml").exists()
-        return sorted([*read(config_path(environ)), *([LAB] if lab else [])])
+        has_lab = (folders(environ).lab_home / "context.toml").exists()
+        names = list(read(config_path(environ)))
+        if has_lab:
+            names.append(LAB)
+        return sorted(names)
 
     def regions(self) -> Sequence[str]:
         """Return the regions named in the configuration; others can be typed."""
-        known = read(config_path(self.command.environ)).values()
-        return sorted({context.region for context in known if context.region})
+        contexts = read(config_path(self.command.environ)).values()
+        return sorted({context.region for context in contexts if context.region})
 
     def open(self, context: str | None, region: str | None) -> Connection:
         """Return the connection to another context or region; None means the current one.

@@ -40,7 +40,7 @@ class Preferences:
 
     def with_line(self, line: str) -> tuple[str, ...]:
         """Add a line at the end of the history and remove earlier copies of it."""
-        return (*(known for known in self.lines if known != line), line)[-LINES:]
+        return (*(earlier for earlier in self.lines if earlier != line), line)[-LINES:]
 
 
 class PreferencesFile:
@@ -48,7 +48,7 @@ class PreferencesFile:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._kept = Preferences()
+        self._saved = Preferences()
         """The content of the file."""
         self._newer = False
         """Whether a newer version wrote the file, which then stays as it is."""
@@ -60,30 +60,32 @@ class PreferencesFile:
     def load(self) -> Preferences:
         """Read the preferences; the defaults if there is no valid file."""
         try:
-            found = json.loads(self._path.read_bytes())
+            document = json.loads(self._path.read_bytes())
         except FileNotFoundError:
-            return self._kept
+            return self._saved
         except (OSError, ValueError, RecursionError):
-            found = None
-        version = found.get("v") if isinstance(found, dict) else None
+            document = None
+        version = None
+        if isinstance(document, dict):
+            version = document.get("v")
         if version == VERSION:
-            self._kept = _remembered(found)
+            self._saved = _valid_parts(document)
         self._newer = isinstance(version, int) and version > VERSION
         self._damaged = version != VERSION
-        return self._kept
+        return self._saved
 
     async def follow(self, wanted: Callable[[], Preferences]) -> None:
         """Write the preferences until the latest ones are saved, one write at a time."""
         self.busy = True
-        while self._kept != (latest := wanted()):
+        while self._saved != (latest := wanted()):
             await call(partial(self.keep, latest))
         self.busy = False
 
-    def keep(self, remembered: Preferences) -> None:
+    def keep(self, preferences: Preferences) -> None:
         """Write the preferences if they have changed. An error is only logged."""
-        if self._newer or remembered == self._kept:
+        if self._newer or preferences == self._saved:
             return
-        document = json.dumps({"v": VERSION, **asdict(remembered)}, indent=1)
+        document = json.dumps({"v": VERSION, **asdict(preferences)}, indent=1)
         try:
             if self._damaged and self._path.exists():
                 set_aside(self._path)
@@ -91,25 +93,32 @@ class PreferencesFile:
             write_private(self._path, document.encode())
         except OSError as error:
             _log.warning("%s: %s", self._path, error.strerror)
-        self._kept = remembered
+        self._saved = preferences
 
 
-def _remembered(found: Mapping[str, object]) -> Preferences:
+def _valid_parts(document: Mapping[str, object]) -> Preferences:
     """Return the valid parts of the file, which may have been edited by hand."""
-    theme, lines = found.get("theme"), found.get("lines")
+    theme = document.get("theme")
+    if not isinstance(theme, str):
+        theme = ""
+    lines = document.get("lines")
+    if not isinstance(lines, list):
+        lines = []
     return Preferences(
-        theme=theme if isinstance(theme, str) else "",
-        every={name: float(value) for name, value in _table(found, "every") if isinstance(value, int | float)},
-        orders={name: value for name, value in _table(found, "orders") if isinstance(value, str)},
+        theme=theme,
+        every={name: float(value) for name, value in _table(document, "every") if isinstance(value, int | float)},
+        orders={name: value for name, value in _table(document, "orders") if isinstance(value, str)},
         hidden={
             name: tuple(column for column in value if isinstance(column, str))
-            for name, value in _table(found, "hidden")
+            for name, value in _table(document, "hidden")
             if isinstance(value, list)
         },
-        lines=tuple(line for line in lines if isinstance(line, str)) if isinstance(lines, list) else (),
+        lines=tuple(line for line in lines if isinstance(line, str)),
     )
 
 
-def _table(found: Mapping[str, object], name: str) -> list[tuple[str, object]]:
-    value = found.get(name)
-    return list(value.items()) if isinstance(value, dict) else []
+def _table(document: Mapping[str, object], name: str) -> list[tuple[str, object]]:
+    value = document.get(name)
+    if isinstance(value, dict):
+        return list(value.items())
+    return []

@@ -61,26 +61,29 @@ class Reachability:
     @property
     def ways(self) -> Sequence[ClientPaths]:
         """The paths by client, worst client first."""
-        found: dict[tuple[str, int, int], dict[str, PairResult]] = {}
+        pairs_by_client: dict[tuple[str, int, int], dict[str, PairResult]] = {}
         for pair in self.pairs:
-            found.setdefault((pair.client, pair.port, pair.family), {})[pair.hsm] = pair
-        ways = [
+            pairs_by_client.setdefault((pair.client, pair.port, pair.family), {})[pair.hsm] = pair
+        client_paths = [
             ClientPaths(client=client, name=self.names.get(client, client), port=port, family=family, pairs=pairs)
-            for (client, port, family), pairs in found.items()
+            for (client, port, family), pairs in pairs_by_client.items()
         ]
-        return sorted(ways, key=lambda each: (rank(self.mark(self.worst(each))), -self.problem_count(each), each.name))
+        return sorted(client_paths, key=self._worst_first)
 
-    def worst(self, ways: ClientPaths) -> PairResult:
+    def _worst_first(self, paths: ClientPaths) -> tuple[int, int, str]:
+        return rank(self.mark(self.worst(paths))), -self.problem_count(paths), paths.name
+
+    def worst(self, paths: ClientPaths) -> PairResult:
         """Return the path with the worst result."""
-        return min(ways.pairs.values(), key=lambda pair: rank(self.mark(pair)))
+        return min(paths.pairs.values(), key=lambda pair: rank(self.mark(pair)))
 
-    def shown_path(self, ways: ClientPaths, chosen: str) -> PairResult:
+    def shown_path(self, paths: ClientPaths, chosen: str) -> PairResult:
         """Return the path to the chosen HSM; the worst one if none is chosen."""
-        return ways.pairs.get(chosen) or self.worst(ways)
+        return paths.pairs.get(chosen) or self.worst(paths)
 
-    def problem_count(self, ways: ClientPaths) -> int:
+    def problem_count(self, paths: ClientPaths) -> int:
         """Count the HSMs that have a problem."""
-        return sum(self.mark(pair) not in (Mark.REPORTED, Mark.PROVED) for pair in ways.pairs.values())
+        return sum(self.mark(pair) not in (Mark.REPORTED, Mark.PROVED) for pair in paths.pairs.values())
 
     def answer(self, pair: PairResult) -> Answer | None:
         """Return the probe's result for this path; None if it was not probed."""
@@ -89,58 +92,77 @@ class Reachability:
     def together(self, pair: PairResult) -> Combined | None:
         """Combine AWS's configuration with the probe's result; None if there is no result."""
         answer = self.answer(pair)
-        return combine(pair.verdict.value, answer) if isinstance(answer, ProbeResult) else None
+        if isinstance(answer, ProbeResult):
+            return combine(pair.verdict.value, answer)
+        return None
 
     def mark(self, pair: PairResult) -> Mark:
         """Return the symbol of a path: AWS's configuration, or "proved" if a probe confirms it."""
-        both = self.together(pair)
-        if both is None:
+        combined = self.together(pair)
+        if combined is None:
             return pair.verdict.mark
-        if both.agreement is Agreement.STATIC_DECIDES:
+        if combined.agreement is Agreement.STATIC_DECIDES:
             return pair.verdict.mark  # the probe did not get as far as the HSM
-        return Mark.PROVED if both.verdict is NetVerdict.REACHABLE else both.verdict.mark
+        return Mark.PROVED if combined.verdict is NetVerdict.REACHABLE else combined.verdict.mark
 
     def word(self, pair: PairResult) -> str:
         """Return the result of a path in a word."""
         mark = self.mark(pair)
-        return _WORDS.get(mark) or ("reached" if mark is Mark.PROVED else "allowed")
+        if mark is Mark.PROVED:
+            return "reached"
+        return _WORDS.get(mark, "allowed")
 
     def verdict(self, zones: Mapping[str, str]) -> tuple[Mark, str, str]:
         """Return the sign, the word and the sentence for the worst client. `zones` has the zone of each HSM."""
-        ways, hsms = self.ways, self.hsms
+        ways = self.ways
+        hsms = self.hsms
         worst = self.worst(ways[0])
-        mark, clients = self.mark(worst), {each.name for each in ways}
+        mark = self.mark(worst)
+        clients = {paths.name for paths in ways}
         if mark not in _WORDS:
-            who = ways[0].name if len(clients) == 1 else f"all {len(clients)} clients"
-            which = f"all {len(hsms)} HSMs" if hsms[1:] else hsms[0]
+            if len(clients) == 1:
+                who = ways[0].name
+            else:
+                who = f"all {len(clients)} clients"
+            if hsms[1:]:
+                which = f"all {len(hsms)} HSMs"
+            else:
+                which = hsms[0]
             if mark is Mark.PROVED:
                 return mark, "reached", f"The test from {who} reached {which}"
             return mark, "allowed", f"The AWS configuration lets {who} reach {which}"
-        hit = {hsm for hsm, pair in ways[0].pairs.items() if self.mark(pair) is mark}
+        affected = {hsm for hsm, pair in ways[0].pairs.items() if self.mark(pair) is mark}
         zone = zones.get(worst.hsm)
-        if len(hit) == 1:
+        if len(affected) == 1:
             which = worst.hsm
-        elif len(hit) == len(hsms):
-            which = f"any of the {len(hit)} HSMs" if mark is Mark.BAD else f"the {len(hit)} HSMs"
-        elif hit == {hsm for hsm in hsms if zones.get(hsm) == zone}:
-            which = f"the {len(hit)} HSMs in {zone}"
+        elif len(affected) == len(hsms):
+            if mark is Mark.BAD:
+                which = f"any of the {len(affected)} HSMs"
+            else:
+                which = f"the {len(affected)} HSMs"
+        elif affected == {hsm for hsm in hsms if zones.get(hsm) == zone}:
+            which = f"the {len(affected)} HSMs in {zone}"
         else:
-            which = f"{len(hit)} of {len(hsms)} HSMs"
-        others = {each.name for each in ways if self.problem_count(each)} - {ways[0].name}
-        more = f" (and {counted(len(others), 'more client')} with problems)" if others else ""
+            which = f"{len(affected)} of {len(hsms)} HSMs"
+        others = {paths.name for paths in ways if self.problem_count(paths)} - {ways[0].name}
+        more = ""
+        if others:
+            more = f" (and {counted(len(others), 'more client')} with problems)"
         return mark, _WORDS[mark], _SENTENCES[mark].format(ways[0].name, which) + more
 
-    def summary(self, tested: str) -> str:
+    def summary(self, test_age: str) -> str:
         """Count the open paths, the test results and the failed requests. `tested` is the age of the test."""
-        opened = sum(self.mark(pair) not in _WORDS for pair in self.pairs)
-        both = [found for pair in self.pairs if (found := self.together(pair))]
-        agreeing = sum(each.agreement is Agreement.AGREES for each in both)
-        told = f"{opened} of {counted(len(self.pairs), 'path')}"
-        if both:
-            told += f" open. A test {tested} ago agrees with the configuration on {agreeing} of {len(both)}."
+        open_count = sum(self.mark(pair) not in _WORDS for pair in self.pairs)
+        tested = [combined for pair in self.pairs if (combined := self.together(pair))]
+        agreeing = sum(combined.agreement is Agreement.AGREES for combined in tested)
+        text = f"{open_count} of {counted(len(self.pairs), 'path')}"
+        if tested:
+            text += f" open. A test {test_age} ago agrees with the configuration on {agreeing} of {len(tested)}."
         else:
-            told += " allowed by the AWS configuration; not tested."
-        return told + (f" {counted(self.failed_requests, 'request')} to AWS failed." if self.failed_requests else "")
+            text += " allowed by the AWS configuration; not tested."
+        if self.failed_requests:
+            text += f" {counted(self.failed_requests, 'request')} to AWS failed."
+        return text
 
     def with_answer(self, client: str, hsm: str, answer: Answer) -> Reachability:
         """Add a probe result."""

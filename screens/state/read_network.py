@@ -35,11 +35,11 @@ def _read(connection: Connection, cluster: Cluster, more: Sequence[str]) -> Reac
     if not clients or not cluster.hsms:
         return Reachability()
     families = tuple(dict.fromkeys(family for client in clients for family in client.families or (4,)))
-    found = connection.use(NetCollector).collect(
+    collected = connection.use(NetCollector).collect(
         Endpoints(cluster=cluster, clients=clients, families=families), fresh=True
     )
-    report = explain(replace(load(found.document), families=families, asked=None))
-    return Reachability(pairs=report.pairs, names=names, failed_requests=len(found.holes))
+    report = explain(replace(load(collected.document), families=families, asked=None))
+    return Reachability(pairs=report.pairs, names=names, failed_requests=len(collected.holes))
 
 
 def checked_client(word: str) -> Client:

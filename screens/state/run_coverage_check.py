@@ -26,7 +26,8 @@ async def check_cluster(connection: Connection, cluster: Cluster, before: SyncCh
     Raises:
         HsmctlError: no source answered.
     """
-    options, not_read = before.options or CheckOptions(), None
+    options = before.options or CheckOptions()
+    not_read = None
     limit = (options.seconds or 0.0) + COVERAGE_SECONDS
     if options.each_hsm:
         try:
@@ -55,7 +56,8 @@ async def with_evidence(connection: Connection, cluster: Cluster, compared: Sync
 
 
 def _evidence(connection: Connection, cluster: Cluster, before: SyncCheck, options: CheckOptions) -> SyncCheck:
-    levels, clock = options.levels or frozenset(EvidenceLevel), connection.clock
+    levels = options.levels or frozenset(EvidenceLevel)
+    clock = connection.clock
     deadline = options.seconds and clock.monotonic() + options.seconds
     report = connection.use(EvidenceChecks).check_and_record(cluster, levels, options.client, deadline)
     past = past_checks(connection, cluster.cluster_id)
@@ -70,7 +72,10 @@ def _each_hsm(connection: Connection, cluster: Cluster, before: SyncCheck, optio
         cluster, options.client, seconds=options.seconds or COVERAGE_SECONDS
     )
     now = connection.clock.now()
-    for user in report.scope.users[: 1 if report.differences else None]:  # a problem is stored once
+    users = report.scope.users
+    if report.differences:
+        users = users[:1]  # a problem is stored once
+    for user in users:
         remember_comparison(connection.history, report, user, now)
     judgement, past = concluded(connection, report)
     replicas = tuple(reading.replica for reading in report.readings)

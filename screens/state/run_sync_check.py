@@ -30,23 +30,27 @@ from hsmctl.token.rules.replica import Reading, Replica
 
 _logger = logging.getLogger(__name__)
 
-Accused = tuple[Identity, str]
+Difference = tuple[Identity, str]
 """A key, and the name of the replica where it differs."""
 CHECK_SECONDS = 20.0
 """Time limit for the replicas to answer."""
 REMEMBERED = timedelta(days=7)
 """Age of the oldest checks that are shown."""
-_SHARE, _LONGEST = 3.0, 2.0
-"""Pause between two comparisons of partial results: this many times the time one took, and at most this many seconds.
-"""
+_PAUSE_FACTOR = 3.0
+"""The pause between two comparisons of partial results is this many times as long as one took."""
+_LONGEST_PAUSE = 2.0
+"""Longest such pause, in seconds."""
 
 
 async def check_replicas(
     connection: Connection, replicas: tuple[Replica, ...], before: SyncCheck, nonce: bytes | None
 ) -> AsyncIterator[SyncCheck]:
     """Yield the check each time more results have arrived."""
-    known = {reading.replica: reading for reading in (before.report.readings if before.report else ())}
-    accused = _accused(before.report) if before.report else frozenset()
+    latest_readings: dict[Replica, Reading] = {}
+    known_differences: frozenset[Difference] = frozenset()
+    if before.report:
+        latest_readings = {reading.replica: reading for reading in before.report.readings}
+        known_differences = _differences(before.report)
     names = frozenset(replica.name for replica in replicas)
     check = replace(before, replicas=replicas, waiting_for=names, coverage=None, not_read=None, through_host=False)
     seconds = (before.options and before.options.seconds) or CHECK_SECONDS
@@ -56,14 +60,14 @@ async def check_replicas(
             judgement, past = await call(partial(concluded, connection, batch[-1]))
             yield replace(check, judgement=judgement, past=past, at=connection.clock.now())
             return
-        answers = [each for each in batch if isinstance(each, Reading)]
-        known |= {reading.replica: reading for reading in answers}
+        answers = [message for message in batch if isinstance(message, Reading)]
+        latest_readings |= {reading.replica: reading for reading in answers}
         check = replace(check, waiting_for=check.waiting_for - {reading.replica.name for reading in answers})
         began = monotonic()
-        readings = [known[replica] for replica in replicas if replica in known]
-        check = replace(check, judgement=await call(partial(_so_far, readings, accused)))
+        readings = [latest_readings[replica] for replica in replicas if replica in latest_readings]
+        check = replace(check, judgement=await call(partial(_so_far, readings, known_differences)))
         yield check
-        await asyncio.sleep(min(_LONGEST, _SHARE * (monotonic() - began)))
+        await asyncio.sleep(min(_LONGEST_PAUSE, _PAUSE_FACTOR * (monotonic() - began)))
 
 
 def _run(
@@ -71,10 +75,10 @@ def _run(
     replicas: Sequence[Replica],
     seconds: float,
     nonce: bytes | None,
-    tell: Callable[[Reading | Report], None],
+    emit: Callable[[Reading | Report], None],
 ) -> None:
     """Run the check and report each first reading, then the result."""
-    tell(connection.use(ReplicaChecks).check(replicas, seconds=seconds, nonce=nonce, on_reading=tell))
+    emit(connection.use(ReplicaChecks).check(replicas, seconds=seconds, nonce=nonce, on_reading=emit))
 
 
 def concluded(connection: Connection, report: Report) -> tuple[CheckSummary, tuple[PastCheck, ...]]:
@@ -82,23 +86,25 @@ def concluded(connection: Connection, report: Report) -> tuple[CheckSummary, tup
     return summarize(report), past_checks(connection, scope(report))
 
 
-def past_checks(connection: Connection, of: str) -> tuple[PastCheck, ...]:
+def past_checks(connection: Connection, scope_name: str) -> tuple[PastCheck, ...]:
     """Load the recent checks of a cluster or of tokens, on a thread."""
     try:
-        return connection.history.checks(of, connection.clock.now() - REMEMBERED)
+        return connection.history.checks(scope_name, connection.clock.now() - REMEMBERED)
     except (Unreachable, Conflict) as error:
         _logger.warning("earlier checks cannot be shown: %s", error)
         return ()
 
 
-def _so_far(readings: Sequence[Reading], accused: frozenset[Accused]) -> CheckSummary:
+def _so_far(readings: Sequence[Reading], known_differences: frozenset[Difference]) -> CheckSummary:
     """Summarize partial results. Only differences that the check before also had are reported as differences."""
     report = compare(readings)
     names = [reading.replica.name for reading in readings]
-    twice = {(identity, index) for identity, index in accusations(report) if (identity, names[index]) in accused}
-    return summarize(standing(report, twice))
+    seen_twice = {
+        (identity, index) for identity, index in accusations(report) if (identity, names[index]) in known_differences
+    }
+    return summarize(standing(report, seen_twice))
 
 
-def _accused(report: Report) -> frozenset[Accused]:
+def _differences(report: Report) -> frozenset[Difference]:
     names = [reading.replica.name for reading in report.readings]
     return frozenset((identity, names[index]) for identity, index in accusations(report))

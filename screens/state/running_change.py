@@ -43,8 +43,10 @@ class RunningChange:
 
     def spent(self, number: int, now: datetime) -> timedelta | None:
         """Return the time that a step took, or has taken so far; None if it did not run here."""
-        current = number == self.number > self.done and self.step_began
-        return (self.ended or now) - current if current else self.took.get(number)
+        is_current = number == self.number and number > self.done
+        if is_current and self.step_began:
+            return (self.ended or now) - self.step_began
+        return self.took.get(number)
 
     def state(self, number: int) -> StepState:
         """Return the state of a step."""
@@ -61,21 +63,21 @@ def with_event(run: RunningChange, event: Event, now: datetime) -> RunningChange
         case OperationStarted(operation_id, plan):
             return replace(run, operation_id=operation_id, plan=plan)
         case StepStarted(number, step):
-            return _saying(replace(run, number=number, step_began=now), step.says, now)
+            return _with_message(replace(run, number=number, step_began=now), step.says, now)
         case StepProgress(_, text, _, _):
-            return _saying(run, text, now)
+            return _with_message(run, text, now)
         case StepDone(number, _):
             return replace(run, done=number, took={**run.took, number: now - (run.step_began or now)})
         case OperationFinished():
-            return replace(_saying(run, "done", now), ended=now)
+            return replace(_with_message(run, "done", now), ended=now)
 
 
 def with_error(run: RunningChange, error: HsmctlError, now: datetime) -> RunningChange:
     """Record that the change was refused or interrupted."""
-    return replace(_saying(run, str(error), now), error=error, ended=now)
+    return replace(_with_message(run, str(error), now), error=error, ended=now)
 
 
-def _saying(run: RunningChange, text: str, now: datetime) -> RunningChange:
+def _with_message(run: RunningChange, text: str, now: datetime) -> RunningChange:
     if run.messages and run.messages[-1][1] == text:
         return run
     return replace(run, messages=(*run.messages, (now, text))[-KEPT:])

@@ -48,10 +48,13 @@ def open_contexts(
     Raises:
         HsmctlError: none can be opened.
     """
-    connections, closed = list[Connection](), list[UnopenedContext]()
+    connections = list[Connection]()
+    closed = list[UnopenedContext]()
     for context in contexts:
         try:
-            connections += [other_contexts.open(context, region) for region in _named(other_contexts, context, regions)]
+            connections += [
+                other_contexts.open(context, region) for region in _regions_of(other_contexts, context, regions)
+            ]
         except HsmctlError as error:
             closed.append(UnopenedContext(context or "current context", error))
     if not connections:
@@ -59,7 +62,7 @@ def open_contexts(
     return OpenedContexts(tuple(connections), tuple(closed))
 
 
-def _named(other_contexts: OtherContexts, context: str | None, regions: Sequence[str]) -> Sequence[str | None]:
+def _regions_of(other_contexts: OtherContexts, context: str | None, regions: Sequence[str]) -> Sequence[str | None]:
     if list(regions) == [ALL]:
         return other_contexts.open(context, None).aws.regions()
     return regions or [None]
@@ -90,9 +93,11 @@ class SessionGroup:
         """The combined data."""
         if not self.many:
             return self.members[0].fleet
-        known = tuple(session.fleet for session in self.members)
-        if self._merged is None or any(one is not other for one, other in zip(known, self._merged[0], strict=True)):
-            self._merged = known, self._merge(known)
+        fleets = tuple(session.fleet for session in self.members)
+        if self._merged is None or any(
+            fleet is not merged_from for fleet, merged_from in zip(fleets, self._merged[0], strict=True)
+        ):
+            self._merged = fleets, self._merge(fleets)
         return self._merged[1]
 
     @property
@@ -107,7 +112,9 @@ class SessionGroup:
 
     def of(self, cluster: Cluster) -> ContextSession | None:
         """Return the context that the cluster belongs to. If two show the same cluster, the first."""
-        return self._session_of.get(cluster.cluster_id) if self.many and self.fleet else self.members[0]
+        if self.many and self.fleet:
+            return self._session_of.get(cluster.cluster_id)
+        return self.members[0]
 
     @property
     def total(self) -> int:
@@ -117,29 +124,29 @@ class SessionGroup:
     @property
     def read(self) -> int:
         """Number of regions that were read."""
-        return sum(each.fleet.clusters is not None and each.fleet.error is None for each in self.members)
+        return sum(session.fleet.clusters is not None and session.fleet.error is None for session in self.members)
 
-    def _merge(self, known: Sequence[FleetState]) -> FleetState:
+    def _merge(self, fleets: Sequence[FleetState]) -> FleetState:
         """Combine the data. A cluster that two contexts show is included once."""
         pairs = [(session, cluster) for session in self.members for cluster in session.fleet.clusters or ()]
         self._session_of = {cluster.cluster_id: session for session, cluster in reversed(pairs)}
         clusters = tuple(cluster for session, cluster in pairs if self._session_of[cluster.cluster_id] is session)
-        silent = not self.closed and all(fleet.clusters is None for fleet in known)
-        return known[0]._replace(
-            clusters=None if silent else clusters,
-            read_at=min(filter(None, (fleet.read_at for fleet in known)), default=None),
-            status_read_at=min(filter(None, (fleet.status_read_at for fleet in known)), default=None),
-            reading=any(fleet.reading for fleet in known),
-            slow_seconds=max(fleet.slow_seconds for fleet in known),
+        none_answered = not self.closed and all(fleet.clusters is None for fleet in fleets)
+        return fleets[0]._replace(
+            clusters=None if none_answered else clusters,
+            read_at=min(filter(None, (fleet.read_at for fleet in fleets)), default=None),
+            status_read_at=min(filter(None, (fleet.status_read_at for fleet in fleets)), default=None),
+            reading=any(fleet.reading for fleet in fleets),
+            slow_seconds=max(fleet.slow_seconds for fleet in fleets),
             error=None,
             status_error=None,
             holds_error=None,
-            checks=_first(fleet.checks for fleet in known),
-            holds=_first(fleet.holds for fleet in known),
-            problems=_first(fleet.problems for fleet in known),
-            statuses=_first(fleet.statuses for fleet in known),
-            runs=tuple(sorted(chain.from_iterable(fleet.runs for fleet in known), key=lambda run: run.began)),
-            awaited=sum(not fleet.answered for fleet in known),
+            checks=_first(fleet.checks for fleet in fleets),
+            holds=_first(fleet.holds for fleet in fleets),
+            problems=_first(fleet.problems for fleet in fleets),
+            statuses=_first(fleet.statuses for fleet in fleets),
+            runs=tuple(sorted(chain.from_iterable(fleet.runs for fleet in fleets), key=lambda run: run.began)),
+            awaited=sum(not fleet.answered for fleet in fleets),
             unread=tuple(self._unread()),
             unfinished=tuple(self._unfinished()),
         )
@@ -148,7 +155,10 @@ class SessionGroup:
         """Each once, with its context and region unless that is the first."""
         listed: set[Hashable] = set()
         for session in self.members:
-            where = "" if session is self.members[0] else context_name(session)
+            if session is self.members[0]:
+                where = ""
+            else:
+                where = context_name(session)
             for problem in session.fleet.unfinished:
                 if problem.error or problem.identity not in listed:
                     listed.add(problem.identity)
@@ -165,7 +175,8 @@ class SessionGroup:
 
 def context_name(session: ContextSession) -> str:
     """Return the name of context and region, as in `prod/eu-central-1`."""
-    context, region = session.connection.context, session.fleet.region
+    context = session.connection.context
+    region = session.fleet.region
     return "/".join(part for part in (context.name, region or context.region) if part) or "AWS"
 
 
@@ -176,7 +187,7 @@ def open_sessions(opened: OpenedContexts, publish: Callable[[FleetState], None])
 
 def _first(parts: Iterable[Mapping[str, T]]) -> Mapping[str, T]:
     """Merge mappings; for a repeated key, the first value counts."""
-    found: Mapping[str, T] = {}
+    merged: Mapping[str, T] = {}
     for part in parts:
-        found = {**part, **found}
-    return found
+        merged = {**part, **merged}
+    return merged

@@ -18,7 +18,9 @@ def state_word(state: str) -> str:
 def listed(names: Sequence[str], most: int) -> str:
     """Join the first `most` names, and say how many more there are."""
     shown = ", ".join(names[:most])
-    return f"{shown} and {len(names) - most} more" if len(names) > most else shown
+    if len(names) > most:
+        return f"{shown} and {len(names) - most} more"
+    return shown
 
 
 def cluster_name(cluster: Cluster) -> str:
@@ -32,7 +34,9 @@ def region_word(region: str) -> str:
     if len(parts) < 2 or not number.isdigit():
         return region
     compass = re.findall("north|south|east|west|central", parts[-1])
-    return "".join((*parts[:-1], *(word[0] for word in compass), number)) if compass else region
+    if compass:
+        return "".join((*parts[:-1], *(word[0] for word in compass), number))
+    return region
 
 
 def zone_names(zones: Iterable[str]) -> dict[str, str]:

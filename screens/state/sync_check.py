@@ -77,9 +77,9 @@ class SyncCheck:
     def login_refused(self) -> bool:
         """Whether a login was refused. Then nothing retries automatically, because five wrong PINs lock a user."""
         readings = self.report.readings if self.report else ()
-        denied = self.coverage.evidence.failed_logins.values() if self.coverage else ()
+        login_errors = self.coverage.evidence.failed_logins.values() if self.coverage else ()
         return (
-            any(isinstance(each, PinRefused) for each in denied)
+            any(isinstance(error, PinRefused) for error in login_errors)
             or isinstance(self.error, Denied)
             or isinstance(self.not_read, PinRefused)
             or any(map(_refused, readings))
