@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, ClassVar, cast
 
 from hsmctl.screens.signals import handle_signals
 from hsmctl.screens.state.background_threads import call, start
-from hsmctl.screens.state.command_list import CEREMONY, FLEET, HSM, OVERVIEW
+from hsmctl.screens.state.command_list import FLEET, HSM, INITIALIZATION, OVERVIEW
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.other_contexts import OtherContexts
 from hsmctl.screens.state.session_group import (
@@ -170,7 +170,7 @@ class HsmctlApp(SessionApp):
 
     def action_new(self) -> None:
         """Open the wizard for a new cluster."""
-        self.go(CEREMONY.name, None)
+        self.go(INITIALIZATION.name, None)
         self.current_screen.post_message(HandedOver("begin", ""))
 
     def action_last(self) -> None:
@@ -280,7 +280,7 @@ class HsmctlApp(SessionApp):
         if issubclass(screen_type, OverallScreen):
             arguments = [self.sessions]
         key = f"{screen_type.__name__} {id(arguments[0])}"
-        if needs_cluster or noun == CEREMONY.name:  # without a cluster, the initialization creates one
+        if needs_cluster or noun == INITIALIZATION.name:  # without a cluster, the initialization creates one
             arguments.append(cluster)
             if cluster:
                 key += f" {cluster.cluster_id}"

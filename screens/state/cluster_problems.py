@@ -114,7 +114,9 @@ def replica_mark(name: str, check: SyncCheck) -> Mark:
     worst = CELLS[check.judgement.worst.get(name, Cell.PROVED)]
     if is_problem(worst) or worst in (Mark.PARTIAL, Mark.PENDING):
         return worst
-    return Mark.PROVED if check.judgement.report.verdict is SyncVerdict.IN_SYNC else Mark.REPORTED
+    if check.judgement.report.verdict is SyncVerdict.IN_SYNC:
+        return Mark.PROVED
+    return Mark.REPORTED
 
 
 def hsm_problem(cluster: Cluster, name: str, fleet: FleetState) -> str:

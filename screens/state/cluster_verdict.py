@@ -129,7 +129,9 @@ def _keys_mark(cluster: Cluster, fleet: FleetState) -> Mark | None:
         return Mark.UNREADABLE if check_mark(check) is Mark.UNREADABLE else Mark.REPORTED
     if check.running:
         return Mark.PENDING
-    return Mark.UNPROVEN if cluster.state.in_service and cluster.active_hsms else None
+    if cluster.state.in_service and cluster.active_hsms:
+        return Mark.UNPROVEN
+    return None
 
 
 def last_known(fleet: FleetState) -> LastKnown:

@@ -38,7 +38,7 @@ TABS = (OVERVIEW, CLUSTER, KEY, SYNC, NET, USER, BACKUPS, TIMELINE, MORE)
 
 ATTENTION = _screen("attention", "Problems", "exclamation_mark", "list all problems and their fixes", "problems")
 HSM = _screen("hsm", "HSM", "H", "show one HSM: plots, audit log and network")._replace(takes=ArgumentKind.HSM)
-CEREMONY = _of_cluster("ceremony", "Initialization", "I", "create a cluster, or finish the selected one", "init")
+INITIALIZATION = _of_cluster("ceremony", "Initialization", "I", "create a cluster, or finish the selected one", "init")
 OPERATION = _screen("operation", "Operations", "x", "show changes and their progress")
 POSTURE = _of_cluster("posture", "Posture", "A", "check a cluster and its AWS account as an auditor does")
 KMS = _screen("kms", "KMS", "M", "show KMS key stores, their keys, and imported keys")
@@ -52,7 +52,7 @@ OTHER_SCREENS = (
     FLEET,
     ATTENTION,
     HSM,
-    CEREMONY,
+    INITIALIZATION,
     OPERATION,
     POSTURE,
     KMS,
@@ -163,7 +163,11 @@ def _hsm_change(verb: str, says: str, takes: ArgumentKind) -> UiCommand:
 
 
 def _count_or_zone(word: str) -> str:
-    return "count" if word.isdecimal() else "zones" if re.fullmatch(r"[a-z-]+-\d[a-z]", word) else ""
+    if word.isdecimal():
+        return "count"
+    if re.fullmatch(r"[a-z-]+-\d[a-z]", word):
+        return "zones"
+    return ""
 
 
 ADD = _hsm_change("add", "add an HSM, a number of them, or one in each named zone", ArgumentKind.ZONE)._replace(

@@ -163,7 +163,9 @@ def read_reports(connection: Connection, replica: Replica) -> Reports:
 
 def lint_mark(violation: Violation) -> Mark:
     """Return the symbol of a lint finding."""
-    return Mark.BAD if violation.rule.severity in (Severity.CRITICAL, Severity.HIGH) else Mark.ATTENTION
+    if violation.rule.severity in (Severity.CRITICAL, Severity.HIGH):
+        return Mark.BAD
+    return Mark.ATTENTION
 
 
 def key_rows(

@@ -34,5 +34,7 @@ def read_circumstances(connection: Connection, clusters: Sequence[Cluster], *, l
 
     states = {(cluster.cluster_id, str(cluster.state)) for cluster in clusters}
     states |= {(hsm.hsm_id, str(hsm.state)) for cluster in clusters for hsm in cluster.hsms}
-    faults = connection.use(LabProgram).faults() if lab else ()
-    return Circumstances(frozenset(states), frozenset(connection.breaker.refused()), frozenset(faults))
+    faults: frozenset[Hashable] = frozenset()
+    if lab:
+        faults = frozenset(connection.use(LabProgram).faults())
+    return Circumstances(frozenset(states), frozenset(connection.breaker.refused()), faults)

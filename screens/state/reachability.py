@@ -103,7 +103,9 @@ class Reachability:
             return pair.verdict.mark
         if combined.agreement is Agreement.STATIC_DECIDES:
             return pair.verdict.mark  # the probe did not get as far as the HSM
-        return Mark.PROVED if combined.verdict is NetVerdict.REACHABLE else combined.verdict.mark
+        if combined.verdict is NetVerdict.REACHABLE:
+            return Mark.PROVED
+        return combined.verdict.mark
 
     def word(self, pair: PairResult) -> str:
         """Return the result of a path in a word."""

@@ -54,7 +54,9 @@ class RunningChange:
             return StepState.DONE
         if self.error is not None and number == self.number:
             return StepState.FAILED
-        return StepState.UNCERTAIN if number == self.number and self.running else StepState.PLANNED
+        if number == self.number and self.running:
+            return StepState.UNCERTAIN
+        return StepState.PLANNED
 
 
 def with_event(run: RunningChange, event: Event, now: datetime) -> RunningChange:

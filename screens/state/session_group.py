@@ -132,8 +132,9 @@ class SessionGroup:
         self._session_of = {cluster.cluster_id: session for session, cluster in reversed(pairs)}
         clusters = tuple(cluster for session, cluster in pairs if self._session_of[cluster.cluster_id] is session)
         none_answered = not self.closed and all(fleet.clusters is None for fleet in fleets)
+        known_clusters = None if none_answered else clusters
         return fleets[0]._replace(
-            clusters=None if none_answered else clusters,
+            clusters=known_clusters,
             read_at=min(filter(None, (fleet.read_at for fleet in fleets)), default=None),
             status_read_at=min(filter(None, (fleet.status_read_at for fleet in fleets)), default=None),
             reading=any(fleet.reading for fleet in fleets),

@@ -88,7 +88,9 @@ class SyncCheck:
     @property
     def noun(self) -> str:
         """What is compared: HSMs, or the tokens of a context."""
-        return "HSM" if all(replica.name.startswith("hsm-") for replica in self.replicas) else "token"
+        if all(replica.name.startswith("hsm-") for replica in self.replicas):
+            return "HSM"
+        return "token"
 
     def reading(self, name: str) -> Reading | None:
         """Return the answer of a replica."""

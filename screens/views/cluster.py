@@ -10,12 +10,12 @@ from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict, pr
 from hsmctl.screens.state.command import UiCommand, form_command, needs_initialization
 from hsmctl.screens.state.command_list import (
     ADD,
-    CEREMONY,
     CHECK,
     DESCRIBE,
     FILTER,
     FIX,
     HOLD,
+    INITIALIZATION,
     OPEN,
     RELEASE,
     REMOVE,
@@ -97,13 +97,15 @@ class ClusterScreen(ClusterBaseScreen):
     @property
     def selected_id(self) -> str | None:
         """The id of the selected HSM."""
-        return self.hsms.current.hsm_id if self.hsms.current else self._cluster.cluster_id
+        if self.hsms.current:
+            return self.hsms.current.hsm_id
+        return self._cluster.cluster_id
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line."""
         if needs_initialization(self):
-            return (CEREMONY, ADD, DESCRIBE)
+            return (INITIALIZATION, ADD, DESCRIBE)
         if self.problem:
             return FIX, *self.main_commands
         return self.main_commands

@@ -6,7 +6,18 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.screens.state.command import UiCommand, needs_initialization
-from hsmctl.screens.state.command_list import CEREMONY, CHECK, CREATE, DESCRIBE, FILTER, FIX, MORE, NEW, OPEN, REFRESH
+from hsmctl.screens.state.command_list import (
+    CHECK,
+    CREATE,
+    DESCRIBE,
+    FILTER,
+    FIX,
+    INITIALIZATION,
+    MORE,
+    NEW,
+    OPEN,
+    REFRESH,
+)
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import read_last_known
 from hsmctl.screens.state.session_group import SessionGroup
@@ -52,7 +63,9 @@ class FleetScreen(OverallScreen):
     @property
     def cluster(self) -> Cluster | None:
         """The selected cluster, or the cluster of the selected problem."""
-        return self._selected_problem.cluster if self._selected_problem else self.clusters.current
+        if self._selected_problem:
+            return self._selected_problem.cluster
+        return self.clusters.current
 
     @property
     def problem(self) -> Problem | None:
@@ -61,7 +74,9 @@ class FleetScreen(OverallScreen):
 
     @property
     def _selected_problem(self) -> Problem | None:
-        return self._problems_panel.table.current if self._on_problems else None
+        if self._on_problems:
+            return self._problems_panel.table.current
+        return None
 
     @property
     def selected_id(self) -> str | None:
@@ -76,7 +91,7 @@ class FleetScreen(OverallScreen):
                 return DESCRIBE, NEW, REFRESH, MORE
             return NEW, REFRESH, MORE
         if needs_initialization(self):
-            first = CEREMONY
+            first = INITIALIZATION
         elif self.problem:
             first = FIX
         else:

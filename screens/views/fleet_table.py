@@ -146,7 +146,9 @@ def topic_column(sessions: SessionGroup, head: str, topic: StatusTopic, width: i
 
     def text(cluster: Cluster) -> str:
         finding = worst_finding(cluster)
-        return finding.brief if finding and finding.cause is not Cause.NOT_USED else "–"
+        if finding and finding.cause is not Cause.NOT_USED:
+            return finding.brief
+        return "–"
 
     def draw(cluster: Cluster) -> Spans:
         finding = worst_finding(cluster)

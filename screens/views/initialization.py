@@ -282,7 +282,9 @@ class InitializationScreen(BaseScreen):
 
     def _name_of(self, cluster: Cluster) -> str:
         """Return the cluster's name if no other has it, else its id."""
-        return cluster.name if cluster.name and len(self.fleet.called(cluster.name)) <= 1 else cluster.cluster_id
+        if cluster.name and len(self.fleet.called(cluster.name)) <= 1:
+            return cluster.name
+        return cluster.cluster_id
 
     def _draw(self) -> None:
         progress = self._progress

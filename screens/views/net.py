@@ -58,7 +58,9 @@ def client_columns(
     )
     groups = [(zone, list(hsms)) for zone, hsms in groupby(reachability.hsms, key=lambda hsm: zones.get(hsm, ""))]
     port = TableColumn(heading=("PORT",), text=_port, role=TextRole.MUTED, width=_PORT)
-    ports = (port,) if len({(pair.port, pair.family) for pair in reachability.pairs}) > 1 else ()
+    ports = []
+    if len({(pair.port, pair.family) for pair in reachability.pairs}) > 1:
+        ports.append(port)
     room = (width - client_width - _LINK - (_PORT + 2) * len(ports) - 4 - 2 * len(groups)) // len(reachability.hsms)
     pitch = next((pitch for pitch in _PITCHES if pitch <= room), 1)
     return (
@@ -366,7 +368,9 @@ class NetScreen(ClusterBaseScreen):
         reachability = self._reachability
         size = self.app.size
         zones = {hsm.hsm_id: hsm.zone for hsm in self.cluster.hsms}
-        self._verdict = reachability.verdict(zones) if reachability.pairs else None
+        self._verdict = None
+        if reachability.pairs:
+            self._verdict = reachability.verdict(zones)
         self.matrix.show(reachability.ways, client_columns(reachability, zones, self._hsm, size.width - 2))
         self.set_class(not reachability.pairs, "-empty")
         quiet = all(reachability.mark(pair).tone is Tone.GOOD for pair in reachability.pairs)

@@ -279,7 +279,9 @@ def probe_words(reachability: Reachability, pair: PairResult) -> str:
         met = "connected"
     else:
         met = answer.answer.replace("_", " ").replace("tls", "TLS")
-    return met + (f" in {answer.p50 * 1000:.1f} ms" if answer.p50 else "")
+    if answer.p50:
+        return f"{met} in {answer.p50 * 1000:.1f} ms"
+    return met
 
 
 def _helps(paths: ClientPaths, pair: PairResult) -> str:

@@ -73,7 +73,9 @@ class OperationEntry:
             return Mark.PENDING
         if self.journaled is not None:
             return OPERATIONS[self.journaled.state]
-        return Mark.BAD if self.run is not None and self.run.error else Mark.REPORTED
+        if self.run is not None and self.run.error:
+            return Mark.BAD
+        return Mark.REPORTED
 
     @property
     def state(self) -> str:
@@ -82,7 +84,9 @@ class OperationEntry:
             return "running"
         if self.journaled is not None:
             return str(self.journaled.state)
-        return "failed" if self.run is not None and self.run.error else "finished"
+        if self.run is not None and self.run.error:
+            return "failed"
+        return "finished"
 
     @property
     def began(self) -> datetime | None:
@@ -116,7 +120,9 @@ class OperationEntry:
             if self.run.error.hint:
                 return f"{self.run.error} · {self.run.error.hint}"
             return str(self.run.error)
-        return self.journaled.error if self.journaled and self.journaled.error else ""
+        if self.journaled and self.journaled.error:
+            return self.journaled.error
+        return ""
 
     @property
     def done(self) -> int:
@@ -263,7 +269,9 @@ class OperationScreen(BaseScreen):
     def current(self) -> Operation | None:
         """The selected operation, if it is interrupted."""
         entry = self.operations.current
-        return entry.journaled if entry is not None and entry.interrupted else None
+        if entry is not None and entry.interrupted:
+            return entry.journaled
+        return None
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
@@ -344,7 +352,9 @@ class OperationScreen(BaseScreen):
             return error_details(entry.run.error)
         lines = list(plan_lines(entry.plan, width))
         if entry.journaled and (entry.interrupted or entry.journaled.state is OperationState.ABANDONED):
-            first = (("If it is abandoned:", TextRole.MUTED),) if entry.interrupted else ()
+            first: Spans = ()
+            if entry.interrupted:
+                first = (("If it is abandoned:", TextRole.MUTED),)
             lines += [
                 (),
                 first,

@@ -14,12 +14,12 @@ from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict
 from hsmctl.screens.state.command import UiCommand, needs_initialization
 from hsmctl.screens.state.command_list import (
     ADD,
-    CEREMONY,
     CHECK,
     EVIDENCE,
     FIX,
     FLEET,
     HOLD,
+    INITIALIZATION,
     OPEN,
     RELEASE,
     REMOVE,
@@ -101,7 +101,7 @@ class OverviewScreen(ClusterBaseScreen):
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line."""
         if needs_initialization(self):
-            return CEREMONY, FLEET
+            return INITIALIZATION, FLEET
         if self.problem:
             return (OPEN, FIX, CHECK, FLEET)
         return (CHECK, ADD, FLEET)
@@ -225,7 +225,9 @@ class OverviewScreen(ClusterBaseScreen):
     def _show_sessions(self) -> None:
         """Plot the sum of the minutes for which every HSM with values has one."""
         facts = self._status.facts if self._status else None
-        series = facts.sessions.value.values() if facts and isinstance(facts.sessions, Ok) else ()
+        series = []
+        if facts and isinstance(facts.sessions, Ok):
+            series = list(facts.sessions.value.values())
         sums = Counter[datetime]()
         hsm_counts = Counter[datetime]()
         for sample in (sample for of_hsm in series for sample in of_hsm):

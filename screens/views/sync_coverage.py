@@ -239,7 +239,9 @@ def _hsm_mark(hsm: HsmCounts, keys: int, users: int) -> Mark:
         return Mark.BAD
     if hsm.keys is None:
         return Mark.UNREADABLE
-    return Mark.REPORTED if hsm.keys == keys and hsm.users in (None, users) else Mark.ATTENTION
+    if hsm.keys == keys and hsm.users in (None, users):
+        return Mark.REPORTED
+    return Mark.ATTENTION
 
 
 def _number(count: int | None) -> str:

@@ -104,7 +104,9 @@ def event_details(line: TimelineRow, width: int) -> list[Spans]:
     what = ("What", title), ("Time", time), ("Where", " ".join(last.on))
     lines += section("Event", what, width) + section("Caller", (("Who", last.who), ("Address", last.address)), width)
     source = ("Name", f"{SOURCES[last.source]}, {last.grade}"), ("Operation", last.what), ("Reference", last.reference)
-    newest = line.fold.members[: -_NEWEST - 1 : -1] if line.several else ()
+    newest = []
+    if line.several:
+        newest = list(reversed(line.fold.members[-_NEWEST:]))
     members = ((f"{event.at:%H:%M:%S}", event_title(event)) for event in newest)
     return [*lines, *section("Source", source, width), *section("Newest of them (enter lists all)", members, width)]
 
