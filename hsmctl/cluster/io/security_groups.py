@@ -11,6 +11,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.control_plane import rows
 from hsmctl.aws.errors import translated
 from hsmctl.base.errors import UsageError
+from hsmctl.cluster.rules.admission import InboundRule, Origin, rule_description
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
 
@@ -21,11 +22,7 @@ class AwsClusterGroups(Service):
     def addresses(self, region: str, source: str) -> tuple[str, ...]:
         """The private addresses of an instance or interface; empty if it is not in this region."""
         filter_name = "attachment.instance-id" if source.startswith("i-") else "network-interface-id"
-        filters = [{"Name": filter_name, "Values": [source]}]
-        with translated("ec2:DescribeNetworkInterfaces"):
-            interfaces = rows(
-                self.aws.client("ec2", region).describe_network_interfaces, "NetworkInterfaces", Filters=filters
-            )
+        interfaces = self._interfaces(region, filter_name, source)
         return tuple(row["PrivateIpAddress"] for row in interfaces if "PrivateIpAddress" in row)
 
     def prefixes(self, source: str, region: str) -> tuple[str, ...]:
@@ -64,10 +61,7 @@ class AwsClusterGroups(Service):
 
     def _members(self, cluster: Cluster) -> tuple[str, ...]:
         """The instances, or else the interfaces, in the cluster's group; without its HSMs."""
-        ec2 = self.aws.client("ec2", cluster.region)
-        filters = [{"Name": "group-id", "Values": [cluster.security_group]}]
-        with translated("ec2:DescribeNetworkInterfaces"):
-            interfaces = rows(ec2.describe_network_interfaces, "NetworkInterfaces", Filters=filters)
+        interfaces = self._interfaces(cluster.region, "group-id", cluster.security_group)
         hsm_interfaces = {hsm.eni_id for hsm in cluster.hsms}
         members = (
             interface.get("Attachment", {}).get("InstanceId") or interface["NetworkInterfaceId"]
@@ -76,15 +70,50 @@ class AwsClusterGroups(Service):
         )
         return tuple(dict.fromkeys(members))
 
-    def admit(self, cluster: Cluster, peers: Sequence[str]) -> None:
-        """Allow peers to reach the cluster's HSMs. It can be repeated."""
+    def origins(self, region: str, source: str) -> tuple[Origin, ...]:
+        """The interfaces of an instance or interface, none if it is not in this region; or an address or prefix."""
+        if not source.startswith(("i-", "eni-")):
+            return (Origin(prefix=_peer(source)),)
+        filter_name = "attachment.instance-id" if source.startswith("i-") else "network-interface-id"
+        interfaces = self._interfaces(region, filter_name, source)
+        return tuple(_origin(interface) for interface in interfaces if "PrivateIpAddress" in interface)
+
+    def interface_ids(self, region: str, group_id: str) -> tuple[str, ...]:
+        """The network interfaces in a security group."""
+        return tuple(interface["NetworkInterfaceId"] for interface in self._interfaces(region, "group-id", group_id))
+
+    def inbound(self, cluster: Cluster) -> tuple[InboundRule, ...]:
+        """The prefixes and groups that the cluster's group allows on the port to which clients connect."""
+        return tuple(
+            InboundRule(peer=entry[key], description=entry.get("Description", ""))
+            for rule in self._rules(cluster)
+            if _opens_hsm(rule, PORTS[:1])
+            for kind, key in _KINDS
+            for entry in rule.get(kind, ())
+        )
+
+    def admit(self, cluster: Cluster, peers: Sequence[str], host: str = "") -> None:
+        """Allow peers to reach the cluster's HSMs, in rules that name hsmctl and the host. It can be repeated."""
         ec2 = self.aws.client("ec2", cluster.region)
-        with translated("ec2:AuthorizeSecurityGroupIngress"):
-            try:
-                ec2.authorize_security_group_ingress(GroupId=cluster.security_group, IpPermissions=[_rule(peers)])
-            except ec2.exceptions.ClientError as error:
-                if error.response["Error"]["Code"] != "InvalidPermission.Duplicate":
-                    raise
+        for peer in peers:  # one duplicate makes EC2 refuse a whole request
+            rule = _rule(peer, Description=rule_description(host))
+            with translated("ec2:AuthorizeSecurityGroupIngress"):
+                try:
+                    ec2.authorize_security_group_ingress(GroupId=cluster.security_group, IpPermissions=[rule])
+                except ec2.exceptions.ClientError as error:
+                    if error.response["Error"]["Code"] != "InvalidPermission.Duplicate":
+                        raise
+
+    def revoke(self, cluster: Cluster, peer: str) -> None:
+        """Take back the rule that `admit` adds for a peer."""
+        ec2 = self.aws.client("ec2", cluster.region)
+        with translated("ec2:RevokeSecurityGroupIngress"):
+            ec2.revoke_security_group_ingress(GroupId=cluster.security_group, IpPermissions=[_rule(peer)])
+
+    def _interfaces(self, region: str, filter_name: str, value: str) -> Sequence[Mapping[str, Any]]:
+        describe = self.aws.client("ec2", region).describe_network_interfaces
+        with translated("ec2:DescribeNetworkInterfaces"):
+            return rows(describe, "NetworkInterfaces", Filters=[{"Name": filter_name, "Values": [value]}])
 
 
 _GROUPS = ("UserIdGroupPairs", "GroupId")
@@ -95,8 +124,8 @@ _KINDS = (_GROUPS, _IPV4_PREFIXES, _IPV6_PREFIXES)
 _PORT_RANGE = min(PORTS), max(PORTS)
 
 
-def _opens_hsm(rule: Mapping[str, Any]) -> bool:
-    covers = any(rule.get("FromPort", 0) <= port <= rule.get("ToPort", 0) for port in PORTS)
+def _opens_hsm(rule: Mapping[str, Any], ports: Sequence[int] = PORTS) -> bool:
+    covers = any(rule.get("FromPort", 0) <= port <= rule.get("ToPort", 0) for port in ports)
     return rule.get("IpProtocol") == "-1" or (rule.get("IpProtocol") in ("tcp", "6") and covers)
 
 
@@ -121,9 +150,17 @@ def _peer_kind(peer: str) -> tuple[str, str]:
     return _GROUPS
 
 
-def _rule(peers: Sequence[str]) -> dict[str, object]:
-    entries_by_kind: dict[str, list[dict[str, str]]] = {}
-    for peer in peers:
-        kind, key = _peer_kind(peer)
-        entries_by_kind.setdefault(kind, []).append({key: peer})
-    return {"IpProtocol": "tcp", "FromPort": min(PORTS), "ToPort": max(PORTS), **entries_by_kind}
+def _rule(peer: str, **members: str) -> dict[str, object]:
+    kind, key = _peer_kind(peer)
+    return {"IpProtocol": "tcp", "FromPort": min(PORTS), "ToPort": max(PORTS), kind: [{key: peer, **members}]}
+
+
+def _origin(interface: Mapping[str, Any]) -> Origin:
+    groups = interface.get("Groups", ())
+    return Origin(
+        prefix=_peer(interface["PrivateIpAddress"]),
+        interface_id=interface["NetworkInterfaceId"],
+        vpc_id=interface.get("VpcId", ""),
+        groups=tuple(group["GroupId"] for group in groups),
+        default_group=next((group["GroupId"] for group in groups if group.get("GroupName") == "default"), ""),
+    )

@@ -201,6 +201,7 @@ def _provisioner(scope: PolicyScope) -> tuple[Statement, ...]:
         Statement(sid="ClusterCreate", actions=("cloudhsm:CreateCluster",), conditions=scope.tagged("Request")),
         Statement(sid="ClusterClaim", actions=("cloudhsm:InitializeCluster",), resources=clusters),
         Statement(sid="ClusterTag", actions=("cloudhsm:TagResource", "cloudhsm:UntagResource"), resources=clusters),
+        Statement(sid="ClientRemove", actions=("ec2:RevokeSecurityGroupIngress",)),
         Statement(sid="ServiceRole", actions=("iam:CreateServiceLinkedRole",), resources=(role,), conditions=service),
     )
 
@@ -300,6 +301,7 @@ _DANGEROUS = (
     "cloudhsm:ModifyCluster",
     "cloudhsm:PutResourcePolicy",
     "ec2:AuthorizeSecurityGroupIngress",
+    "ec2:RevokeSecurityGroupIngress",
 )
 
 
