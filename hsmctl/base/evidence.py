@@ -9,6 +9,7 @@ from typing import Generic, TypeVar
 from hsmctl.base.errors import HsmctlError
 
 T = TypeVar("T")
+Default = TypeVar("Default")
 
 
 class Grade(StrEnum):
@@ -38,3 +39,10 @@ class Failed:
 
 Outcome = Ok[T] | Failed
 """The outcome of one target of a fan-out; a failed target never hides the others."""
+
+
+def value_or(outcome: Outcome[T] | None, default: Default) -> T | Default:
+    """The answer, or the default if the target failed or was not asked."""
+    if isinstance(outcome, Ok):
+        return outcome.value
+    return default

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState
 from hsmctl.base.fanout import within
@@ -18,6 +18,11 @@ SLOW_SECONDS = 600.0
 """How long the account and a cluster's backups are remembered; CloudHSM makes one backup a day."""
 
 
+class _CachedBackups(NamedTuple):
+    until: float
+    backups: Sequence[Backup]
+
+
 class BatchReader:
     """One region of a context."""
 
@@ -25,7 +30,7 @@ class BatchReader:
         self._connection = connection
         self._options = options
         self._clock = connection.clock
-        self._backups: dict[str, tuple[float, Sequence[Backup]]] = {}
+        self._backups: dict[str, _CachedBackups] = {}
         self._account_until = float("-inf")
         self.account = ""
         """Empty until AWS has named it."""
@@ -38,24 +43,30 @@ class BatchReader:
     def read(self, ids: Sequence[str]) -> dict[str, ClusterStatus]:
         """The status of those of the clusters that exist and belong to the context."""
         now = self._clock.monotonic()
-        self._backups = {name: kept for name, kept in self._backups.copy().items() if kept[0] > now}
+        self._backups = {name: cached for name, cached in self._backups.copy().items() if cached.until > now}
         clusters = self._in_time(lambda: self._clusters(ids))
         deadline = self._clock.monotonic() + self._options.seconds
-        found = self._connection.use(StatusChecks).judge(clusters, self._options, deadline, self._backups_of)
-        return {each.cluster.cluster_id: replace(each, facts=None) for each in found}
+        statuses = self._connection.use(StatusChecks).judge(clusters, self._options, deadline, self._backups_of)
+        return {status.cluster.cluster_id: replace(status, facts=None) for status in statuses}
 
     def _clusters(self, ids: Sequence[str]) -> list[Cluster]:
-        account, wanted, now = self._connection.account, self._connection.context.clusters, self._clock.monotonic()
+        account = self._connection.account
+        now = self._clock.monotonic()
         if now >= self._account_until:
-            self.account, self._account_until = account.caller().account, now + SLOW_SECONDS
-        existing = (each for each in account.described(ids) if each.state is not ClusterState.DELETED)
-        return [each for each in existing if not wanted or each.cluster_id in wanted]
+            self.account = account.caller().account
+            self._account_until = now + SLOW_SECONDS
+        clusters = [cluster for cluster in account.described(ids) if cluster.state is not ClusterState.DELETED]
+        if context_ids := self._connection.context.clusters:
+            return [cluster for cluster in clusters if cluster.cluster_id in context_ids]
+        return clusters
 
     def _backups_of(self, cluster_id: str) -> Sequence[Backup]:
-        if (kept := self._backups.get(cluster_id)) is None:
-            kept = self._clock.monotonic() + SLOW_SECONDS, self._connection.aws.plane.backups(cluster_id)
-            self._backups[cluster_id] = kept
-        return kept[1]
+        cached = self._backups.get(cluster_id)
+        if cached is None:
+            until = self._clock.monotonic() + SLOW_SECONDS
+            cached = _CachedBackups(until, self._connection.aws.plane.backups(cluster_id))
+            self._backups[cluster_id] = cached
+        return cached.backups
 
     def _in_time(self, read: Callable[[], T]) -> T:
         return within(read, "CloudHSM", clock=self._clock, deadline=self._clock.monotonic() + self._options.seconds)

@@ -11,10 +11,10 @@ from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.endpoint import named_client
-from hsmctl.net.rules.finding import NetFinding, PairResult
+from hsmctl.net.rules.finding import NetFinding, NetVerdict, PairResult
 from hsmctl.status.rules.facts import ClientReach
 
-_WORST = ("blocked", "unknown", "degraded", "reachable")
+_WORST_FIRST = (NetVerdict.BLOCKED, NetVerdict.UNKNOWN, NetVerdict.DEGRADED, NetVerdict.REACHABLE)
 
 
 def reach(connection: Connection, cluster: Cluster) -> ClientReach:
@@ -31,21 +31,30 @@ def reach(connection: Connection, cluster: Cluster) -> ClientReach:
     ends = Endpoints(cluster=checked, clients=tuple(clients.values()), families=tuple(families) or (4,))
     inquiry = load(connection.use(NetCollector).collect(ends).document)
     pairs = explain(replace(inquiry, families=ends.families, asked=None)).pairs
-    ranked = sorted(pairs, key=lambda pair: _WORST.index(pair.verdict))
-    worst = {name: next(pair for pair in ranked if pair.client == client.name) for name, client in clients.items()}
+    worst_pairs = {}
+    reached = {}
+    blocked = {}
+    for name, client in clients.items():
+        own_pairs = [pair for pair in pairs if pair.client == client.name]
+        worst_pairs[name] = min(own_pairs, key=lambda pair: _WORST_FIRST.index(pair.verdict))
+        reached[name] = len(checked.hsms) - len(_hsms_with(own_pairs, NetVerdict.BLOCKED, NetVerdict.UNKNOWN))
+        blocked[name] = _hsms_with(own_pairs, NetVerdict.BLOCKED)
     return ClientReach(
-        verdicts={name: pair.verdict for name, pair in worst.items()},
-        causes={name: cause for name, pair in worst.items() if (cause := _cause(pair))},
+        verdicts={name: pair.verdict for name, pair in worst_pairs.items()},
+        causes={name: cause for name, pair in worst_pairs.items() if (cause := _cause(pair))},
         hsms=len(checked.hsms),
-        reached={name: len(checked.hsms) - len(_hsms(pairs, each.name, _WORST[:2])) for name, each in clients.items()},
-        blocked={name: _hsms(pairs, each.name, _WORST[:1]) for name, each in clients.items()},
-        links={name: pair.link for name, pair in worst.items()},
+        reached=reached,
+        blocked=blocked,
+        links={name: pair.link for name, pair in worst_pairs.items()},
     )
 
 
-def _hsms(pairs: Sequence[PairResult], client: str, verdicts: Sequence[str]) -> list[str]:
-    return sorted({pair.hsm for pair in pairs if pair.client == client and pair.verdict in verdicts})
+def _hsms_with(pairs: Sequence[PairResult], *verdicts: NetVerdict) -> list[str]:
+    return sorted({pair.hsm for pair in pairs if pair.verdict in verdicts})
 
 
 def _cause(pair: PairResult) -> NetFinding | None:
-    return min((each for each in pair.findings if each.decides), key=lambda each: not each.blocks, default=None)
+    """The first finding that blocks the path, or else the first that decides its verdict."""
+    deciding = [finding for finding in pair.findings if finding.decides]
+    blocking = [finding for finding in deciding if finding.blocks]
+    return next(iter(blocking or deciding), None)

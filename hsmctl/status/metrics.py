@@ -31,8 +31,8 @@ class MetricsCollector:
         """Read every region now; one that does not answer is marked as not read."""
         began = self.clock.monotonic()
         results = read_regions(self.regions, self.clock, self.seconds)
-        failed = all(each.error for each in results)
-        self.unread = tuple(f"{each.region} could not be read: {each.error}" for each in results if each.error)
+        all_failed = all(result.error for result in results)
+        self.unread = tuple(f"{result.region} could not be read: {result.error}" for result in results if result.error)
         last = self._last
         self._last = replace(
             last,
@@ -40,14 +40,14 @@ class MetricsCollector:
             at=self.clock.now(),
             took=timedelta(seconds=self.clock.monotonic() - began),
             collections=last.collections + 1,
-            failures=last.failures + failed,
+            failures=last.failures + all_failed,
         )
         return self._last
 
     def errors(self) -> tuple[HsmctlError, ...]:
         """Why facts of the last collection are unknown, each once."""
-        found = (error for place in self._last.places for one in place.statuses for error in one.errors)
-        return tuple({str(error): error for error in found}.values())
+        errors = (error for place in self._last.places for status in place.statuses for error in status.errors)
+        return tuple({str(error): error for error in errors}.values())
 
     def families(self) -> tuple[MetricFamily, ...]:
         """All metrics, with their current age."""
@@ -57,9 +57,9 @@ class MetricsCollector:
         """Only the metrics about unfinished work, for an exporter whose probes show the clusters."""
         return finding_families(self._last.places)
 
-    def _region_metrics(self, each: RegionStatus) -> RegionMetrics:
-        region = each.region
+    def _region_metrics(self, result: RegionStatus) -> RegionMetrics:
+        region = result.region
         labels = {"environment": self.environment, "context": region.context, "region": region.name}
-        if isinstance(each.outcome, Ok):
-            return RegionMetrics(labels=labels, statuses=each.outcome.value, unfinished=each.unfinished)
-        return RegionMetrics(labels=labels, read=False, unfinished=each.unfinished)
+        if isinstance(result.outcome, Ok):
+            return RegionMetrics(labels=labels, statuses=result.outcome.value, unfinished=result.unfinished)
+        return RegionMetrics(labels=labels, read=False, unfinished=result.unfinished)

@@ -28,21 +28,26 @@ class Probes:
     pacing: Pacing
     exporters: Sequence[str]
     """The addresses of all exporters that share the clusters; empty if this is the only one."""
-    _places: Semaphore = field(default_factory=lambda: Semaphore(WAITING))
+    _free_waits: Semaphore = field(default_factory=lambda: Semaphore(WAITING))
 
-    def probe(self, asked: Mapping[str, str], seconds: float) -> tuple[MetricFamily, ...]:
+    def probe(self, parameters: Mapping[str, str], seconds: float) -> tuple[MetricFamily, ...]:
         """The metrics of a cluster, or of all clusters of a region; a first reading is waited for this long.
 
         Raises:
             UsageError: a parameter is wrong, or names a place that this exporter was not started for.
         """
-        region, cluster = self._region(asked), asked.get("cluster", "")
+        region = self._region(parameters)
+        cluster = parameters.get("cluster", "")
         if cluster and not re.fullmatch(r"cluster-[0-9A-Za-z]{11,16}", cluster):
             raise UsageError("cluster", "not the id of a cluster", _EXAMPLE)
         with self._waiting(seconds) as until:
-            listing = [] if cluster else region.results([LISTING], self._left(until))
-            found = region.results([cluster] if cluster else region.listed or (), self._left(until))
-        return self._families(region.labels, listing, found)
+            if cluster:
+                listing = []
+                readings = region.results([cluster], self._seconds_left(until))
+            else:
+                listing = region.results([LISTING], self._seconds_left(until))
+                readings = region.results(region.listed or (), self._seconds_left(until))
+        return self._families(region.labels, listing, readings)
 
     def targets(self, own_address: str, seconds: float, *, again: bool = False) -> tuple[TargetGroup, ...]:
         """The targets of all regions; a region that fails keeps those of its last listing.
@@ -51,64 +56,68 @@ class Probes:
         make one exporter read the whole region.
         """
         for region in self.regions:
-            region.results([LISTING], 0)
-        with self._waiting(seconds) as until:
-            regions = [
-                each
-                for each in self.regions
-                if each.results([LISTING], self._left(until))[0] or each.listed or not again
-            ]
+            region.results([LISTING], 0)  # starts all listings before any is waited for
         exporters = self.exporters or (own_address,)
-        places = ((each.labels["context"], each.labels["region"], each.listed) for each in regions)
-        return tuple(target for place in places for target in region_targets(*place, exporters))
+        targets: list[TargetGroup] = []
+        with self._waiting(seconds) as until:
+            for region in self.regions:
+                (listing,) = region.results([LISTING], self._seconds_left(until))
+                is_first_listing = listing is None and not region.listed
+                if again and is_first_listing:
+                    continue
+                targets += region_targets(region.labels["context"], region.labels["region"], region.listed, exporters)
+        return tuple(targets)
 
     def families(self) -> tuple[MetricFamily, ...]:
         """The metrics about this exporter."""
         sizes = tuple((region.labels, region.size()) for region in self.regions)
-        own = MetricFamily("hsmctl_probed_clusters", "Clusters that this exporter reads for probes.", sizes)
-        return own, *self.pacing.families()
+        size_family = MetricFamily("hsmctl_probed_clusters", "Clusters that this exporter reads for probes.", sizes)
+        return size_family, *self.pacing.families()
 
     def close(self) -> None:
         """Stop reading."""
         for region in self.regions:
             region.stop()
 
-    def _region(self, asked: Mapping[str, str]) -> RegionCollector:
+    def _region(self, parameters: Mapping[str, str]) -> RegionCollector:
         """The region that is asked for; context and region can be left out where there is only one."""
-        if asked.keys() - {"context", "region", "cluster"}:
+        if parameters.keys() - {"context", "region", "cluster"}:
             raise UsageError("unknown parameter", "there are context, region and cluster", _EXAMPLE)
-        found = self.regions
+        candidates = self.regions
         for name in ("context", "region"):
-            found = [each for each in found if asked.get(name, "") in ("", each.labels[name])]
-            if not found:
+            candidates = [region for region in candidates if parameters.get(name, "") in ("", region.labels[name])]
+            if not candidates:
                 raise UsageError(name, "this exporter was not started for it", f"hsmctl metrics serve --{name}s")
-        if found[1:]:
+        if len(candidates) > 1:
             raise UsageError("context or region is missing", "this exporter has several", _EXAMPLE)
-        return found[0]
+        return candidates[0]
 
     def _families(
-        self, labels: Mapping[str, str], listing: Sequence[Collected | None], found: Sequence[Collected | None]
+        self, labels: Mapping[str, str], listing: Sequence[Collected | None], readings: Sequence[Collected | None]
     ) -> tuple[MetricFamily, ...]:
-        statuses = [each.status for each in found if each and each.status]
-        success = len(statuses) == len(found) and all(each and each.read for each in listing)
-        own = MetricFamily("hsmctl_probe_success", "Whether the target was found and read.", ((labels, success),))
-        done = [each for each in found or listing if each]
-        if not done:
-            return (own,)
-        oldest = min(done, key=lambda each: each.at)
-        place = RegionMetrics(labels=labels, statuses=statuses, read=all(each.read for each in done))
-        collection = MetricsCollection(places=(place,), at=oldest.at, took=oldest.took)
-        return own, *(each for each in families(collection, self.clock.now()) if not each.counts)
+        """The answer to a probe; None stands for a first reading that has not ended."""
+        statuses = [reading.status for reading in readings if reading and reading.status]
+        succeeded = len(statuses) == len(readings) and all(reading and reading.read for reading in listing)
+        success = MetricFamily("hsmctl_probe_success", "Whether the target was found and read.", ((labels, succeeded),))
+        ended_readings = [reading for reading in readings or listing if reading]
+        if not ended_readings:
+            return (success,)
+        oldest = min(ended_readings, key=lambda reading: reading.at)
+        region = RegionMetrics(labels=labels, statuses=statuses, read=all(reading.read for reading in ended_readings))
+        collection = MetricsCollection(places=(region,), at=oldest.at, took=oldest.took)
+        gauges = [family for family in families(collection, self.clock.now()) if not family.counts]
+        return success, *gauges
 
     @contextmanager
     def _waiting(self, seconds: float) -> Iterator[float]:
-        """The monotonic time until which a request may wait."""
-        may_wait = self._places.acquire(blocking=False)
+        """The monotonic time until which a request may wait; it is now if too many are waiting."""
+        if not self._free_waits.acquire(blocking=False):
+            yield self.clock.monotonic()
+            return
         try:
-            yield self.clock.monotonic() + (seconds if may_wait else 0)
+            yield self.clock.monotonic() + seconds
         finally:
-            if may_wait:
-                self._places.release()
+            self._free_waits.release()
 
-    def _left(self, until: float) -> float:
+    def _seconds_left(self, until: float) -> float:
         return max(0.0, until - self.clock.monotonic())

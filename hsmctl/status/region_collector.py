@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from functools import cached_property
+from functools import cached_property, partial
 from threading import Condition, Lock, Thread
 from typing import NamedTuple
 
@@ -61,7 +61,10 @@ class RegionCollector:
         self.labels = labels
         self.listed: Sequence[str] | None = None
         """The clusters of the last listing that succeeded."""
-        self._new_reader, self._clock, self._every, self._batch = reader, clock, every, batch
+        self._new_reader = reader
+        self._clock = clock
+        self._every = every
+        self._batch = batch
         self._changed = Condition()
         self._asked_at: dict[str, float] = {}
         self._results: dict[str, Collected] = {}
@@ -78,7 +81,7 @@ class RegionCollector:
             self._ask(names)
             if self._waiting < _MOST_WAITING:
                 self._waiting += 1
-                self._changed.wait_for(lambda: all(name in self._results for name in names), seconds)
+                self._changed.wait_for(partial(self._has_results, names), seconds)
                 self._waiting -= 1
             return [self._results.get(name) for name in names]
 
@@ -93,12 +96,15 @@ class RegionCollector:
             self._asked_at.clear()
             self._changed.notify_all()
 
+    def _has_results(self, names: Sequence[str]) -> bool:
+        return all(name in self._results for name in names)
+
     def _ask(self, names: Sequence[str]) -> None:
-        new = [name for name in names if name not in self._asked_at]
-        if len(self._asked_at) + len(new) > _MOST_CLUSTERS:
+        new_names = [name for name in names if name not in self._asked_at]
+        if len(self._asked_at) + len(new_names) > _MOST_CLUSTERS:
             raise UsageError("too many clusters", f"at most {_MOST_CLUSTERS:,} in a region", "add exporters")
         self._asked_at |= dict.fromkeys(names, self._clock.monotonic())
-        if new or any(self._wait_for(name) <= 0 for name in names):
+        if new_names or any(self._wait_for(name) <= 0 for name in names):
             self._changed.notify_all()
         if not self._running:
             self._running = True
@@ -117,7 +123,8 @@ class RegionCollector:
         """Wait until something is due, and fill its batch with what is due next; empty when nothing is asked for."""
         with self._changed:
             while names := sorted(self._still_asked(), key=self._wait_for):
-                if (pause := self._wait_for(names[0])) <= 0:
+                pause = self._wait_for(names[0])
+                if pause <= 0:
                     return self._batch_of(names)
                 self._changed.wait(pause)
             return []
@@ -125,43 +132,53 @@ class RegionCollector:
     def _batch_of(self, names: Sequence[str]) -> list[str]:
         if names[0] == LISTING:
             return [LISTING]
-        return [name for name in names if name != LISTING and self._wait_for(name) <= self._every / 2][: self._batch]
+        due_soon = [name for name in names if name != LISTING and self._wait_for(name) <= self._every / 2]
+        return due_soon[: self._batch]
 
     def _still_asked(self) -> list[str]:
         oldest = self._clock.monotonic() - max(FORGET_SECONDS, 2 * self._every)
         self._asked_at = {name: at for name, at in self._asked_at.items() if at > oldest}
-        self._results = {name: found for name, found in self._results.items() if name in self._asked_at}
+        self._results = {name: reading for name, reading in self._results.items() if name in self._asked_at}
         return list(self._asked_at)
 
     def _wait_for(self, name: str) -> float:
         """Seconds until a reading is due; a first one counts as one round late, so that it displaces none for long."""
-        return self._results[name].due - self._clock.monotonic() if name in self._results else -self._every
+        if name not in self._results:
+            return -self._every
+        return self._results[name].due - self._clock.monotonic()
 
     def _collect(self, names: Sequence[str]) -> None:
-        began, found, read = self._clock.monotonic(), dict[str, ClusterStatus](), True
+        began = self._clock.monotonic()
         try:
-            found = self._read(names)
+            statuses = self._read(names)
+            answered = True
         except HsmctlError as error:
-            read = False
+            statuses = {}
+            answered = False
             self._log(logging.WARNING, f"not read: {error}")
-        at, took = self._clock.now(), timedelta(seconds=self._clock.monotonic() - began)
-        due = began + (max(_LISTING_SECONDS, self._every) if read and LISTING in names else self._every)
+        ended = self._clock.now()
+        took = timedelta(seconds=self._clock.monotonic() - began)
+        interval = self._every
+        if answered and LISTING in names:
+            interval = max(_LISTING_SECONDS, interval)
         with self._changed:
             for name in names:
-                self._results[name] = Collected(at=at, took=took, read=read, status=found.get(name), due=due)
+                status = statuses.get(name)
+                self._results[name] = Collected(at=ended, took=took, read=answered, status=status, due=began + interval)
             self._changed.notify_all()
 
     def _read(self, names: Sequence[str]) -> dict[str, ClusterStatus]:
         if LISTING in names:
             self.listed = self._reader.cluster_ids()
             return {}
-        found = self._reader.read(names)
-        self._log(logging.INFO, f"clusters read: {len(found)}")
-        if missing := sorted({*names} - found.keys()):
+        statuses = self._reader.read(names)
+        self._log(logging.INFO, f"clusters read: {len(statuses)}")
+        if missing := sorted({*names} - statuses.keys()):
             self._log(logging.WARNING, f"not found: {', '.join(missing)}")
-        for error in {error.why or error.what: error for each in found.values() for error in each.errors}.values():
+        errors_by_reason = {error.why or error.what: error for status in statuses.values() for error in status.errors}
+        for error in errors_by_reason.values():
             self._log(logging.WARNING, f"unknown: {error}")
-        return found
+        return statuses
 
     @cached_property
     def _reader(self) -> BatchReader:
@@ -194,7 +211,9 @@ class Pacing:
         """Return when the next request may be sent. S3 allows thousands a second and is only counted."""
         with self._lock:
             now = self._clock.monotonic()
-            pause = 0.0 if quota.service == "s3" else max(0.0, self._free_at.get(quota, now) - now)
+            pause = 0.0
+            if quota.service != "s3":
+                pause = max(0.0, self._free_at.get(quota, now) - now)
             self._free_at[quota] = now + pause + self._gap
             self._sent[quota] += 1
             self._waited[quota] += pause

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, called, is_id
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
-from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fanout import each, within
 from hsmctl.base.pem import read_certificates
 from hsmctl.change.rules.operation import Operation
@@ -71,17 +71,22 @@ _SOURCES = {
 """Who is asked for a fact; a timeout names it."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class _FactQuery:
     """One query about one cluster."""
 
     cluster_id: str
+    """Empty for a fact that is the same for all clusters."""
     field: str
     """The name of the fact that it returns."""
     ask: Callable[[], Any]
 
     def __str__(self) -> str:
-        return _SOURCES.get(self.field) or (f"{self.field} of {self.cluster_id}" if self.cluster_id else self.field)
+        if self.field in _SOURCES:
+            return _SOURCES[self.field]
+        if self.cluster_id:
+            return f"{self.field} of {self.cluster_id}"
+        return self.field
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,28 +121,35 @@ class StatusChecks(Service):
     ) -> tuple[ClusterStatus, ...]:
         """The status of these clusters, worst first, from what can be read until a monotonic time."""
         now = self.clock.now()
-        told: dict[str, dict[str, Any]] = {cluster.cluster_id: {} for cluster in clusters}
-        metrics, until = RecentMetrics(self.connection, clusters), deadline - _JUDGING_SECONDS
-        asks = [
-            *(ask for cluster in clusters for ask in self._queries(cluster, options, metrics, until)),
+        metrics = RecentMetrics(self.connection, clusters)
+        evidence_deadline = deadline - _JUDGING_SECONDS
+        facts_by_cluster: dict[str, dict[str, Any]] = {cluster.cluster_id: {} for cluster in clusters}
+        queries = [
+            *(query for cluster in clusters for query in self._queries(cluster, options, metrics, evidence_deadline)),
             _FactQuery("", "stores", self.use(AwsKeyStores).all),
             _FactQuery("", "operations", self.use(UnfinishedWorkFinder).interrupted),
             _FactQuery("", "drills", self.use(Backups).drills),
             _FactQuery("", "journal_losses", self.connection.operations.lost),
-            *(_FactQuery(name, "backups", partial(backups, name)) for name in told),
+            *(_FactQuery(cluster_id, "backups", partial(backups, cluster_id)) for cluster_id in facts_by_cluster),
         ]
-        everywhere: dict[str, Any] = {}
-        for ask, outcome in each(asks, lambda ask: ask.ask(), clock=self.clock, deadline=deadline):
-            told.get(ask.cluster_id, everywhere)[ask.field] = outcome
-        interrupted, drills = everywhere.pop("operations"), everywhere.pop("drills")
-        for name, facts in told.items():
-            facts["open_operations"] = _operations_of(name, interrupted)
-            facts["drills"] = _drills_of(name, drills)
-        statuses: list[ClusterStatus] = []
+        shared_facts: dict[str, Any] = {}
+        for query, outcome in each(queries, lambda query: query.ask(), clock=self.clock, deadline=deadline):
+            facts_by_cluster.get(query.cluster_id, shared_facts)[query.field] = outcome
+
+        interrupted = shared_facts.pop("operations")
+        drills = shared_facts.pop("drills")
+        statuses = []
         for cluster in clusters:
-            clients = frozenset(entry.name for entry in self.connection.context_of(cluster).clients)
-            judged = Facts(cluster=cluster, at=now, clients=clients, **everywhere, **told[cluster.cluster_id])
-            statuses.append(cluster_status(judged, options.oldest_backup))
+            facts = Facts(
+                cluster=cluster,
+                at=now,
+                clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
+                open_operations=_operations_of(cluster.cluster_id, interrupted),
+                drills=_drills_of(cluster.cluster_id, drills),
+                **shared_facts,
+                **facts_by_cluster[cluster.cluster_id],
+            )
+            statuses.append(cluster_status(facts, options.oldest_backup))
         return worst_first(statuses)
 
     def stored(self, cluster_id: str) -> StoredFacts:
@@ -147,50 +159,59 @@ class StatusChecks(Service):
             last_check=_outcome(partial(self._last_check, cluster_id)),
         )
 
-    def _clusters(self, ids: Sequence[str]) -> list[Cluster]:
-        account, by_name = self.account, not all(map(is_id, ids))
-        asked = () if by_name else tuple(ids or self.context.clusters)
-        account.ahead(("status", *asked), partial(account.described, asked))
-        account.caller()  # fails if the account is not the context's
-        found = list(account.described(asked))
-        if by_name:
-            named = {called(each, found).cluster_id for each in ids}
-            return [each for each in found if each.cluster_id in named]
-        found = [each for each in found if each.state is not ClusterState.DELETED or ids]
-        missing = set(asked) - {each.cluster_id for each in found}
-        if missing:
+    def _clusters(self, names: Sequence[str]) -> list[Cluster]:
+        """The clusters with these ids or names; without any, those of the context that are not deleted."""
+        if not all(map(is_id, names)):
+            clusters = self._described(())  # AWS cannot be asked for a name
+            named_ids = {called(name, clusters).cluster_id for name in names}
+            return [cluster for cluster in clusters if cluster.cluster_id in named_ids]
+        cluster_ids = tuple(names or self.context.clusters)
+        clusters = self._described(cluster_ids)
+        if not names:
+            clusters = [cluster for cluster in clusters if cluster.state is not ClusterState.DELETED]
+        missing_ids = set(cluster_ids) - {cluster.cluster_id for cluster in clusters}
+        if missing_ids:
             region = self.plane.region
-            raise Conflict(f"{', '.join(sorted(missing))} not found", f"not in {region}", "hsmctl cluster list")
-        return found
+            raise Conflict(f"{', '.join(sorted(missing_ids))} not found", f"not in {region}", "hsmctl cluster list")
+        return clusters
+
+    def _described(self, cluster_ids: tuple[str, ...]) -> list[Cluster]:
+        """These clusters, or all; they are read while the account is checked."""
+        account = self.account
+        account.ahead(("status", *cluster_ids), partial(account.described, cluster_ids))
+        account.caller()  # fails if the account is not the context's
+        return list(account.described(cluster_ids))
 
     def _queries(
         self, cluster: Cluster, options: StatusOptions, metrics: RecentMetrics, until: float
     ) -> Iterator[_FactQuery]:
-        name = cluster.cluster_id
-        active = [hsm.hsm_id for hsm in cluster.active_hsms]
-        yield _FactQuery(name, "expiries", lambda: tuple(self._certificates(cluster)))
-        yield _FactQuery(name, "hold", lambda: self.connection.holds.of(name))
-        yield _FactQuery(name, "known_problems", lambda: self.connection.history.problems(name))
-        yield _FactQuery(name, "last_check", lambda: self._last_check(name))
-        if not active:
-            yield _FactQuery(name, "operations", self.connection.operations.all)
-        if active:
-            yield _FactQuery(name, "unhealthy", lambda: metrics.samples(UNHEALTHY, active))
-        if active and cluster.state.in_service:
-            levels = frozenset({EvidenceLevel.CONTROL, *([EvidenceLevel.HOST] if options.host else [])})
-            yield _FactQuery(name, "coverage", lambda: self._coverage(cluster, levels, metrics, until))
-            yield _FactQuery(name, "sessions", lambda: metrics.samples(_SESSIONS, active))
-        if (
-            options.reach
-            and any(entry.source for entry in self.connection.context_of(cluster).clients)
-            and cluster.hsms
-        ):
-            yield _FactQuery(name, "reach", lambda: reach(self.connection, cluster))
+        cluster_id = cluster.cluster_id
+        active_hsms = [hsm.hsm_id for hsm in cluster.active_hsms]
+        yield _FactQuery(cluster_id, "expiries", lambda: tuple(self._certificates(cluster)))
+        yield _FactQuery(cluster_id, "hold", lambda: self.connection.holds.of(cluster_id))
+        yield _FactQuery(cluster_id, "known_problems", lambda: self.connection.history.problems(cluster_id))
+        yield _FactQuery(cluster_id, "last_check", lambda: self._last_check(cluster_id))
+        if active_hsms:
+            yield _FactQuery(cluster_id, "unhealthy", lambda: metrics.samples(UNHEALTHY, active_hsms))
+        else:  # the journal tells whether it is parked
+            yield _FactQuery(cluster_id, "operations", self.connection.operations.all)
+        if active_hsms and cluster.state.in_service:
+            levels = frozenset({EvidenceLevel.CONTROL})
+            if options.host:
+                levels |= {EvidenceLevel.HOST}
+            yield _FactQuery(cluster_id, "coverage", lambda: self._coverage(cluster, levels, metrics, until))
+            yield _FactQuery(cluster_id, "sessions", lambda: metrics.samples(_SESSIONS, active_hsms))
+        if options.reach and cluster.hsms and self._has_client_sources(cluster):
+            yield _FactQuery(cluster_id, "reach", lambda: reach(self.connection, cluster))
+
+    def _has_client_sources(self, cluster: Cluster) -> bool:
+        return any(entry.source for entry in self.connection.context_of(cluster).clients)
 
     def _certificates(self, cluster: Cluster) -> Iterator[CertificateExpiry]:
         """Each certificate of the cluster, and the customer CA's."""
         texts = {name.replace("_", " "): getattr(cluster.certificates, name) for name in _CERTIFICATES}
-        texts["customer CA"] = self._customer_ca(cluster) if cluster.certificates.cluster else None
+        if cluster.certificates.cluster:
+            texts["customer CA"] = self._customer_ca(cluster)
         for what, text in texts.items():
             if text:
                 yield CertificateExpiry(what=what, expires=self.use(CertificateChecker).describe(text).expires)
@@ -237,13 +258,17 @@ def _outcome(read: Callable[[], T]) -> Outcome[T]:
         return Failed(error)
 
 
-def _operations_of(cluster_id: str, read: Outcome[Sequence[Operation]]) -> Outcome[Sequence[str]]:
+def _operations_of(cluster_id: str, operations: Outcome[Sequence[Operation]]) -> Outcome[Sequence[str]]:
     """The ids of the operations on one cluster."""
-    return Ok([each.operation_id for each in read.value if each.target == cluster_id]) if isinstance(read, Ok) else read
+    if isinstance(operations, Failed):
+        return operations
+    return Ok([operation.operation_id for operation in operations.value if operation.target == cluster_id])
 
 
-def _drills_of(cluster_id: str, read: Outcome[Sequence[PastDrill]]) -> Outcome[Sequence[PastDrill]]:
-    return Ok([each for each in read.value if each.cluster_id == cluster_id]) if isinstance(read, Ok) else read
+def _drills_of(cluster_id: str, drills: Outcome[Sequence[PastDrill]]) -> Outcome[Sequence[PastDrill]]:
+    if isinstance(drills, Failed):
+        return drills
+    return Ok([drill for drill in drills.value if drill.cluster_id == cluster_id])
 
 
 @dataclass(frozen=True, slots=True)
@@ -258,7 +283,9 @@ class RegionReader:
     """The options that a command needs to work there, if it is not the current context and region."""
 
     def __str__(self) -> str:
-        return f"{self.context}/{self.name}" if self.context else self.name
+        if self.context:
+            return f"{self.context}/{self.name}"
+        return self.name
 
 
 @dataclass(frozen=True, slots=True)
@@ -273,30 +300,35 @@ class RegionStatus:
     @property
     def error(self) -> HsmctlError | None:
         """Why the region could not be read."""
-        return self.outcome.error if isinstance(self.outcome, Failed) else None
+        if isinstance(self.outcome, Failed):
+            return self.outcome.error
+        return None
 
 
 def read_regions(regions: Sequence[RegionReader], clock: Clock, seconds: float) -> tuple[RegionStatus, ...]:
     """The results of all regions, in the order given; a silent region does not hide the others."""
     deadline = clock.monotonic() + seconds
-    asks = [
-        _FactQuery(str(region), field, ask)
-        for region in regions
-        for field, ask in (("clusters", region.look), ("operations", region.unfinished))
-    ]
-    told = {id(ask): outcome for ask, outcome in each(asks, lambda ask: ask.ask(), clock=clock, deadline=deadline)}
-    listed, work = [told[id(ask)] for ask in asks[::2]], [told[id(ask)] for ask in asks[1::2]]
-    statuses = [outcome.value if isinstance(outcome, Ok) else () for outcome in listed]
-    seen = named_by(one for found in statuses for one in found)
-    return tuple(
-        RegionStatus(region, outcome, _to_run_in(region, once_each(beside(found, _work(read)), seen)))
-        for region, outcome, found, read in zip(regions, listed, statuses, work, strict=True)
-    )
+    queries = []
+    for region in regions:
+        queries.append(_FactQuery(str(region), "clusters", region.look))
+        queries.append(_FactQuery(str(region), "operations", region.unfinished))
+    outcomes = dict(each(queries, lambda query: query.ask(), clock=clock, deadline=deadline))
+    cluster_outcomes = [outcomes[query] for query in queries if query.field == "clusters"]
+    work_outcomes = [outcomes[query] for query in queries if query.field == "operations"]
+
+    listed_ids = named_by(status for outcome in cluster_outcomes for status in value_or(outcome, ()))
+    results = []
+    for region, clusters, work in zip(regions, cluster_outcomes, work_outcomes, strict=True):
+        unlisted_work = once_each(beside(value_or(clusters, ()), _work_or_unknown(work)), listed_ids)
+        results.append(RegionStatus(region, clusters, _to_run_in(region, unlisted_work)))
+    return tuple(results)
 
 
-def _work(read: Outcome[tuple[UnfinishedWork, ...]]) -> tuple[UnfinishedWork, ...]:
-    return read.value if isinstance(read, Ok) else (of_unread_work("operations", read.error),)
+def _work_or_unknown(outcome: Outcome[tuple[UnfinishedWork, ...]]) -> tuple[UnfinishedWork, ...]:
+    if isinstance(outcome, Failed):
+        return (of_unread_work("operations", outcome.error),)
+    return outcome.value
 
 
-def _to_run_in(region: RegionReader, work: Sequence[UnfinishedWork]) -> tuple[UnfinishedWork, ...]:
-    return tuple(item.in_context(region.flags) for item in work)
+def _to_run_in(region: RegionReader, all_work: Sequence[UnfinishedWork]) -> tuple[UnfinishedWork, ...]:
+    return tuple(work.in_context(region.flags) for work in all_work)

@@ -115,10 +115,10 @@ class Timelines(Service):
         deadline = self.clock.monotonic() + _CLOUDTRAIL_SECONDS
         try:
             events = within(read, "CloudTrail", clock=self.clock, deadline=deadline)
-            more = tuple(_warning(event, self.clock.now()) for event in events)
+            warnings = tuple(_warning(event, self.clock.now()) for event in events)
         except HsmctlError as error:
-            more = (f"could not check whether someone else is changing this cluster: {error}",)
-        return replace(plan, warnings=(*plan.warnings, *more))
+            warnings = (f"could not check whether someone else is changing this cluster: {error}",)
+        return replace(plan, warnings=(*plan.warnings, *warnings))
 
     def _changes_by_others(self, cluster_id: str) -> tuple[CloudTrailEvent, ...]:
         recent = self.account.once(_RECENT_EVENTS, self._recent_events)
@@ -142,7 +142,12 @@ class Timelines(Service):
 
         answers = []
         for query, outcome in each(queries, read, clock=self.clock, deadline=deadline):
-            answer, error = (_SourceEvents(), outcome.error) if isinstance(outcome, Failed) else (outcome.value, None)
+            error = None
+            if isinstance(outcome, Failed):
+                answer = _SourceEvents()
+                error = outcome.error
+            else:
+                answer = outcome.value
             source = SourceRead(
                 source=query.source, name=query.name, found=len(answer.events), remark=answer.remark, error=error
             )
@@ -154,17 +159,17 @@ class Timelines(Service):
 
     def _cloudhsm_events(self, scope: _Scope) -> _SourceEvents:
         recorded = self.use(AwsCloudTrail).of_service(scope.since, scope.until)
-        found = [event for event in recorded.events if is_about(event, scope.cluster_id, recorded.events)]
-        events = [of_trail(event, scope.cluster_id, EventSource.CLOUDTRAIL) for event in found]
+        about_cluster = [event for event in recorded.events if is_about(event, scope.cluster_id, recorded.events)]
+        events = [of_trail(event, scope.cluster_id, EventSource.CLOUDTRAIL) for event in about_cluster]
         return _SourceEvents(events, self._gap_remark(recorded, scope.since))
 
     def _interfaces(self, scope: _Scope) -> _SourceEvents:
-        found = self.account.described([scope.cluster_id])
-        if not found:
+        clusters = self.account.described([scope.cluster_id])
+        if not clusters:
             raise Conflict(
                 f"{scope.cluster_id} no longer exists", "its network interfaces are unknown", "hsmctl cluster list"
             )
-        return _SourceEvents(more_queries=self._network_queries(found[0]))
+        return _SourceEvents(more_queries=self._network_queries(clusters[0]))
 
     def _network_queries(self, cluster: Cluster) -> list[_SourceQuery]:
         """The queries about the interfaces of the cluster's HSMs and about their security group."""
@@ -174,8 +179,8 @@ class Timelines(Service):
     def _resource_events(self, name: str, scope: _Scope) -> _SourceEvents:
         recorded = self.use(AwsCloudTrail).of_resource(name, scope.since, scope.until)
         # CloudHSM's own events about an interface are already in the list.
-        found = [event for event in recorded.events if not event.read_only and event.service != "cloudhsm"]
-        events = [of_trail(event, scope.cluster_id, EventSource.NETWORK) for event in found]
+        changes = [event for event in recorded.events if not event.read_only and event.service != "cloudhsm"]
+        events = [of_trail(event, scope.cluster_id, EventSource.NETWORK) for event in changes]
         return _SourceEvents(events, self._gap_remark(recorded, scope.since))
 
     def _streams(self, scope: _Scope) -> _SourceEvents:
@@ -187,7 +192,9 @@ class Timelines(Service):
 
     def _stream_events(self, hsm_id: str, scope: _Scope) -> _SourceEvents:
         logged = self.use(AwsAuditLog).entries(scope.cluster_id, hsm_id, scope.since, scope.until)
-        remark = f"{logged.unreadable} log events could not be parsed" if logged.unreadable else ""
+        remark = ""
+        if logged.unreadable:
+            remark = f"{logged.unreadable} log events could not be parsed"
         return _SourceEvents(list(of_stream(hsm_id, logged.entries, self.clock.now())), remark)
 
     def _gap_remark(self, recorded: CloudTrailEvents, since: datetime) -> str:
@@ -200,6 +207,8 @@ class Timelines(Service):
 
 def _warning(event: CloudTrailEvent, now: datetime) -> str:
     minutes = int((now - event.at).total_seconds() // 60)
-    tried = f", refused: {event.error}" if event.error else ""
-    late = int(CLOUDTRAIL_DELAY.total_seconds() // 60)
-    return f"{event.who} called {event.name} {minutes} min ago{tried} (from CloudTrail, which can lag {late} min)"
+    call = f"{event.who} called {event.name} {minutes} min ago"
+    if event.error:
+        call += f", refused: {event.error}"
+    lag_minutes = int(CLOUDTRAIL_DELAY.total_seconds() // 60)
+    return f"{call} (from CloudTrail, which can lag {lag_minutes} min)"

@@ -6,7 +6,7 @@ import itertools
 import logging
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
@@ -111,16 +111,18 @@ def serve_metrics(
     To use the node exporter instead of another port, use `metrics write`.
     """
     address, port = _parse_listen_address(listen)
-    log = log_as_json().log if log_format == "json" else lambda _, text: session.out.say(text)
+    log = _log_function(session, log_format)
     options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=deadline)
     collector = _collector(session, regions, contexts, options, clusters=not probe_only)
     probes = probes_of(session, places_of(session, regions, contexts), options, exporters, every=every, rate=rate)
 
     def families() -> tuple[MetricFamily, ...]:
-        return *(collector.unfinished_families() if probe_only else collector.families()), *probes.families()
+        if probe_only:
+            return *collector.unfinished_families(), *probes.families()
+        return *collector.families(), *probes.families()
 
-    with _until_sigterm(), closing(probes), serving(address, port, families, probes) as at:
-        log(logging.INFO, f"metrics at http://{at[0]}:{at[1]}/metrics, collected every {every:g} s")
+    with _until_sigterm(), closing(probes), serving(address, port, families, probes) as (bound_address, bound_port):
+        log(logging.INFO, f"metrics at http://{bound_address}:{bound_port}/metrics, collected every {every:g} s")
         for _ in _rounds(session.without_context.clock, every, count):
             for text in _collect(collector):
                 log(logging.WARNING, text)
@@ -157,22 +159,19 @@ def write_metrics(
     """
     if out.suffix != _SUFFIX:
         raise UsageError(str(out), f"the textfile collector only reads files that end in {_SUFFIX}", f"{out}{_SUFFIX}")
-    left = max(1.0, deadline - session.age())
-    options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=left)
+    seconds_left = max(1.0, deadline - session.age())
+    options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=seconds_left)
     collector = _collector(session, regions, contexts, options)
-    found = collector.collect()
+    collection = collector.collect()
     series = write_file(out, collector.families())
     written = MetricsWritten(
         file=str(out),
         series=series,
-        clusters=sum(len(place.statuses) for place in found.places),
-        places_read=sum(place.read for place in found.places),
-        places=len(found.places),
+        clusters=sum(len(place.statuses) for place in collection.places),
+        places_read=sum(place.read for place in collection.places),
+        places=len(collection.places),
     )
-    code = ExitCode.OK if written.places_read == written.places else ExitCode.PARTIAL
-    return session.show(
-        WRITE, written, warnings=collector.unread, code=code if written.places_read else ExitCode.UNKNOWN
-    )
+    return session.show(WRITE, written, warnings=collector.unread, code=_exit_code(written))
 
 
 noun = Noun(
@@ -186,6 +185,21 @@ noun = Noun(
     print_units,
     print_container,
 )
+
+
+def _log_function(session: Session, log_format: str) -> Callable[[int, str], None]:
+    """What reports a text of the exporter, given its level."""
+    if log_format == "json":
+        return log_as_json().log
+    return lambda _level, text: session.out.say(text)
+
+
+def _exit_code(written: MetricsWritten) -> ExitCode:
+    if not written.places_read:
+        return ExitCode.UNKNOWN
+    if written.places_read < written.places:
+        return ExitCode.PARTIAL
+    return ExitCode.OK
 
 
 def _collector(
@@ -224,7 +238,8 @@ def _parse_listen_address(text: str) -> tuple[str, int]:
     """
     host, _, port = text.rpartition(":")
     try:
-        address, number = ip_address(host.strip("[]")), int(port)
+        address = ip_address(host.strip("[]"))
+        number = int(port)
     except ValueError as error:
         raise UsageError(f"--listen {text}", "it is not ADDRESS:PORT", "--listen 127.0.0.1:9555") from error
     if not 0 <= number < 65_536:
@@ -243,19 +258,20 @@ def _until_sigterm() -> Iterator[None]:
     def stop(number: int, frame: FrameType | None) -> None:  # noqa: ARG001 - the signature of signal
         raise _Terminated
 
-    before = signal.signal(signal.SIGTERM, stop)
+    previous_handler = signal.signal(signal.SIGTERM, stop)
     try:
         yield
     except _Terminated:
         sys.stderr.flush()
     finally:
-        signal.signal(signal.SIGTERM, before)
+        signal.signal(signal.SIGTERM, previous_handler)
 
 
 def _lines(written: MetricsWritten, _: Page) -> list[str]:
-    unread = written.places - written.places_read
-    told = f"{written.series:,} series for {counted(written.clusters, 'cluster')}"
-    return [f"{written.file}: {told}" + (f"; {counted(unread, 'region')} not read" if unread else "")]
+    line = f"{written.file}: {written.series:,} series for {counted(written.clusters, 'cluster')}"
+    if unread_regions := written.places - written.places_read:
+        line += f"; {counted(unread_regions, 'region')} not read"
+    return [line]
 
 
 WRITE: View[MetricsWritten] = View(

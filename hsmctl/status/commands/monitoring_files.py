@@ -14,7 +14,7 @@ from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.cli.parameters import OutputPath, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import View
+from hsmctl.cli.view import Page, View
 from hsmctl.status.rules.alerts import OWN_RUNBOOK, rules_file
 from hsmctl.status.rules.dashboard import dashboard
 
@@ -63,9 +63,7 @@ class MonitoringFile:
 @OUT
 def print_rules(session: Session, runbook: str | None, out: Path | None) -> int:
     """Print alert rules for Prometheus, each with a link to its runbook."""
-    if runbook is not None and not (
-        re.fullmatch(r"https?://[^\s#{}]+", runbook) and runbook.isascii() and runbook.isprintable()
-    ):
+    if runbook is not None and not _is_url_without_anchor(runbook):
         raise UsageError("--runbook", "not a URL without an anchor", "--runbook https://wiki.example.com/hsm")
     return show_file(session, rules_file(runbook or OWN_RUNBOOK), out)
 
@@ -86,14 +84,35 @@ def print_container(session: Session, out: Path | None) -> int:
 
 def show_file(session: Session, text: str, out: Path | None, code: int = ExitCode.OK) -> int:
     """Print a text, or write it in one step to a file that everybody can read."""
-    if out is not None:
-        write_output(out if out.parent in (Path("/dev"), Path("/dev/fd")) else out.resolve(), _FILE, text.encode())
-    return session.show_local(FILE, MonitoringFile(text, str(out) if out else None), code=code)
+    if out is None:
+        return session.show_local(FILE, MonitoringFile(text, None), code=code)
+    # A link is followed, so that its target is replaced; /dev/stdout and its like must stay as they are.
+    path = out
+    if out.parent not in (Path("/dev"), Path("/dev/fd")):
+        path = out.resolve()
+    write_output(path, _FILE, text.encode())
+    return session.show_local(FILE, MonitoringFile(text, str(out)), code=code)
+
+
+def _is_url_without_anchor(text: str) -> bool:
+    return bool(re.fullmatch(r"https?://[^\s#{}]+", text)) and text.isascii() and text.isprintable()
+
+
+def _lines(shown: MonitoringFile, _: Page) -> list[str]:
+    if shown.file:
+        return [f"Wrote {shown.file}"]
+    return shown.text.splitlines()
+
+
+def _names(shown: MonitoringFile) -> list[str]:
+    if shown.file:
+        return [shown.file]
+    return []
 
 
 FILE: View[MonitoringFile] = View(
     schema="metrics.file@1",
     document=MonitoringFile,
-    lines=lambda shown, _: [f"Wrote {shown.file}"] if shown.file else shown.text.splitlines(),
-    names=lambda shown: [shown.file] if shown.file else [],
+    lines=_lines,
+    names=_names,
 )

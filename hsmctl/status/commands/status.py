@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import partial
+from typing import NamedTuple
 
 import click
 
@@ -22,6 +23,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.connection import Connection
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, exit_code
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
@@ -152,21 +154,23 @@ def document(results: Sequence[RegionStatus], *, host: bool, options: str = "") 
         for result in results
         if result.error
     )
-    others = [work.problem for result in results for work in result.unfinished]
-    findings = [*(finding for _, status in statuses for finding in status.findings), *others]
+    work_problems = [work.problem for result in results for work in result.unfinished]
+    findings = [*(finding for _, status in statuses for finding in status.findings), *work_problems]
     severities = [finding.severity for finding in findings]
     counts = {str(severity): severities.count(severity) for severity in StatusSeverity}
     if unread:
         severities.append(StatusSeverity.UNKNOWN)
-    not_asked = _KEYS_NOT_ASKED if host else _NOT_ASKED
+    not_asked = None
+    if statuses:
+        not_asked = _KEYS_NOT_ASKED if host else _NOT_ASKED
     return StatusShown(
         severity=min(severities, key=lambda severity: severity.rank, default=StatusSeverity.OK),
         says=_summary(counts, len(statuses), [region.place for region in unread], errors),
-        exit=exit_code([status for _, status in statuses], errors, others),
+        exit=exit_code([status for _, status in statuses], errors, work_problems),
         counts=counts,
         clusters=tuple(_row(region, status, options) for region, status in statuses),
         unread=unread,
-        not_asked=not_asked if statuses else None,
+        not_asked=not_asked,
         unfinished=tuple(unfinished),
     )
 
@@ -197,11 +201,17 @@ def _summary(counts: Mapping[str, int], clusters: int, unread: Sequence[str], er
         StatusSeverity.UNKNOWN: "unknown result",
         StatusSeverity.PENDING: "pending change",
     }
-    told = ", ".join(counted(counts[severity], noun) for severity, noun in nouns.items() if counts[severity])
-    found = f"{told or 'No problems'} in {counted(clusters, 'cluster')}" if clusters else told
-    verb = "find the cluster in" if all(isinstance(error, Conflict) for error in errors) else "read"
-    failed = f"Could not {verb} {some(unread)}" if unread else ""
-    return ". ".join(filter(None, (failed, found))) or "No clusters found"
+    sentences = []
+    if unread:
+        only_not_found = all(isinstance(error, Conflict) for error in errors)
+        action = "find the cluster in" if only_not_found else "read"
+        sentences.append(f"Could not {action} {some(unread)}")
+    problems = ", ".join(counted(counts[severity], noun) for severity, noun in nouns.items() if counts[severity])
+    if clusters:
+        sentences.append(f"{problems or 'No problems'} in {counted(clusters, 'cluster')}")
+    elif problems:
+        sentences.append(problems)
+    return ". ".join(sentences) or "No clusters found"
 
 
 def _row(region: RegionReader, status: ClusterStatus, options: str) -> ClusterStatusRow:
@@ -243,42 +253,63 @@ def _finding(finding: Problem, region: RegionReader, options: str) -> StatusFind
 
 
 def _finding_symbol(row: StatusFindingRow) -> Mark:
-    return StatusSeverity(row.severity).graded_mark(Grade(row.grade) if row.grade else None)
+    grade = None
+    if row.grade:
+        grade = Grade(row.grade)
+    return StatusSeverity(row.severity).graded_mark(grade)
+
+
+class _ClusterFinding(NamedTuple):
+    cluster: ClusterStatusRow
+    finding: StatusFindingRow
+
+
+def _all_findings(shown: StatusShown) -> list[_ClusterFinding]:
+    return [_ClusterFinding(cluster, finding) for cluster in shown.clusters for finding in cluster.findings]
+
+
+def _is_noteworthy(finding: StatusFindingRow) -> bool:
+    return finding.severity != StatusSeverity.OK or finding.cause == Cause.PARKED
 
 
 def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
     sign = StatusSeverity(shown.severity).mark
-    told = [
-        (row, each)
-        for row in shown.clusters
-        for each in row.findings
-        if page.wide or each.severity != StatusSeverity.OK or each.cause == Cause.PARKED
-    ]
-    if shown.severity == StatusSeverity.OK and shown.not_asked and not told:
+    listed = [row for row in _all_findings(shown) if page.wide or _is_noteworthy(row.finding)]
+    if shown.severity == StatusSeverity.OK and shown.not_asked and not listed:
         yield f"{sign.glyph} {shown.says}. {shown.not_asked}."
         return
     yield f"{sign.glyph} {shown.says}"
     if shown.clusters:
         yield ""
         yield from _clusters(shown.clusters, page)
-    if told:
+    if listed:
         yield ""
-        yield from _findings(told, page, alone=len(shown.clusters) == 1)
+        yield from _findings(listed, page, alone=len(shown.clusters) == 1)
     if shown.unfinished:
         yield ""
     for work in shown.unfinished:
-        yield f"{StatusSeverity(work.severity).mark.glyph} {work.says}" + (
-            f", {age(page.now, work.since)} ago" if work.since else ""
-        )
-    for place in shown.unread:
-        yield f"{Mark.UNREADABLE.glyph} {place.place}: {place.why}"
-    yield from dict.fromkeys(f"effect: {each.effect}" for _, each in told if each.effect)
-    yield from dict.fromkeys(f"next: {each.way_out}" for _, each in told if each.way_out)
-    yield from dict.fromkeys(f"hint: {finding.suggestion}" for _, finding in told if finding.suggestion)
-    yield from dict.fromkeys(f"next: {work.way_out}" for work in shown.unfinished if work.way_out)
-    yield from dict.fromkeys(f"next: {place.hint}" for place in shown.unread if place.hint)
+        yield _work_line(work, page.now)
+    for region in shown.unread:
+        yield f"{Mark.UNREADABLE.glyph} {region.place}: {region.why}"
+    yield from _advice(shown, [row.finding for row in listed])
     if shown.not_asked:
         yield shown.not_asked
+
+
+def _work_line(work: UnfinishedRow, now: datetime) -> str:
+    line = f"{StatusSeverity(work.severity).mark.glyph} {work.says}"
+    if work.since:
+        line += f", {age(now, work.since)} ago"
+    return line
+
+
+def _advice(shown: StatusShown, findings: Sequence[StatusFindingRow]) -> Iterator[str]:
+    """The effects of the problems and what to do about them, each line once."""
+    yield from dict.fromkeys(f"effect: {finding.effect}" for finding in findings if finding.effect)
+    yield from dict.fromkeys(f"next: {finding.way_out}" for finding in findings if finding.way_out)
+    yield from dict.fromkeys(f"hint: {finding.suggestion}" for finding in findings if finding.suggestion)
+    yield from dict.fromkeys(f"next: {work.way_out}" for work in shown.unfinished if work.way_out)
+    yield from dict.fromkeys(f"next: {region.hint}" for region in shown.unread if region.hint)
 
 
 def _clusters(rows: Sequence[ClusterStatusRow], page: Page) -> list[str]:
@@ -296,7 +327,9 @@ def _clusters(rows: Sequence[ClusterStatusRow], page: Page) -> list[str]:
 
 
 def _state(row: ClusterStatusRow) -> str:
-    return (Cause.PARKED if any(each.cause == Cause.PARKED for each in row.findings) else row.state).upper()
+    if any(finding.cause == Cause.PARKED for finding in row.findings):
+        return Cause.PARKED.upper()
+    return row.state.upper()
 
 
 def _hsms(row: ClusterStatusRow) -> str:
@@ -309,12 +342,12 @@ def _cell(topic: StatusTopic) -> Callable[[ClusterStatusRow], str]:
     """Cell with the worst finding about a topic, in a few words."""
 
     def cell(row: ClusterStatusRow) -> str:
-        found = next((each for each in row.findings if each.topic == topic), None)
-        if found is None:
+        worst = next((finding for finding in row.findings if finding.topic == topic), None)
+        if worst is None:
             return "–"
-        if topic in (StatusTopic.REACH, StatusTopic.KMS) and found.severity == StatusSeverity.OK:
-            return _finding_symbol(found).glyph
-        return f"{_finding_symbol(found).glyph} {found.brief}"
+        if topic in (StatusTopic.REACH, StatusTopic.KMS) and worst.severity == StatusSeverity.OK:
+            return _finding_symbol(worst).glyph
+        return f"{_finding_symbol(worst).glyph} {worst.brief}"
 
     return cell
 
@@ -323,83 +356,109 @@ def _cluster_symbol(row: ClusterStatusRow) -> Mark:
     return StatusSeverity(row.severity).mark
 
 
-def _findings(told: Sequence[tuple[ClusterStatusRow, StatusFindingRow]], page: Page, *, alone: bool) -> list[str]:
-    columns: tuple[Column[tuple[ClusterStatusRow, StatusFindingRow]], ...] = (
-        Column(title="", cell=lambda pair: _finding_symbol(pair[1]).glyph),
-        Column(title="CLUSTER", cell=lambda pair: "" if alone else pair[0].cluster_id, shrinks=True),
-        Column(title="TOPIC", cell=lambda pair: pair[1].topic),
-        Column(title="EVIDENCE", cell=lambda pair: pair[1].grade or "–", wide=True),
-        Column(title="AGE", cell=lambda pair: age(page.now, pair[1].at) if pair[1].at else "", right=True),
-        Column(title="DETAILS", cell=lambda pair: _dated(pair[1])),
+def _findings(rows: Sequence[_ClusterFinding], page: Page, *, alone: bool) -> list[str]:
+    """The table of findings; it does not name the cluster if that is `alone`."""
+
+    def cluster_cell(row: _ClusterFinding) -> str:
+        return "" if alone else row.cluster.cluster_id
+
+    def age_cell(row: _ClusterFinding) -> str:
+        if row.finding.at is None:
+            return ""
+        return age(page.now, row.finding.at)
+
+    columns: tuple[Column[_ClusterFinding], ...] = (
+        Column(title="", cell=lambda row: _finding_symbol(row.finding).glyph),
+        Column(title="CLUSTER", cell=cluster_cell, shrinks=True),
+        Column(title="TOPIC", cell=lambda row: row.finding.topic),
+        Column(title="EVIDENCE", cell=lambda row: row.finding.grade or "–", wide=True),
+        Column(title="AGE", cell=age_cell, right=True),
+        Column(title="DETAILS", cell=lambda row: _dated(row.finding)),
     )
-    return table(columns, told, wide=page.wide, width=page.width)
+    return table(columns, rows, wide=page.wide, width=page.width)
 
 
 def check(shown: StatusShown) -> Check:
     """Result for monitoring; only critical comes before unknown."""
-    problems = [
-        f"{row.name or row.cluster_id}: {_with_command(each)}"
-        for row in shown.clusters
-        for each in row.findings
-        if each.severity not in (StatusSeverity.OK, StatusSeverity.PENDING) and each.cause != Cause.INTERRUPTED
-    ]
-    problems += [f"{place.place}: {place.why}" for place in shown.unread]
-    on_clusters = [
-        f"{row.name or row.cluster_id}: {_with_command(each)}"
-        for row in shown.clusters
-        for each in row.findings
-        if each.cause == Cause.INTERRUPTED
-    ]
-    named = [*problems[:_MAX_NAMED], *on_clusters, *map(_work_says, shown.unfinished)]
-    more = f"; and {len(problems) - _MAX_NAMED} more" if len(problems) > _MAX_NAMED else ""
     figures = {
         "clusters": len(shown.clusters),
         "hsms_active": sum(row.hsms_active for row in shown.clusters),
         "hsms": sum(row.hsms_total for row in shown.clusters),
         **{severity: shown.counts[severity] for severity in ("critical", "warning", "unknown")},
     }
-    return Check(
-        level=StatusSeverity(shown.severity).level,
-        says=": ".join([shown.says, *(["; ".join(named) + more] if named else [])])
-        + (f". {shown.not_asked}" if shown.not_asked else ""),
-        figures=figures,
-        cases=[_case(row, each) for row in shown.clusters for each in row.findings]
-        + [_work_case(work) for work in shown.unfinished]
-        + [Case(labels={"place": each.place}, level=Level.UNKNOWN, says=each.why) for each in shown.unread],
-    )
+    cases = [_case(cluster, finding) for cluster, finding in _all_findings(shown)]
+    cases += [_work_case(work) for work in shown.unfinished]
+    cases += [Case(labels={"place": region.place}, level=Level.UNKNOWN, says=region.why) for region in shown.unread]
+    return Check(level=StatusSeverity(shown.severity).level, says=_monitoring_line(shown), figures=figures, cases=cases)
 
 
-def _case(row: ClusterStatusRow, each: StatusFindingRow) -> Case:
-    labels = {"cluster": row.cluster_id, "region": row.region, "topic": each.topic, "about": each.about or ""}
-    labels |= {"context": row.context} if row.context else {}
-    return Case(labels=labels, level=StatusSeverity(each.severity).level, says=_with_command(each))
+def _monitoring_line(shown: StatusShown) -> str:
+    """The summary, the first problems, and all unfinished work."""
+    problems = []
+    unfinished = []
+    for cluster, finding in _all_findings(shown):
+        text = f"{cluster.name or cluster.cluster_id}: {_with_command(finding)}"
+        if finding.cause == Cause.INTERRUPTED:
+            unfinished.append(text)
+        elif finding.severity not in (StatusSeverity.OK, StatusSeverity.PENDING):
+            problems.append(text)
+    problems += [f"{region.place}: {region.why}" for region in shown.unread]
+    unfinished += map(_work_says, shown.unfinished)
+
+    details = [*problems[:_MAX_NAMED], *unfinished]
+    if len(problems) > _MAX_NAMED:
+        details.append(f"and {len(problems) - _MAX_NAMED} more")
+    line = shown.says
+    if details:
+        line += ": " + "; ".join(details)
+    if shown.not_asked:
+        line += f". {shown.not_asked}"
+    return line
 
 
-def _dated(each: StatusFindingRow) -> str:
-    return f"{each.says}, since {minute(each.since)}" if each.since else each.says
+def _case(row: ClusterStatusRow, finding: StatusFindingRow) -> Case:
+    labels = {"cluster": row.cluster_id, "region": row.region, "topic": finding.topic, "about": finding.about or ""}
+    if row.context:
+        labels["context"] = row.context
+    return Case(labels=labels, level=StatusSeverity(finding.severity).level, says=_with_command(finding))
 
 
-def _with_command(each: StatusFindingRow) -> str:
-    if each.certainty and each.way_out:
-        return f"{_dated(each)}, next: {each.way_out}"
-    return f"{each.says}: {each.way_out}" if each.cause == Cause.INTERRUPTED else each.says
+def _dated(finding: StatusFindingRow) -> str:
+    if finding.since:
+        return f"{finding.says}, since {minute(finding.since)}"
+    return finding.says
+
+
+def _with_command(finding: StatusFindingRow) -> str:
+    if finding.certainty and finding.way_out:
+        return f"{_dated(finding)}, next: {finding.way_out}"
+    if finding.cause == Cause.INTERRUPTED:
+        return f"{finding.says}: {finding.way_out}"
+    return finding.says
 
 
 def _work_says(work: UnfinishedRow) -> str:
-    return f"{work.says}: {work.way_out}" if work.way_out else work.says
+    if work.way_out:
+        return f"{work.says}: {work.way_out}"
+    return work.says
 
 
 def _work_case(work: UnfinishedRow) -> Case:
     labels = {"cluster": "", "region": work.region, "topic": str(StatusTopic.OPERATION), "about": work.about}
-    labels |= {"context": work.context} if work.context else {}
+    if work.context:
+        labels["context"] = work.context
     return Case(labels=labels, level=StatusSeverity(work.severity).level, says=_work_says(work))
+
+
+def _troubled_cluster_ids(shown: StatusShown) -> list[str]:
+    return [row.cluster_id for row in shown.clusters if row.severity != StatusSeverity.OK]
 
 
 VIEW: View[StatusShown] = View(
     schema="status@1",
     document=StatusShown,
     lines=_lines,
-    names=lambda shown: [row.cluster_id for row in shown.clusters if row.severity != StatusSeverity.OK],
+    names=_troubled_cluster_ids,
     items=lambda shown: shown.clusters,
     check=check,
 )
@@ -447,18 +506,18 @@ def noun(
 
     Start here. To compare the keys of the HSMs use `sync check`, to audit security `posture check`.
     """
-    left = max(1.0, deadline - session.age())
+    seconds_left = max(1.0, deadline - session.age())
     options = StatusOptions(
-        ids=clusters, oldest_backup=timedelta(seconds=max_age), host=host, reach=not no_reach, seconds=left
+        ids=clusters, oldest_backup=timedelta(seconds=max_age), host=host, reach=not no_reach, seconds=seconds_left
     )
     try:
         readers = regions_of(session, regions, contexts, options)
     except UsageError:
-        _say_unfinished(session, left)
+        _say_unfinished(session, seconds_left)
         raise
-    results = read_regions(readers, session.without_context.clock, left + GRACE_SECONDS)
+    results = read_regions(readers, session.without_context.clock, seconds_left + GRACE_SECONDS)
     shown = document(results, host=host, options=session.context_options())
-    names = dict.fromkeys(each.region.name for each in results)
+    names = dict.fromkeys(result.region.name for result in results)
     return session.show(VIEW, shown, region=",".join(names), code=shown.exit)
 
 
@@ -478,23 +537,42 @@ def regions_of(
     Without `clusters` only the unfinished work is read that the probe of no cluster shows.
     """
     connections = {name: session.elsewhere(name) for name in split_names(contexts)} or {"": session.connection}
-    wanted = split_names(regions)
     readers = []
-    for name, connection in connections.items():
-        for region in connection.aws.regions() if wanted == [ALL] else wanted or [""]:
-            there = session.in_region(connection, region) if region else connection
-            account = there.account  # made here, not in the worker threads
+    for context, connection in connections.items():
+        for region in _region_names(connection, regions):
+            regional = connection
+            if region:
+                regional = session.in_region(connection, region)
+            account = regional.account  # made here, not in the worker threads
             if session.reads_once:
                 account.keep_answers()
-            finder = there.use(UnfinishedWorkFinder)
-            look = partial(there.use(StatusChecks).look, options) if clusters else partial(tuple, ())
-            unfinished = partial(finder.read if clusters else finder.beside_probes, options.seconds)
-            readers.append(RegionReader(name, account.region, look, unfinished, _flags(session, name, region)))
+            finder = regional.use(UnfinishedWorkFinder)
+            look: Callable[[], tuple[ClusterStatus, ...]]
+            if clusters:
+                look = partial(regional.use(StatusChecks).look, options)
+                unfinished = partial(finder.read, options.seconds)
+            else:
+                look = tuple
+                unfinished = partial(finder.beside_probes, options.seconds)
+            readers.append(RegionReader(context, account.region, look, unfinished, _flags(session, context, region)))
     return readers
+
+
+def _region_names(connection: Connection, regions: str | None) -> Sequence[str]:
+    """The regions that the value of --regions names; the empty name stands for the context's own."""
+    names = split_names(regions)
+    if names == [ALL]:
+        return connection.aws.regions()
+    return names or [""]
 
 
 def _flags(session: Session, context: str, region: str) -> str:
     """The options that choose a named context or region; empty for those of this run."""
     if context:
-        return shlex.join(["--context", context, *(("--region", region) if region else ())])
-    return session.context_options(region) if region else ""
+        words = ["--context", context]
+        if region:
+            words += ["--region", region]
+        return shlex.join(words)
+    if region:
+        return session.context_options(region)
+    return ""

@@ -107,16 +107,24 @@ def print_units(
         raise UsageError("--file or --user", "it has a control character", "remove it")
     if not file.is_absolute():
         raise UsageError(f"--file {file}", "a service needs an absolute path", f"--file {_FILE}")
+    metrics_file = None if serve else file
     if user in _WITHOUT_HOME:
-        _check_readable(Path(sys.argv[0]), *([] if serve else [file]))
-    words = [*_command_line(session, file, every, serve=serve), *options]
-    _check_options(["serve", *options] if serve else ["write", str(file), *options])
-    if not all(word.isprintable() for word in words):
+        _check_readable(Path(sys.argv[0]))
+        if metrics_file:
+            _check_readable(metrics_file)
+    verb_words = [*_verb_words(metrics_file, every), *options]
+    _check_options(verb_words)
+    program = str(Path(sys.argv[0]).absolute())  # systemd needs an absolute path
+    arguments = [*_context_words(session), "metrics", *verb_words]
+    if not all(word.isprintable() for word in (program, *arguments)):
         raise UsageError("a name or an option", "it has a control character", "remove it")
-    _check_names(words[0], None if serve else file, user)
-    command = " ".join([_word(words[0]), *(_word(word.replace("$", "$$")) for word in words[1:])])
-    wanted = UnitOptions(command=command, writes=None if serve else file, every=every, user=user)
-    units = (_service(wanted),) if serve else (_service(wanted), _timer(wanted))
+    _check_names(program, metrics_file, user)
+    # systemd expands variables in the arguments, but not in the path of the program.
+    command = " ".join([_word(program), *(_word(word.replace("$", "$$")) for word in arguments)])
+    unit_options = UnitOptions(command=command, writes=metrics_file, every=every, user=user)
+    units: tuple[UnitFile, ...] = (_service(unit_options),)
+    if not serve:
+        units += (_timer(unit_options),)
     if out is not None:
         _write(out, units)
     return session.show_local(UNIT, units)
@@ -147,34 +155,46 @@ def _check_names(program: str, file: Path | None, user: str | None) -> None:
 def _check_options(words: list[str]) -> None:
     """Refuse options now with which the service would not start."""
     noun = click.get_current_context().parent
-    if noun and isinstance(noun.command, click.Group) and (command := noun.command.get_command(noun, words[0])):
-        command.make_context(words[0], words[1:], parent=noun)
+    if noun is None or not isinstance(noun.command, click.Group):
+        return
+    verb_name, *arguments = words
+    if command := noun.command.get_command(noun, verb_name):
+        command.make_context(verb_name, arguments, parent=noun)
 
 
-def _check_readable(*paths: Path) -> None:
+def _check_readable(path: Path) -> None:
     """Refuse what is in a home folder: a service that runs as its own user cannot read or write there.
 
     Raises:
-        UsageError: a path, or what it links to, is in a home folder.
+        UsageError: the path, or what it links to, is in a home folder.
     """
-    for path in paths:
-        for place in (path.absolute(), path.resolve()):
-            if any(place.is_relative_to(home) for home in _HOMES):
-                why = "the service runs as its own user, which has no access to home folders"
-                raise UsageError(str(place), why, "add --user NAME, the owner of that folder")
+    for location in (path.absolute(), path.resolve()):
+        if any(location.is_relative_to(home) for home in _HOMES):
+            why = "the service runs as its own user, which has no access to home folders"
+            raise UsageError(str(location), why, "add --user NAME, the owner of that folder")
 
 
-def _command_line(session: Session, file: Path, every: float, *, serve: bool) -> Sequence[str]:
-    """Command line of the service; systemd needs the absolute path of the program."""
-    chosen = session.flags
-    words = [str(Path(sys.argv[0]).absolute())]
-    for option, value in (("--context", chosen.context), ("--profile", chosen.profile), ("--region", chosen.region)):
-        words += [option, value] if value else []
-    words += ["--lab"] if chosen.lab else []
-    return [*words, "metrics", *(["serve", "--every", f"{every:g}s"] if serve else ["write", str(file)])]
+def _context_words(session: Session) -> list[str]:
+    """The options that choose this context."""
+    flags = session.flags
+    words = []
+    for option, value in (("--context", flags.context), ("--profile", flags.profile), ("--region", flags.region)):
+        if value:
+            words += [option, value]
+    if flags.lab:
+        words.append("--lab")
+    return words
 
 
-def _service(wanted: UnitOptions) -> UnitFile:
+def _verb_words(metrics_file: Path | None, every: float) -> list[str]:
+    if metrics_file is None:
+        return ["serve", "--every", f"{every:g}s"]
+    return ["write", str(metrics_file)]
+
+
+def _service(options: UnitOptions) -> UnitFile:
+    service_type = "simple" if options.writes is None else "oneshot"
+    protect_home = "yes" if options.user in _WITHOUT_HOME else "read-only"
     lines = [
         "[Unit]",
         "Description=Status of CloudHSM clusters, for Prometheus",
@@ -182,42 +202,44 @@ def _service(wanted: UnitOptions) -> UnitFile:
         "After=network-online.target",
         "",
         "[Service]",
-        "Type=simple" if wanted.writes is None else "Type=oneshot",
-        f"ExecStart={wanted.command}",
-        *_user_settings(wanted),
-        *(
-            ["Restart=on-failure", "RestartSec=10s"]
-            if wanted.writes is None
-            else ["TimeoutStartSec=120", "SuccessExitStatus=3 6"]
-        ),
-        *([] if wanted.writes is None else [f"ReadWritePaths={_word(str(wanted.writes.parent))}"]),
-        *_HARDENED.format(home="yes" if wanted.user in _WITHOUT_HOME else "read-only").splitlines(),
-        *(["", "[Install]", "WantedBy=multi-user.target"] if wanted.writes is None else []),
+        f"Type={service_type}",
+        f"ExecStart={options.command}",
+        *_user_settings(options),
     ]
+    hardening = _HARDENED.format(home=protect_home).splitlines()
+    if options.writes is None:
+        lines += ["Restart=on-failure", "RestartSec=10s", *hardening]
+        lines += ["", "[Install]", "WantedBy=multi-user.target"]
+    else:  # its timer starts it
+        lines += ["TimeoutStartSec=120", "SuccessExitStatus=3 6"]
+        lines += [f"ReadWritePaths={_word(str(options.writes.parent))}", *hardening]
     return UnitFile(name=f"{_NAME}.service", text="\n".join(lines) + "\n")
 
 
-def _user_settings(wanted: UnitOptions) -> list[str]:
+def _user_settings(options: UnitOptions) -> list[str]:
     """The user, and the folders of its configuration and state (journal and locks).
 
     With --serve, systemd makes a temporary user for each run. A service that writes a file needs a permanent user,
     which can be given access to the folder.
     """
     settings = ["StateDirectory=hsmctl", "StateDirectoryMode=0700", "Environment=HSMCTL_STATE_HOME=%S/hsmctl"]
-    if wanted.user not in _WITHOUT_HOME:
-        return [f"User={wanted.user}", *settings]
-    user = "DynamicUser=yes" if wanted.writes is None and not wanted.user else f"User={wanted.user or _USER}"
+    if options.user not in _WITHOUT_HOME:
+        return [f"User={options.user}", *settings]
+    if options.writes is None and not options.user:
+        user = "DynamicUser=yes"
+    else:
+        user = f"User={options.user or _USER}"
     return [user, *settings, "Environment=HSMCTL_CONFIG=/etc/hsmctl/config.toml"]
 
 
-def _timer(wanted: UnitOptions) -> UnitFile:
+def _timer(options: UnitOptions) -> UnitFile:
     lines = [
         "[Unit]",
         "Description=Collect the status of CloudHSM clusters regularly",
         "",
         "[Timer]",
         "OnBootSec=1min",
-        f"OnUnitActiveSec={wanted.every:g}s",
+        f"OnUnitActiveSec={options.every:g}s",
         "AccuracySec=5s",
         "",
         "[Install]",

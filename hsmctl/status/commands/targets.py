@@ -61,24 +61,34 @@ def print_targets(
     A region that cannot be listed becomes one target for all its clusters. The exit code is then 6, or 3 if no region
     was listed.
     """
-    places, options = places_of(session, regions, contexts), StatusOptions(seconds=deadline)
+    places = places_of(session, regions, contexts)
+    options = StatusOptions(seconds=deadline)
     with closing(probes_of(session, places, options, exporters, every=deadline, rate=RATE)) as probes:
         targets = probes.targets(ADDRESS, max(1.0, deadline - session.age()))
-    failed = [each.labels["instance"] for each in targets if "__param_cluster" not in each.labels]
-    for name in failed:
+    unlisted_regions = [target.labels["instance"] for target in targets if "__param_cluster" not in target.labels]
+    for name in unlisted_regions:
         session.out.say(f"{name} could not be listed")
-    code = ExitCode.OK if not failed else ExitCode.PARTIAL if len(failed) < len(places) else ExitCode.UNKNOWN
+    if not unlisted_regions:
+        code = ExitCode.OK
+    elif len(unlisted_regions) < len(places):
+        code = ExitCode.PARTIAL
+    else:
+        code = ExitCode.UNKNOWN
     return show_file(session, indented(targets) + "\n", out, code)
 
 
 def places_of(session: Session, regions: str | None, contexts: str | None) -> list[Settings]:
     """The settings of each context in each region: those named, all, or the context's own."""
-    wanted, names = [*dict.fromkeys(split_names(regions))], dict.fromkeys(split_names(contexts))
-    return [
-        session.in_region(connection, region).settings
-        for connection in (map(session.elsewhere, names) if names else [session.connection])
-        for region in (connection.aws.regions() if wanted == [ALL] else wanted or [connection.aws.plane.region])
-    ]
+    named_regions = list(dict.fromkeys(split_names(regions)))
+    connections = [session.elsewhere(name) for name in dict.fromkeys(split_names(contexts))] or [session.connection]
+    places = []
+    for connection in connections:
+        if named_regions == [ALL]:
+            region_names = list(connection.aws.regions())
+        else:
+            region_names = named_regions or [connection.aws.plane.region]
+        places += [session.in_region(connection, region).settings for region in region_names]
+    return places
 
 
 def probes_of(
@@ -91,10 +101,12 @@ def probes_of(
     rate: float,
 ) -> Probes:
     """Probes of these places; `rate` counts for all exporters together."""
-    clock, addresses = session.without_context.clock, exporter_addresses(exporters)
-    share = rate / max(1, len(addresses))
-    pacing, regions = Pacing(clock, share), []
-    batch = max(1, min(BATCH, round(share * options.seconds / _BACKUP_PAGES)))
+    clock = session.without_context.clock
+    addresses = exporter_addresses(exporters)
+    own_rate = rate / max(1, len(addresses))
+    pacing = Pacing(clock, own_rate)
+    batch = max(1, min(BATCH, round(own_rate * options.seconds / _BACKUP_PAGES)))
+    regions = []
     for place in places:
         context = place.context
         labels = {"environment": str(context.environment), "context": context.name, "region": context.region or ""}
@@ -109,16 +121,17 @@ def exporter_addresses(text: str | None) -> tuple[str, ...]:
     Raises:
         UsageError: one is not HOST:PORT.
     """
-    addresses = tuple(dict.fromkeys(each.strip() for each in split_names(text)))
+    addresses = tuple(dict.fromkeys(name.strip() for name in split_names(text)))
     for address in addresses:
-        found = re.fullmatch(r"(?:[\w.-]+|\[[0-9A-Fa-f:.]+\]):(\d{1,5})", address, re.ASCII)
-        if not (found and 0 < int(found[1]) < 65_536):
+        match = re.fullmatch(r"(?:[\w.-]+|\[[0-9A-Fa-f:.]+\]):(\d{1,5})", address, re.ASCII)
+        if not (match and 0 < int(match[1]) < 65_536):
             raise UsageError(f"--exporters {address}", "it is not HOST:PORT", "--exporters mon1:9555,mon2:9555")
     return addresses
 
 
 def _paced_reader(session: Session, place: Settings, options: StatusOptions, pacing: Pacing) -> BatchReader:
-    connection, context = session.connected(place), place.context
+    connection = session.connected(place)
+    context = place.context
     reader = BatchReader(connection, options)
 
     def wait(service: str) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 
 import click
 
@@ -19,10 +20,9 @@ from hsmctl.cli.time_options import TimeOption
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.status.rules.event_groups import EventGroup, folded, where
-from hsmctl.status.rules.timeline import Importance, SourceRead, Timeline, TimelineEvent
+from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
 from hsmctl.status.timeline import Timelines
 
-_MARKS = {Importance.ALARM: Mark.ATTENTION, Importance.CHANGE: Mark.REPORTED, Importance.SESSION: Mark.UNPROVEN}
 _MAX_NAME = 17
 """Most characters of an id or a caller in the table."""
 
@@ -111,14 +111,17 @@ def noun(
     """
     connection = session.connection
     now = connection.clock.now()
-    begin, end = since.at(now), until.at(now) if until else now
+    begin = since.at(now)
+    end = now
+    if until:
+        end = until.at(now)
     if begin >= end:
         raise UsageError("--since", f"{instant(begin)} is not before {instant(end)}", "--since 24h")
-    give_up = connection.clock.monotonic() + deadline
-    name = within(lambda: _cluster_id(session, cluster), "AWS", clock=connection.clock, deadline=give_up)
-    found = connection.use(Timelines).collect(name, begin, end, give_up - connection.clock.monotonic())
-    shown = _shown(found, sessions=sessions, alarms=alarms)
-    return session.show(VIEW, shown, region=connection.aws.plane.region, code=_exit_code(found))
+    give_up_at = connection.clock.monotonic() + deadline
+    cluster_id = within(lambda: _cluster_id(session, cluster), "AWS", clock=connection.clock, deadline=give_up_at)
+    timeline = connection.use(Timelines).collect(cluster_id, begin, end, give_up_at - connection.clock.monotonic())
+    shown = _shown(timeline, sessions=sessions, alarms=alarms)
+    return session.show(VIEW, shown, region=connection.aws.plane.region, code=_exit_code(timeline))
 
 
 def _cluster_id(session: Session, cluster: str | None) -> str:
@@ -127,87 +130,88 @@ def _cluster_id(session: Session, cluster: str | None) -> str:
     return cluster or session.connection.account.only(None).cluster_id
 
 
-def _exit_code(found: Timeline) -> ExitCode:
+def _exit_code(timeline: Timeline) -> ExitCode:
     """6 if a source is incomplete; if no AWS source could be read, the code for the reason.
 
     Raises:
         Conflict: no source knows the cluster.
     """
-    failed = [each.error for each in found.looked if each.error]
-    remote = [each for each in found.looked if each.source != "journal"]
-    if not found.happenings and any(isinstance(error, Conflict) for error in failed) and not _events_found(remote):
-        raise Conflict(f"{found.cluster_id} not found", "there are no events for it", "hsmctl cluster list")
-    if len(failed) == len(remote):
-        return ExitCode.DENIED if all(isinstance(error, Denied) for error in failed) else ExitCode.UNKNOWN
-    return ExitCode.PARTIAL if found.unread else ExitCode.OK
+    errors = [source.error for source in timeline.looked if source.error]
+    aws_sources = [source for source in timeline.looked if source.source is not EventSource.JOURNAL]
+    has_events = bool(timeline.happenings) or any(source.found for source in aws_sources)
+    if not has_events and any(isinstance(error, Conflict) for error in errors):
+        raise Conflict(f"{timeline.cluster_id} not found", "there are no events for it", "hsmctl cluster list")
+    if len(errors) == len(aws_sources):
+        all_denied = all(isinstance(error, Denied) for error in errors)
+        return ExitCode.DENIED if all_denied else ExitCode.UNKNOWN
+    return ExitCode.PARTIAL if timeline.unread else ExitCode.OK
 
 
-def _events_found(looked: list[SourceRead]) -> int:
-    """Number of events that were found in these sources."""
-    return sum(each.found for each in looked)
-
-
-def _shown(found: Timeline, *, sessions: bool, alarms: bool) -> TimelineShown:
-    kept = [each for each in found.happenings if sessions or each.weight is not Importance.SESSION]
-    chosen = [each for each in kept if not alarms or each.weight is Importance.ALARM]
+def _shown(timeline: Timeline, *, sessions: bool, alarms: bool) -> TimelineShown:
+    events = [event for event in timeline.happenings if sessions or event.weight is not Importance.SESSION]
+    hidden_sessions = len(timeline.happenings) - len(events)
+    if alarms:
+        events = [event for event in events if event.weight is Importance.ALARM]
     return TimelineShown(
-        cluster_id=found.cluster_id,
-        since=found.since,
-        until=found.until,
-        whole=not found.unread,
-        left_out=len(found.happenings) - len(kept),
-        happenings=tuple(map(_row, chosen)),
-        looked=tuple(map(_source_row, found.looked)),
+        cluster_id=timeline.cluster_id,
+        since=timeline.since,
+        until=timeline.until,
+        whole=not timeline.unread,
+        left_out=hidden_sessions,
+        happenings=tuple(map(_row, events)),
+        looked=tuple(map(_source_row, timeline.looked)),
     )
 
 
-def _row(each: TimelineEvent) -> TimelineEventRow:
+def _row(event: TimelineEvent) -> TimelineEventRow:
     return TimelineEventRow(
-        at=each.at,
-        source=each.source,
-        what=each.what,
-        says=each.says,
-        who=each.who or None,
-        address=each.address or None,
-        on=each.on,
-        weight=each.weight,
-        failed=each.failed or None,
-        grade=each.grade,
-        reference=each.reference or None,
+        at=event.at,
+        source=event.source,
+        what=event.what,
+        says=event.says,
+        who=event.who or None,
+        address=event.address or None,
+        on=event.on,
+        weight=event.weight,
+        failed=event.failed or None,
+        grade=event.grade,
+        reference=event.reference or None,
     )
 
 
-def _source_row(each: SourceRead) -> SourceReadRow:
-    why = str(each.error) if each.error else each.remark
+def _source_row(source: SourceRead) -> SourceReadRow:
+    why = source.remark
+    hint = ""
+    if source.error:
+        why = str(source.error)
+        hint = source.error.hint
     return SourceReadRow(
-        source=each.source,
-        name=each.name,
-        found=each.found,
-        whole=each.whole,
+        source=source.source,
+        name=source.name,
+        found=source.found,
+        whole=source.whole,
         why=why or None,
-        hint=each.error.hint or None if each.error else None,
+        hint=hint or None,
     )
 
 
 def _lines(shown: TimelineShown, page: Page) -> Iterator[str]:
     yield f"{shown.cluster_id}  {instant(shown.since)} to {instant(shown.until)}"
     columns: tuple[Column[EventGroup[TimelineEventRow]], ...] = (
-        Column(title="", cell=lambda line: _MARKS[Importance(line.first.weight)].glyph),
+        Column(title="", cell=lambda line: Importance(line.first.weight).mark.glyph),
         Column(title="TIME", cell=lambda line: f"{line.first.at:%m-%d %H:%M:%S}"),
         Column(title="SOURCE", cell=lambda line: line.first.source),
-        Column(
-            title="WHO", cell=lambda line: line.first.who or "" if page.wide else _short_caller(line.first.who or "")
-        ),
+        Column(title="WHO", cell=partial(_caller_cell, wide=page.wide)),
         Column(title="ADDRESS", cell=lambda line: line.first.address or "", wide=True),
-        Column(
-            title="RESOURCE",
-            cell=lambda line: " ".join(line.first.on) if page.wide else shortened(where(line.first.on), _MAX_NAME),
-        ),
+        Column(title="RESOURCE", cell=partial(_resource_cell, wide=page.wide)),
         Column(title="WHAT", cell=_event_text),
         Column(title="EVIDENCE", cell=lambda line: line.first.grade, wide=True),
         Column(title="REFERENCE", cell=lambda line: line.first.reference or "", wide=True),
     )
-    lines = [EventGroup((row,)) for row in shown.happenings] if page.wide else list(folded(shown.happenings))
+    if page.wide:
+        lines = [EventGroup((row,)) for row in shown.happenings]
+    else:
+        lines = list(folded(shown.happenings))
     if lines:
         yield from table(columns, lines, wide=page.wide, width=page.width)
     else:
@@ -217,36 +221,47 @@ def _lines(shown: TimelineShown, page: Page) -> Iterator[str]:
     yield from _incomplete_sources(shown.looked)
 
 
-def _incomplete_sources(looked: Sequence[SourceReadRow]) -> Iterator[str]:
+def _incomplete_sources(sources: Sequence[SourceReadRow]) -> Iterator[str]:
     """Incomplete sources; those with the same reason are on one line."""
     reasons: dict[tuple[str, str], list[str]] = {}
-    for each in looked:
-        if not each.whole:
-            reasons.setdefault((each.source, each.why or ""), []).append(each.name)
+    for row in sources:
+        if not row.whole:
+            reasons.setdefault((row.source, row.why or ""), []).append(row.name)
     for (source, why), names in reasons.items():
         yield f"{Mark.UNREADABLE.glyph} UNKNOWN: {source} ({', '.join(names)}): {why}"
 
 
 def _event_text(line: EventGroup[TimelineEventRow]) -> str:
-    row, times = line.first, len(line.members)
-    if times > 1:
-        return f"{times} × {line.kind}"
-    return f"{row.says}: FAILED, {row.failed}" if row.failed else row.says
+    if len(line.members) > 1:
+        return f"{len(line.members)} × {line.kind}"
+    event = line.first
+    if event.failed:
+        return f"{event.says}: FAILED, {event.failed}"
+    return event.says
 
 
-def _where(row: TimelineEventRow) -> str:
-    return shortened(where(row.on), _MAX_NAME)
+def _resource_cell(line: EventGroup[TimelineEventRow], *, wide: bool) -> str:
+    if wide:
+        return " ".join(line.first.on)
+    return shortened(where(line.first.on), _MAX_NAME)
 
 
-def _short_caller(who: str) -> str:
-    """The last part of an ARN: the user, or the session of a role."""
-    return shortened(who.rpartition("/")[2] or who, _MAX_NAME)
+def _caller_cell(line: EventGroup[TimelineEventRow], *, wide: bool) -> str:
+    """The caller's ARN, or only its last part: the user, or the session of a role."""
+    caller = line.first.who or ""
+    if wide:
+        return caller
+    return shortened(caller.rpartition("/")[2] or caller, _MAX_NAME)
+
+
+def _references(shown: TimelineShown) -> list[str]:
+    return [row.reference for row in shown.happenings if row.reference]
 
 
 VIEW: View[TimelineShown] = View(
     schema="timeline@1",
     document=TimelineShown,
     lines=_lines,
-    names=lambda shown: [row.reference for row in shown.happenings if row.reference],
+    names=_references,
     items=lambda shown: shown.happenings,
 )

@@ -57,9 +57,9 @@ class AwsCloudTrail(Service):
             Unreachable: CloudTrail did not answer.
         """
         for key, value in (("ReadOnly", "false"), ("EventSource", _CLOUDHSM)):
-            found = self._lookup(key, value, since, until, if_few=True)
-            if not found.cut:
-                return _changes_of_cloudhsm([found])
+            lookup = self._lookup(key, value, since, until, if_few=True)
+            if not lookup.cut:
+                return _changes_of_cloudhsm([lookup])
         return _changes_of_cloudhsm([self._lookup("EventName", name, since, until) for name in _CHANGES])
 
     def of_operation(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
@@ -78,47 +78,56 @@ class AwsCloudTrail(Service):
         self, key: str, value: str, since: datetime, until: datetime, *, if_few: bool = False
     ) -> CloudTrailEvents:
         """With `if_few`, it stops as soon as the events so far suggest that the period needs many pages."""
-        asked: dict[str, Any] = {
+        request: dict[str, Any] = {
             "LookupAttributes": [{"AttributeKey": key, "AttributeValue": value}],
             "StartTime": since,
             "EndTime": until,
         }
-        found: list[CloudTrailEvent] = []
+        events: list[CloudTrailEvent] = []
         with translated("cloudtrail:LookupEvents"):
             for count in range(1, self._pages + 1):
-                page = self.aws.client("cloudtrail", self._region).lookup_events(**asked)
-                found += map(_event, page["Events"])
+                page = self.aws.client("cloudtrail", self._region).lookup_events(**request)
+                events += map(_event, page["Events"])
                 if not page.get("NextToken"):
-                    return CloudTrailEvents(events=found)
-                if if_few and found and (until - found[-1].at) * _FEW_PAGES <= (until - since) * count:
-                    break
-                asked["NextToken"] = page["NextToken"]
-        return CloudTrailEvents(events=found, cut=True)
+                    return CloudTrailEvents(events=events)
+                if if_few and events:
+                    covered_span = until - events[-1].at
+                    if covered_span * _FEW_PAGES <= (until - since) * count:
+                        break
+                request["NextToken"] = page["NextToken"]
+        return CloudTrailEvents(events=events, cut=True)
 
 
 def _changes_of_cloudhsm(lookups: Sequence[CloudTrailEvents]) -> CloudTrailEvents:
-    events = [each for found in lookups for each in found.events if each.service == "cloudhsm" and not each.read_only]
-    events.sort(key=lambda each: each.at, reverse=True)
-    return CloudTrailEvents(events=events, cut=any(found.cut for found in lookups))
+    events = [
+        event for lookup in lookups for event in lookup.events if event.service == "cloudhsm" and not event.read_only
+    ]
+    events.sort(key=lambda event: event.at, reverse=True)
+    return CloudTrailEvents(events=events, cut=any(lookup.cut for lookup in lookups))
 
 
 def _event(raw: Mapping[str, Any]) -> CloudTrailEvent:
     """Convert a LookupEvents event; its record is JSON text in which almost every field is optional."""
     record = _record(raw)
     identity = record.get("userIdentity") or {}
-    code, message = record.get("errorCode") or "", record.get("errorMessage") or ""
     by_service = record.get("eventType") == "AwsServiceEvent"
+    caller = identity.get("arn") or raw.get("Username") or identity.get("invokedBy") or ""
+    if by_service and not caller:
+        caller = "AWS"
+    error = record.get("errorCode") or ""
+    if error and record.get("errorMessage"):
+        error += f": {record['errorMessage']}"
     return CloudTrailEvent(
         event_id=raw.get("EventId", ""),
         at=raw["EventTime"].astimezone(UTC),
         name=raw.get("EventName", ""),
         service=raw.get("EventSource", "").partition(".")[0],
-        who=identity.get("arn") or raw.get("Username") or identity.get("invokedBy") or ("AWS" if by_service else ""),
+        who=caller,
         by_service=by_service,
         invoked_by=identity.get("invokedBy") or "",
         address=record.get("sourceIPAddress") or "",
         agent=record.get("userAgent") or "",
-        error=f"{code}: {message}" if code and message else code,
+        error=error,
         read_only=raw.get("ReadOnly") == "true",
         mentions=frozenset(_IDS.findall(raw.get("CloudTrailEvent", ""))) | _named(raw),
     )

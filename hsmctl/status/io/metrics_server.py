@@ -38,7 +38,8 @@ def metrics_server(address: str, port: int, application: Callable[..., Any], sec
     Raises:
         OSError: the address cannot be used.
     """
-    server = (LimitedServer6 if ":" in address else LimitedServer)((address, port), _SilentHandler)
+    server_class = LimitedServer6 if ":" in address else LimitedServer
+    server = server_class((address, port), _SilentHandler)
     server.set_app(application)
     server.seconds = seconds
     return server
@@ -123,16 +124,18 @@ class ProbePages:
         try:
             page = self._page(environ)
         except UsageError as error:
-            status, page = "400 Bad Request", (_TEXT, f"{error}\nhint: {error.hint}\n".encode())
+            status = "400 Bad Request"
+            page = _TEXT, f"{error}\nhint: {error.hint}\n".encode()
         if page is None:
             return self.rest(environ, start)
-        start(status, [("Content-Type", page[0]), ("X-Content-Type-Options", "nosniff")])
-        return [page[1]]
+        content_type, body = page
+        start(status, [("Content-Type", content_type), ("X-Content-Type-Options", "nosniff")])
+        return [body]
 
     def _page(self, environ: WSGIEnvironment) -> tuple[str, bytes] | None:
         match environ["PATH_INFO"].rstrip("/"):
             case "/probe":
-                return _TEXT, self.exposition(self.probes.probe(_parameters(environ), _patience(environ)))
+                return _TEXT, self.exposition(self.probes.probe(_parameters(environ), _seconds_to_wait(environ)))
             case "/targets":
                 address = environ.get("HTTP_HOST") or f"{environ['SERVER_NAME']}:{environ['SERVER_PORT']}"
                 targets = self.probes.targets(address, _WAIT_SECONDS, again=True)
@@ -150,7 +153,7 @@ def _parameters(environ: WSGIEnvironment) -> Mapping[str, str]:
     return dict(pairs)
 
 
-def _patience(environ: WSGIEnvironment) -> float:
+def _seconds_to_wait(environ: WSGIEnvironment) -> float:
     """How long a probe may wait: most of the time that Prometheus allows."""
     try:
         return min(_WAIT_SECONDS, 0.8 * float(environ["HTTP_X_PROMETHEUS_SCRAPE_TIMEOUT_SECONDS"]))
@@ -161,6 +164,6 @@ def _patience(environ: WSGIEnvironment) -> float:
 def _runbook() -> str:
     """The page of the manual, with an anchor at each alert."""
     text = escape(RUNBOOK.read_text(encoding="utf-8"))
-    text = re.sub(r"(?m)^#+ (\w+)\n", lambda found: f'<h2 id="{found[1].lower()}">{found[1]}</h2>', text)
+    text = re.sub(r"(?m)^#+ (\w+)\n", lambda heading: f'<h2 id="{heading[1].lower()}">{heading[1]}</h2>', text)
     text = re.sub(r"`([^`]+)`", r"<code>\1</code>", text)
     return f'<!doctype html><title>hsmctl runbook</title><body style="white-space: pre-wrap">{text}</body>'

@@ -35,13 +35,16 @@ def serving(
 
     from hsmctl.status.io.metrics_server import ProbePages, metrics_server
 
-    own = make_wsgi_app(_registry(read))
+    application = make_wsgi_app(_registry(read))
+    if probes:
+        application = ProbePages(probes, _exposition, application)
     try:
-        server = metrics_server(address, port, ProbePages(probes, _exposition, own) if probes else own)
+        server = metrics_server(address, port, application)
     except OSError as error:
         why = error.strerror or str(error)
         raise Conflict(f"{address}:{port}", why, "--listen 127.0.0.1:9555, or another port") from error
-    server.connections += WAITING if probes else 0
+    if probes:
+        server.connections += WAITING
     with server.running():
         yield str(server.server_address[0]), server.server_port
 
@@ -54,8 +57,8 @@ def write_file(path: Path, families: Sequence[MetricFamily]) -> int:
     Raises:
         UsageError: the file cannot be written.
     """
-    if others := list(_regions_beside(path)):
-        families = apart_from(families, path.name, others)
+    if other_regions := list(_regions_beside(path)):
+        families = apart_from(families, path.name, other_regions)
     write_output(path, METRICS_FILE, _exposition(families))
     return sum(len(family.samples) for family in families)
 
@@ -65,7 +68,9 @@ def _regions_beside(path: Path) -> Iterator[Mapping[str, str]]:
     from prometheus_client.parser import text_string_to_metric_families
 
     with suppress(OSError):
-        for other in (each for each in path.parent.glob("*.prom") if each.name != path.name and each.is_file()):
+        for other in path.parent.glob("*.prom"):
+            if other.name == path.name or not other.is_file():
+                continue
             with suppress(OSError, UsageError, ValueError):  # the node exporter cannot read it either
                 lines = re.findall(r"^hsmctl_place_read\{.*", read_text(other, LARGEST_DOCUMENT), re.MULTILINE)
                 for family in text_string_to_metric_families("\n".join(lines)):

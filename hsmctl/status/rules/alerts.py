@@ -31,8 +31,11 @@ class FindingAlert:
 
     def expression(self, severity: StatusSeverity) -> str:
         """Its condition for one severity; a change of the grade does not start it anew."""
-        chosen = "" if len(self.topics) == len(StatusTopic) else f'{{topic=~"{"|".join(self.topics)}"}}'
-        return f"max without (grade) (hsmctl_finding_level{chosen} == {severity.level:d})"
+        selector = ""
+        if len(self.topics) < len(StatusTopic):
+            pattern = "|".join(self.topics)
+            selector = f'{{topic=~"{pattern}"}}'
+        return f"max without (grade) (hsmctl_finding_level{selector} == {severity.level:d})"
 
 
 _T = StatusTopic
@@ -78,7 +81,8 @@ def _rule(name: str, expression: str, after: str, severity: StatusSeverity) -> I
     yield f"        expr: {expression}"
     yield f"        for: {after}"
     yield "        labels:"
-    yield f"          severity: {_S.CRITICAL if severity is _S.CRITICAL else _S.WARNING}"
+    label = _S.CRITICAL if severity is _S.CRITICAL else _S.WARNING  # unknown pages nobody
+    yield f"          severity: {label}"
 
 
 def _annotations(name: str, summary: str, about: str, runbook: str) -> Iterator[str]:

@@ -58,7 +58,10 @@ def of_probes(facts: Facts) -> Iterator[Problem]:
     for client, failed in failed_by_client.items():
         worst = min(failed, key=lambda probe: StatusSeverity.of(probe.verdict).rank)
         hsms = tuple(sorted({probe.hsm_id for probe in failed}))
-        origin = ("--local",) if client == LOCAL else ("--client", client)
+        if client == LOCAL:
+            origin = ["--local"]
+        else:
+            origin = ["--client", client]
         yield Problem(
             topic=StatusTopic.REACH,
             severity=StatusSeverity.of(worst.verdict),
@@ -104,9 +107,13 @@ def of_addresses(facts: Facts) -> Iterator[Problem]:
     """The client hosts through which hsmctl refuses changes, because they are not configured for the current HSMs."""
     if not all(hsm.state.settled for hsm in facts.cluster.hsms):
         return  # the addresses are about to change
-    seen_now = addresses_seen(facts.coverage.value.evidence) if isinstance(facts.coverage, Ok) else {}
-    known = [stored for stored in facts.stored_problems if stored.kind == ADDRESSES and stored.subject not in seen_now]
-    for stored in (*to_store(seen_now, (), facts.at), *known):
+    seen_now = {}
+    if isinstance(facts.coverage, Ok):
+        seen_now = addresses_seen(facts.coverage.value.evidence)
+    seen_earlier = [
+        stored for stored in facts.stored_problems if stored.kind == ADDRESSES and stored.subject not in seen_now
+    ]
+    for stored in (*to_store(seen_now, (), facts.at), *seen_earlier):
         client = stored.subject.partition(" ")[2]
         if _still_counts(facts, client, stored.at):
             yield Problem(

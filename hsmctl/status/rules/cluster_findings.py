@@ -47,7 +47,9 @@ def of_state(cluster: Cluster) -> Problem:
 
 
 def _with_message(sentence: str, message: str) -> str:
-    return f"{sentence}: {message}" if message else sentence
+    if message:
+        return f"{sentence}: {message}"
+    return sentence
 
 
 def _wait(cluster: Cluster) -> Fix:

@@ -51,11 +51,14 @@ def comparison_problems(report: Report) -> tuple[Problem, ...]:
 
 def _of_difference(cell: Cell, rows: Sequence[ComparedKey], names: Sequence[str]) -> Problem:
     """A difference with the HSM first, as in `hsm-b lacks key db-kek`."""
-    affected = sorted({name for row in rows for name, seen in zip(names, row.cells, strict=True) if seen is cell})
+    affected = sorted(
+        {name for row in rows for name, hsm_cell in zip(names, row.cells, strict=True) if hsm_cell is cell}
+    )
     singular, plural = _VERBS[cell]
     verb = singular if len(affected) == 1 else plural
     noun = "key" if len(rows) == 1 else "keys"
     severity, cause = _KINDS[cell]
+    suggestion = _WAIT if cause is Cause.CHANGING else _KEEP_COPIES
     return Problem(
         topic=StatusTopic.KEYS,
         severity=severity,
@@ -64,7 +67,7 @@ def _of_difference(cell: Cell, rows: Sequence[ComparedKey], names: Sequence[str]
         says=f"{_listed(affected)} {verb} {noun} {_listed([str(row.identity) for row in rows])}",
         part=cell,
         hsms=tuple(affected),
-        suggestion=_WAIT if cause is Cause.CHANGING else _KEEP_COPIES,
+        suggestion=suggestion,
     )
 
 
@@ -78,6 +81,9 @@ def _of_unreadable(report: Report) -> Iterator[Problem]:
         names = tuple(errors)
         error = errors[names[0]]
         verb = "is" if len(names) == 1 else "are"
+        fix = Fix.of_hint(error.hint)
+        if isinstance(error, TimedOut):
+            fix = _TEST_CONNECTION
         yield Problem(
             topic=StatusTopic.KEYS,
             severity=StatusSeverity.UNKNOWN,
@@ -87,7 +93,7 @@ def _of_unreadable(report: Report) -> Iterator[Problem]:
             about=names[0],
             hsms=names,
             grade=None,
-            fix=_TEST_CONNECTION if isinstance(error, TimedOut) else Fix.of_hint(error.hint),
+            fix=fix,
             error=error,
         )
 
@@ -98,5 +104,7 @@ def reason_of(error: HsmctlError) -> str:
 
 
 def _listed(names: Sequence[str]) -> str:
-    shown = ", ".join(names[:_NAMED])
-    return f"{shown} and {len(names) - _NAMED} more" if len(names) > _NAMED else shown
+    text = ", ".join(names[:_NAMED])
+    if len(names) > _NAMED:
+        text += f" and {len(names) - _NAMED} more"
+    return text

@@ -43,11 +43,19 @@ def dashboard() -> _Json:
 
 def _variables() -> Iterator[_Json]:
     yield {"name": "datasource", "type": "datasource", "query": "prometheus"}
-    every = {"multi": True, "includeAll": True, "allValue": ".*", "current": {"text": "All", "value": "$__all"}}
+    all_selected = {"multi": True, "includeAll": True, "allValue": ".*", "current": {"text": "All", "value": "$__all"}}
     series = {"context": "hsmctl_place_read", "region": "hsmctl_place_read", "cluster": f"hsmctl_cluster_level{_PLACE}"}
     for name, metric in series.items():
         query = f"label_values({metric}, {name})"
-        yield {"name": name, "type": "query", "datasource": _SOURCE, "query": query, "refresh": 2, "sort": 1, **every}
+        yield {
+            "name": name,
+            "type": "query",
+            "datasource": _SOURCE,
+            "query": query,
+            "refresh": 2,
+            "sort": 1,
+            **all_selected,
+        }
 
 
 def _numbers() -> Iterator[_Json]:
@@ -66,10 +74,10 @@ def _numbers() -> Iterator[_Json]:
         ),
         ("Oldest data", "time() - min(hsmctl_collection_time_seconds)", "orange", 900, "s"),
     ]
-    for place, (title, query, colour, limit, unit) in enumerate(numbers):
+    for position, (title, query, colour, limit, unit) in enumerate(numbers):
         steps = [{"color": "text", "value": None}, {"color": colour, "value": limit}]
         defaults = {"unit": unit, "thresholds": {"mode": "absolute", "steps": steps}}
-        yield _panel("stat", title, {"expr": query, "instant": True}, (4 * place, 0, 4, 4), defaults)
+        yield _panel("stat", title, {"expr": query, "instant": True}, (4 * position, 0, 4, 4), defaults)
 
 
 def _problems() -> _Json:
@@ -83,14 +91,14 @@ def _problems() -> _Json:
         {"id": "custom.cellOptions", "value": {"type": "color-text"}},
     ]
     panel["fieldConfig"]["overrides"] = [{"matcher": {"id": "byName", "options": "level"}, "properties": level}]
-    order = {name: place for place, name in enumerate(("Value", "cluster", "name", "topic", "about", "region"))}
+    order = {name: position for position, name in enumerate(("Value", "cluster", "name", "topic", "about", "region"))}
     columns = {"excludeByName": {"Time": True}, "renameByName": {"Value": "level"}, "indexByName": order}
     return {**panel, "transformations": [{"id": "organize", "options": columns}]}
 
 
 def _graphs() -> Iterator[_Json]:
-    for place, (title, query, legend, unit) in enumerate(_GRAPHS):
-        box = 8 * (place % 3), 13 + 8 * (place // 3), 8, 8
+    for position, (title, query, legend, unit) in enumerate(_GRAPHS):
+        box = 8 * (position % 3), 13 + 8 * (position // 3), 8, 8
         yield _panel("timeseries", title, {"expr": query, "legendFormat": legend}, box, {"unit": unit})
 
 

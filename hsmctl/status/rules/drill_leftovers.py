@@ -20,8 +20,8 @@ TEMPORARY = "temporary_cluster"
 def own_backups(backups: Iterable[Backup], temporary: str, restored: str) -> list[Backup]:
     """The backups that AWS took of a temporary cluster and that are not deleted; never the one that was restored."""
     deleted = (BackupState.DELETED, BackupState.PENDING_DELETION)
-    kept = (backup for backup in backups if backup.state not in deleted)
-    return [backup for backup in kept if backup.cluster_id == temporary and backup.backup_id != restored]
+    existing = (backup for backup in backups if backup.state not in deleted)
+    return [backup for backup in existing if backup.cluster_id == temporary and backup.backup_id != restored]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -64,7 +64,9 @@ def folded(events: Iterable[Event]) -> Iterator[EventGroup[Event]]:
     for _, run in groupby(events, key=lambda event: (event.source, event.on, event.weight, event.failed)):
         alike: dict[str, list[Event]] = {}
         for number, event in enumerate(run):
-            kind = event.what if event.source == EventSource.AUDIT else str(number)
+            kind = event.what
+            if event.source != EventSource.AUDIT:
+                kind = str(number)  # a group of its own
             alike.setdefault(kind, []).append(event)
         yield from (EventGroup(tuple(members)) for members in alike.values())
 

@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
 from hsmctl.aws.metrics import Samples
-from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.backup import Freshness, checked
@@ -121,25 +121,28 @@ def _of_key_store(store: KeyStore) -> Problem:
 
 def of_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]) -> Iterator[Problem]:
     """The age of the newest READY backup."""
-    result = checked(facts.cluster, backups, facts.at, oldest_allowed)
-    created = result.newest.created if result.newest else None
+    backup_check = checked(facts.cluster, backups, facts.at, oldest_allowed)
+    created = backup_check.newest.created if backup_check.newest else None
+    seconds = None
+    if backup_check.age:
+        seconds = backup_check.age.total_seconds()
     finding = Problem(
         topic=StatusTopic.BACKUP,
         severity=StatusSeverity.OK,
-        brief=age(result.age),
-        says=f"the newest backup is {age(result.age)} old",
+        brief=age(backup_check.age),
+        says=f"the newest backup is {age(backup_check.age)} old",
         at=created,
         time=created,
-        figure=result.age.total_seconds() if result.age else None,
+        figure=seconds,
     )
     problem = replace(
         finding, severity=StatusSeverity.CRITICAL, fix=Fix.run("backup", "list", facts.cluster.cluster_id)
     )
-    if result.freshness is Freshness.FRESH:
+    if backup_check.freshness is Freshness.FRESH:
         yield finding
-    elif result.freshness is Freshness.OLD:
+    elif backup_check.freshness is Freshness.OLD:
         yield replace(problem, cause=Cause.TOO_OLD, says=f"{finding.says} (maximum {age(oldest_allowed)})")
-    elif result.freshness is Freshness.NONE:
+    elif backup_check.freshness is Freshness.NONE:
         yield replace(problem, cause=Cause.MISSING, brief="no backup", says="there is no READY backup")
 
 
@@ -149,7 +152,7 @@ def of_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]:
     failed = unresolved_failure(cluster_id, drills)
     if failed is None:
         return
-    newest = newest_ready(facts.backups.value, cluster_id) if isinstance(facts.backups, Ok) else None
+    newest = newest_ready(value_or(facts.backups, ()), cluster_id)
     yield Problem(
         topic=StatusTopic.BACKUP,
         severity=StatusSeverity.CRITICAL,
@@ -215,12 +218,12 @@ def of_capacity(facts: Facts) -> Iterator[Problem]:
         yield _of_hsm_limit(len(facts.cluster.hsms))
     if not isinstance(facts.coverage, Ok):
         return
-    most = limits(facts.cluster.hsm_type)
+    hsm_limits = limits(facts.cluster.hsm_type)
     counts = facts.coverage.value.evidence.counts
     if keys := counts.get(KEY_METRIC):
-        yield _of_limit("keys", max(keys.values()), most.keys)
+        yield _of_limit("keys", max(keys.values()), hsm_limits.keys)
     if free_users := counts.get(USER_METRIC):
-        yield _of_limit("users", most.users - min(free_users.values()), most.users)
+        yield _of_limit("users", hsm_limits.users - min(free_users.values()), hsm_limits.users)
 
 
 def _of_hsm_limit(count: int) -> Problem:
@@ -245,9 +248,10 @@ def _of_limit(what: str, used: int, limit: int, where: str = "") -> Problem:
     )
     if percent < NEARLY:
         return finding
+    severity = StatusSeverity.CRITICAL if percent >= FULL else StatusSeverity.WARNING
     return replace(
         finding,
-        severity=StatusSeverity.CRITICAL if percent >= FULL else StatusSeverity.WARNING,
+        severity=severity,
         cause=Cause.LIMIT,
         suggestion=Fix(says="this limit cannot be raised: remove what is unused, or use another cluster"),
     )
@@ -258,7 +262,8 @@ def of_hold(outcome: Outcome[Hold | None] | None) -> Iterator[Problem]:
     if isinstance(outcome, Failed):
         says = f"cannot tell whether it is on hold: {outcome.error}"
         yield replace(of_error(StatusTopic.HOLD, "holds", outcome.error), says=says)
-    elif outcome and (hold := outcome.value):
+        return
+    if hold := value_or(outcome, None):
         yield Problem(
             topic=StatusTopic.HOLD,
             severity=StatusSeverity.WARNING,

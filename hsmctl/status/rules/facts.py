@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Samples
-from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.past_drills import PastDrill
@@ -102,7 +102,7 @@ class Facts:
     @property
     def stored_problems(self) -> Sequence[KnownProblem]:
         """The problems and notes of earlier commands; none if they could not be read."""
-        return self.known_problems.value if isinstance(self.known_problems, Ok) else ()
+        return value_or(self.known_problems, ())
 
     @property
     def is_held(self) -> bool:
@@ -111,10 +111,15 @@ class Facts:
 
     def is_unhealthy(self, hsm_id: str) -> bool:
         """Whether CloudWatch's last value says so."""
-        series = self.unhealthy.value.get(hsm_id) if isinstance(self.unhealthy, Ok) else None
-        return series[-1].value > 0 if series else False
+        if not isinstance(self.unhealthy, Ok):
+            return False
+        series = self.unhealthy.value.get(hsm_id)
+        if not series:
+            return False
+        return series[-1].value > 0
 
     @property
     def last_drill(self) -> PastDrill | None:
         """The last restore drill that passed or failed; None if none is known."""
-        return next(iter(self.drills.value), None) if isinstance(self.drills, Ok) else None
+        drills = value_or(self.drills, ())
+        return next(iter(drills), None)

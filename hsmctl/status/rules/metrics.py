@@ -101,12 +101,14 @@ def finding_families(regions: Sequence[RegionMetrics]) -> tuple[MetricFamily, ..
     return tuple(metric for metric in (levels, unfinished) if metric.samples)
 
 
-def apart_from(own: Sequence[MetricFamily], file: str, others: Sequence[Mapping[str, str]]) -> list[MetricFamily]:
+def apart_from(
+    metrics: Sequence[MetricFamily], file: str, other_regions: Sequence[Mapping[str, str]]
+) -> list[MetricFamily]:
     """The metrics of a file beside others, which have the regions with these labels.
 
     The label `file` is added to the series about collecting, and to those of a region that another file has too.
     """
-    regions = [{name: value for name, value in labels.items() if name != "file"} for labels in others]
+    regions = [{name: value for name, value in labels.items() if name != "file"} for labels in other_regions]
 
     def labelled(series: Series) -> Series:
         labels, value = series
@@ -114,7 +116,7 @@ def apart_from(own: Sequence[MetricFamily], file: str, others: Sequence[Mapping[
             return {**labels, "file": printable(file)}, value
         return series
 
-    return [replace(metric, samples=tuple(map(labelled, metric.samples))) for metric in own]
+    return [replace(metric, samples=tuple(map(labelled, metric.samples))) for metric in metrics]
 
 
 def _collecting(collected: MetricsCollection, now: datetime) -> Iterator[MetricFamily]:
@@ -133,10 +135,10 @@ def _collecting(collected: MetricsCollection, now: datetime) -> Iterator[MetricF
 
 def _family(name: str, says: str, samples: Iterable[Series]) -> MetricFamily:
     """Make a metric. Of two series with the same labels the first counts: findings are sorted, worst first."""
-    known: dict[tuple[tuple[str, str], ...], float] = {}
+    values_by_labels: dict[tuple[tuple[str, str], ...], float] = {}
     for labels, value in samples:
-        known.setdefault(tuple(labels.items()), value)
-    return MetricFamily(name, says, tuple((dict(labels), value) for labels, value in known.items()))
+        values_by_labels.setdefault(tuple(labels.items()), value)
+    return MetricFamily(name, says, tuple((dict(labels), value) for labels, value in values_by_labels.items()))
 
 
 def _clusters(regions: Iterable[RegionMetrics]) -> Iterator[tuple[dict[str, str], ClusterStatus]]:
@@ -204,8 +206,10 @@ def _codes(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
 def _figures(regions: Iterable[RegionMetrics], topic: StatusTopic) -> Iterator[Series]:
     for labels, finding in _findings(regions):
         if finding.topic is topic and finding.figure is not None:
-            limit = {"limit": finding.about} if topic is StatusTopic.CAPACITY else {}
-            yield {**labels, **limit}, finding.figure
+            if topic is StatusTopic.CAPACITY:
+                yield {**labels, "limit": finding.about}, finding.figure
+            else:
+                yield labels, finding.figure
 
 
 def _times(regions: Iterable[RegionMetrics], topic: StatusTopic) -> Iterator[Series]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import datetime
 
-from hsmctl.base.evidence import Ok
+from hsmctl.base.evidence import Ok, value_or
 from hsmctl.status.rules.facts import Facts
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
@@ -14,8 +14,9 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 def with_check(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:
     """The facts with the check's newer counts. Its other findings are among the stored ones, if it was recorded."""
     evidence = report.evidence
-    last = facts.last_check.value if isinstance(facts.last_check, Ok) else None
-    if last is None or last.at < (evidence.at or ended):
+    last_check = value_or(facts.last_check, None)
+    was_recorded = last_check is not None and last_check.at >= (evidence.at or ended)
+    if not was_recorded:
         return replace(facts, coverage=Ok(report), last_check=None)
     if facts.at > ended or not evidence.counts:
         return facts

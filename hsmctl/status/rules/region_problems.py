@@ -11,7 +11,9 @@ from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTo
 
 def of_unread_region(error: HsmctlError, where: str = "") -> Problem:
     """The clusters or their status could not be read; `where` names context and region if several are shown."""
-    says = f"could not be read: {error}" if where else str(error)
+    says = str(error)
+    if where:
+        says = f"could not be read: {error}"
     return replace(of_error(StatusTopic.STATE, "", error), brief="not read", says=says, where=where)
 
 

@@ -61,7 +61,9 @@ class ClusterStatus:
     @property
     def severity(self) -> StatusSeverity:
         """The worst severity."""
-        return self.findings[0].severity if self.findings else StatusSeverity.UNKNOWN
+        if not self.findings:
+            return StatusSeverity.UNKNOWN
+        return self.findings[0].severity
 
     @property
     def problems(self) -> tuple[Problem, ...]:
@@ -145,6 +147,7 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     yield from of_capacity(facts)
     yield from of_type(cluster, facts.at)
     yield from of_hold(facts.hold)
+    # Of the whole journal, only that it could not be read is a finding.
     yield from _from(facts.operations, StatusTopic.OPERATION, "operations", lambda _: ())
     yield from _from(facts.open_operations, StatusTopic.OPERATION, "operations", of_operations)
     yield from _from(facts.journal_losses, StatusTopic.OPERATION, "operations", of_journal_losses)

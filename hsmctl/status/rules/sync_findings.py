@@ -63,16 +63,23 @@ def _of_finding(finding: CoverageFinding, facts: Facts, at: datetime | None = No
     finding = finding.with_hold(held=facts.is_held)
     topic = _topic_of(finding)
     cause = _cause_of(finding)
+    severity = StatusSeverity.of(finding.severity)
+    if cause is Cause.CHANGING:
+        severity = StatusSeverity.PENDING
+    brief = str(finding.kind)
+    if finding.severity is EvidenceSeverity.DRIFT:
+        brief = f"{topic} differ"
+    client = finding.name if cause is Cause.NOT_CONNECTED else ""
     return Problem(
         topic=topic,
-        severity=StatusSeverity.PENDING if cause is Cause.CHANGING else StatusSeverity.of(finding.severity),
+        severity=severity,
         cause=cause,
-        brief=f"{topic} differ" if finding.severity is EvidenceSeverity.DRIFT else str(finding.kind),
+        brief=brief,
         says=finding.sentence,
         about=finding.name,
         part=finding.identity,
         hsms=finding.hsms,
-        client=finding.name if cause is Cause.NOT_CONNECTED else "",
+        client=client,
         grade=finding.grade,
         at=at,
         fix=finding.fix,
@@ -178,18 +185,21 @@ def _has_own_problem(gap: CoverageFinding, facts: Facts, troubled_clients: set[s
         return facts.is_unhealthy(gap.name)
     if gap.kind is EvidenceKind.CONNECTION and gap.name in troubled_clients:
         return True
-    current = facts.coverage.value.findings if isinstance(facts.coverage, Ok) else ()
-    return any(finding.identity == gap.identity for finding in current)
+    if not isinstance(facts.coverage, Ok):
+        return False
+    return any(finding.identity == gap.identity for finding in facts.coverage.value.findings)
 
 
-def of_known_problems(facts: Facts, known: Sequence[KnownProblem]) -> Iterator[Problem]:
+def of_known_problems(facts: Facts, known_problems: Sequence[KnownProblem]) -> Iterator[Problem]:
     """What other commands found recently, each once, unless its subject was seen just now."""
-    seen_now = seen_in(facts.coverage.value) if isinstance(facts.coverage, Ok) else {}
+    subjects_seen_now: set[str] = set()
+    if isinstance(facts.coverage, Ok):
+        subjects_seen_now = set(seen_in(facts.coverage.value))
     listed: set[Hashable] = set()
-    for stored in sorted(known, key=lambda stored: stored.at, reverse=True):
+    for stored in sorted(known_problems, key=lambda stored: stored.at, reverse=True):
         if not stored.says or stored.kind in (ADDRESSES, PROBE):
             continue
-        if facts.at - stored.at > RECENT or stored.subject in seen_now:
+        if facts.at - stored.at > RECENT or stored.subject in subjects_seen_now:
             continue
         finding = stored_finding(stored)
         if finding is None:

@@ -30,12 +30,19 @@ def region_targets(
     is_small = len(clusters) <= BATCH
     for cluster in clusters:
         parameters = {"context": context, "region": region, "cluster": cluster}
-        asked = {name: value for name, value in parameters.items() if value}
-        exporter = _chosen(f"{context}/{region}" if is_small else cluster, exporters)
-        labels = {"__metrics_path__": "/probe", "instance": "/".join(asked.values()), "exporter": exporter}
-        yield TargetGroup((exporter,), labels | {f"__param_{name}": value for name, value in asked.items()})
+        set_parameters = {name: value for name, value in parameters.items() if value}
+        hashed_name = cluster
+        if is_small:
+            hashed_name = f"{context}/{region}"
+        exporter = _chosen(hashed_name, exporters)
+        labels = {"__metrics_path__": "/probe", "instance": "/".join(set_parameters.values()), "exporter": exporter}
+        yield TargetGroup((exporter,), labels | {f"__param_{name}": value for name, value in set_parameters.items()})
 
 
 def _chosen(name: str, exporters: Sequence[str]) -> str:
     """Rendezvous hashing: when an exporter comes or goes, only its own targets move."""
-    return max(exporters, key=lambda exporter: sha256(f"{exporter} {name}".encode()).digest())
+
+    def weight(exporter: str) -> bytes:
+        return sha256(f"{exporter} {name}".encode()).digest()
+
+    return max(exporters, key=weight)

@@ -14,6 +14,8 @@ from typing import Any
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Grade
+from hsmctl.base.marks import Mark
+from hsmctl.base.scale import Scale
 from hsmctl.change.rules.operation import Operation, operations
 from hsmctl.change.rules.plan import Effect
 from hsmctl.cluster.rules.audit_log import ALARMING, OPCODES, SESSIONS, SUCCESS, AuditEntry, MissingEntries, gaps
@@ -55,13 +57,13 @@ class EventSource(StrEnum):
     """What hsmctl did on this machine."""
 
 
-class Importance(StrEnum):
+class Importance(Scale):
     """How important an event is when you look for a cause."""
 
-    ALARM = "alarm"
+    ALARM = "alarm", Mark.ATTENTION
     """It deletes something, opens access, or failed."""
-    CHANGE = "change"
-    SESSION = "session"
+    CHANGE = "change", Mark.REPORTED
+    SESSION = "session", Mark.UNPROVEN
     """A login or logout."""
 
 
@@ -151,8 +153,8 @@ def timeline(
     cluster_id: str, since: datetime, until: datetime, happenings: Iterable[TimelineEvent], looked: Iterable[SourceRead]
 ) -> Timeline:
     """Sort the events by time, without duplicates; the same event on several HSMs becomes one."""
-    within = dict.fromkeys(event for event in happenings if since <= event.at <= until)
-    ordered = sorted(within, key=_order_of_event)
+    in_period = dict.fromkeys(event for event in happenings if since <= event.at <= until)
+    ordered = sorted(in_period, key=_order_of_event)
     return Timeline(
         cluster_id=cluster_id,
         since=since,
@@ -173,8 +175,11 @@ def _order_of_source(read: SourceRead) -> tuple[int, str]:
 
 def of_trail(event: CloudTrailEvent, cluster_id: str, source: EventSource) -> TimelineEvent:
     """Convert a CloudTrail event."""
-    kinds = ("eni-", "sg-") if source is EventSource.NETWORK else ("hsm-", "backup-")
-    about = sorted(name for name in event.mentions if name.startswith(kinds))
+    if source is EventSource.NETWORK:
+        id_prefixes = ("eni-", "sg-")
+    else:
+        id_prefixes = ("hsm-", "backup-")
+    about = sorted(name for name in event.mentions if name.startswith(id_prefixes))
     says = f"{event.service}:{event.name}"
     if event.by_service:
         says += f": {_SERVICE_EVENTS.get(event.name, 'service event')}"
@@ -182,6 +187,7 @@ def of_trail(event: CloudTrailEvent, cluster_id: str, source: EventSource) -> Ti
         says += f", called by {event.invoked_by}"
     deletes_or_opens = event.name in _ALARMING_OPERATIONS or event.name.startswith(("Authorize", "Revoke"))
     is_alarm = bool(event.error) or (deletes_or_opens and not event.by_service)
+    weight = Importance.ALARM if is_alarm else Importance.CHANGE
     return TimelineEvent(
         at=event.at,
         source=source,
@@ -189,7 +195,7 @@ def of_trail(event: CloudTrailEvent, cluster_id: str, source: EventSource) -> Ti
         says=says,
         who=event.who,
         on=tuple(about) or (cluster_id,),
-        weight=Importance.ALARM if is_alarm else Importance.CHANGE,
+        weight=weight,
         failed=event.error,
         address=event.address,
         reference=event.event_id,
@@ -253,13 +259,20 @@ def _clusters_in(event: CloudTrailEvent) -> set[str]:
 
 
 def _of_entry(hsm_id: str, entry: AuditEntry) -> TimelineEvent:
-    failed = "" if entry.code == SUCCESS else f"{entry.code} {entry.response}".strip()
-    weight = Importance.SESSION if entry.opcode in SESSIONS else Importance.CHANGE
+    failed = ""
+    if entry.code != SUCCESS:
+        failed = f"{entry.code} {entry.response}".strip()
+    is_session = entry.opcode in SESSIONS
     if failed or entry.opcode in ALARMING:
         weight = Importance.ALARM
+    elif is_session:
+        weight = Importance.SESSION
+    else:
+        weight = Importance.CHANGE
     says = OPCODES.get(entry.opcode, entry.opcode)
     # Only entries about a user name a user: the one they are about or, for a login, the one who logs in.
-    if entry.user and entry.opcode not in SESSIONS:
+    who = entry.user if is_session else ""
+    if entry.user and not is_session:
         says += f" {entry.user}"
     if entry.handles:
         keys = ", ".join(f"key {handle:#x}" for handle in entry.handles)
@@ -269,7 +282,7 @@ def _of_entry(hsm_id: str, entry: AuditEntry) -> TimelineEvent:
         source=EventSource.AUDIT,
         what=entry.opcode,
         says=says,
-        who=entry.user if entry.opcode in SESSIONS else "",
+        who=who,
         on=(hsm_id,),
         weight=weight,
         failed=failed,
@@ -279,12 +292,14 @@ def _of_entry(hsm_id: str, entry: AuditEntry) -> TimelineEvent:
 
 def _of_gap(hsm_id: str, gap: MissingEntries, now: datetime) -> TimelineEvent:
     count = gap.last - gap.first + 1
-    late = "lost, or late" if now - gap.before < CLOUDTRAIL_DELAY else "lost"
+    subject = "entry is" if count == 1 else "entries are"
+    may_still_arrive = now - gap.before < CLOUDTRAIL_DELAY
+    reason = "lost, or late" if may_still_arrive else "lost"
     return TimelineEvent(
         at=gap.before,
         source=EventSource.AUDIT,
         what=GAP,
-        says=f"{count} {'entry is' if count == 1 else 'entries are'} missing before this: {late}",
+        says=f"{count} {subject} missing before this: {reason}",
         who="",
         on=(hsm_id,),
         weight=Importance.ALARM,
@@ -296,9 +311,11 @@ def _of_gap(hsm_id: str, gap: MissingEntries, now: datetime) -> TimelineEvent:
 def of_journal(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Iterator[TimelineEvent]:
     """What hsmctl did to a cluster from this machine: operations, initializations and holds."""
     entries = [dict(record) for record in records]
-    ours = {operation.operation_id: operation for operation in operations(entries) if operation.target == cluster_id}
+    cluster_operations = {
+        operation.operation_id: operation for operation in operations(entries) if operation.target == cluster_id
+    }
     for record in entries:
-        operation = ours.get(str(record.get("operation", "")))
+        operation = cluster_operations.get(str(record.get("operation", "")))
         if operation is not None:
             if says := _operation_text(record, operation):
                 yield _of_record(record, says, cluster_id, operation.caller)
@@ -348,6 +365,7 @@ def _of_record(record: Mapping[str, Any], says: str, cluster_id: str, caller: st
     person = str(record.get("sudo_user") or record.get("os_user") or "")
     failed = str(record.get("error") or "")
     arn = str(record.get("caller") or caller)
+    weight = Importance.ALARM if failed else Importance.CHANGE
     return TimelineEvent(
         at=datetime.fromisoformat(str(record["at"])),
         source=EventSource.JOURNAL,
@@ -355,7 +373,7 @@ def _of_record(record: Mapping[str, Any], says: str, cluster_id: str, caller: st
         says=says,
         who=" as ".join(filter(None, (person, arn))),
         on=(cluster_id,),
-        weight=Importance.ALARM if failed else Importance.CHANGE,
+        weight=weight,
         failed=failed,
         address=str(record.get("source") or ""),
         reference=str(record.get("operation") or ""),

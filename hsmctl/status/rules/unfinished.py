@@ -102,8 +102,8 @@ def named_by(statuses: Iterable[ClusterStatus]) -> set[str]:
 
 def beside(statuses: Sequence[ClusterStatus], all_work: Sequence[UnfinishedWork]) -> Iterator[UnfinishedWork]:
     """The work that no problem of these clusters names, and old temporary clusters of drills of other machines."""
-    named = named_by(statuses)
-    yield from (work for work in all_work if work.problem.about not in named)
+    listed_ids = named_by(statuses)
+    yield from (work for work in all_work if work.problem.about not in listed_ids)
     own_drills = {work.drill for work in all_work}
     for status in statuses:
         cluster = status.cluster
@@ -123,13 +123,17 @@ def _outlived_its_drill(cluster: Cluster, now: datetime) -> bool:
     return now - cluster.created > _LONGEST_DRILL
 
 
-def once_each(all_work: Iterable[UnfinishedWork], seen: set[str]) -> tuple[UnfinishedWork, ...]:
+def once_each(all_work: Iterable[UnfinishedWork], listed_ids: set[str]) -> tuple[UnfinishedWork, ...]:
     """The work that is not in `seen`, to which it is added: all regions show the operations on tokens and hosts."""
-    new = tuple(work for work in all_work if work.state is WorkState.UNKNOWN or work.problem.about not in seen)
-    seen.update(work.problem.about for work in new)
-    return new
+    new_work = tuple(
+        work for work in all_work if work.state is WorkState.UNKNOWN or work.problem.about not in listed_ids
+    )
+    listed_ids.update(work.problem.about for work in new_work)
+    return new_work
 
 
 def hsm_cost(price: Decimal | None) -> str:
     """What one HSM costs."""
-    return "billed by the hour" if price is None else f"{price:.2f} USD per hour"
+    if price is None:
+        return "billed by the hour"
+    return f"{price:.2f} USD per hour"
