@@ -195,6 +195,9 @@ def test_known_problems_are_read_whole_and_a_check_clears_them(stored: Player) -
 
     answer(stored, "hsm wait lab")
     stored.run(Entry("HSMCTL_STATE_HOME=problems hsmctl sync check lab --via login"))
+    # The stored client lacks the HSMs that were being added: the check finds that, and the repair clears it.
+    assert [problem.subject for problem in history.problems(cluster) if problem.says] == ["addresses app1"]
+    answer(stored, "client configure app1 --cluster lab", variables="HSMCTL_STATE_HOME=problems ")
     assert [problem.says for problem in history.problems(cluster) if problem.says] == []
 
 
