@@ -34,7 +34,7 @@ def with_only(folder: Path, *programs: str) -> closing[ExecHost]:
 def test_input_output_and_status_arrive_unchanged(command: tuple[str, ...]) -> None:
     data = b"-" + bytes(range(256)) * 600
     with closing(ExecHost("pod", command, soon())) as host:
-        assert host.run(("sh", "-c", "cat; echo 'a b' >&2; exit 3"), data, soon()) == CommandResult(3, data, b"a b")
+        assert host.run(("sh", "-c", "cat; echo 'a b' >&2; exit 3"), data, soon()) == CommandResult(3, data, b"a b\n")
         assert host.run(("true",), data, soon()) == CommandResult(0, b"", b"")
         assert host.run(("/no/such",), b"", soon()).status == 127
 

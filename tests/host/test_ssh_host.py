@@ -80,7 +80,7 @@ def test_a_command_gets_its_words_and_input_and_gives_all_it_has(host: ClientHos
 
 
 def test_a_command_may_fill_both_outputs_and_ignore_its_input(host: ClientHost) -> None:
-    script = "head -c 5000000 /dev/zero >&2; head -c 5000000 /dev/zero"
+    script = "yes 2>/dev/null | head -c 5000000 >&2; head -c 5000000 /dev/zero"
     finished = host.run(["sh", "-c", script], bytes(1000), soon())
     assert (finished.status, len(finished.stdout), len(finished.stderr)) == (0, 5000000, 5000000)
 
@@ -101,7 +101,7 @@ def test_a_command_that_hangs_is_given_up_at_the_deadline_and_the_host_remains(h
 
 def test_a_command_cut_off_by_the_end_of_the_connection_is_no_answer(server: Sshd, tmp_path: Path) -> None:
     with connected(tmp_path, server) as host, pytest.raises(Unreachable, match="no answer from sh"):
-        host.run(["sh", "-c", "echo half; kill -9 $PPID"], b"", soon())
+        host.run(["sh", "-c", "echo half; kill -9 0"], b"", soon())
 
 
 def test_a_server_that_opens_no_session_is_no_answer(tmp_path: Path) -> None:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import shlex
 import socket
 import subprocess
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from hsmctl.base.child_process import run_limited
@@ -14,9 +16,11 @@ from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.settings_hints import toml_hint
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.exec_host import ExecHost
-from hsmctl.host.io.ssh_config import SshAddress, SshConfig
-from hsmctl.host.io.ssh_connection import SshRoutes
+from hsmctl.host.io.open_ssh import exec_hint, shared_connection
+from hsmctl.host.io.ssh_config import SshAddress, SshConfig, destination
+from hsmctl.host.io.ssh_connection import ProxyAsks, SshRoutes
 from hsmctl.host.io.ssh_host import SshHost
+from hsmctl.host.io.ssh_login import LoginRefused
 from hsmctl.host.io.terminal import LocalTerminal
 from hsmctl.host.rules.probe import LOCAL, ConnectionFailure, ProbeAnswer, closed
 
@@ -40,10 +44,11 @@ class HostConnections:
         """
         self._addresses = addresses
         self._commands = commands or {}
+        self._ssh_config = ssh_config
         self._routes = SshRoutes(SshConfig(ssh_config, own_known_hosts=known_hosts))
 
-    def connect(self, name: str, deadline: float) -> LocalHost | SshHost | ExecHost:
-        """Connect to a host.
+    def connect(self, name: str, deadline: float, *, patient: bool = False) -> LocalHost | SshHost | ExecHost:
+        """Connect to a host. With `patient`, the ConnectTimeout of the SSH configuration extends the deadline.
 
         Raises:
             Conflict: no client has this name.
@@ -57,7 +62,7 @@ class HostConnections:
             return ExecHost(name, self._commands[name], deadline)
         if name not in self._addresses:
             raise unknown_client(name, (*self._addresses, *self._commands))
-        return SshHost(name, self._routes.connect(self._addresses[name], deadline))
+        return self._over_ssh(name, deadline, patient=patient)
 
     def remote(self, name: str, deadline: float) -> SshHost | ExecHost:
         """Connect to a host other than this machine.
@@ -69,6 +74,20 @@ class HostConnections:
         if isinstance(host, LocalHost):
             raise UsageError(f"ssh:{name}", "it is this machine", "use module:PATH for a module on this machine")
         return host
+
+    def _over_ssh(self, name: str, deadline: float, *, patient: bool) -> SshHost | ExecHost:
+        """Log in; if that fails, use a connection that OpenSSH keeps open. A host key that is not trusted stays so."""
+        address = self._addresses[name]
+        try:
+            connection = self._routes.connect(address, deadline, patient=patient)
+        except (LoginRefused, Unreachable) as error:
+            if command := shared_connection(address, self._ssh_config, deadline):
+                return ExecHost(name, command, deadline)
+            if isinstance(error, LoginRefused | ProxyAsks):
+                raise type(error)(error.what, error.why, exec_hint(address, self._ssh_config)) from error
+            raise
+        ssh_command = shlex.join(("ssh", *destination(address, self._ssh_config)))
+        return SshHost(name, ssh_command, connection, partial(self._routes.connect, address))
 
 
 def unknown_client(name: str, known_names: Iterable[str]) -> Conflict:
@@ -88,7 +107,8 @@ class LocalHost:
         try:
             run = run_limited(command, _time_left(deadline), stdin, process_group=0)
         except subprocess.TimeoutExpired as error:
-            raise Unreachable(f"no answer from {command[0]}", "timed out", "try again") from error
+            fix = "the command may have run; check the load of this machine"
+            raise Unreachable(f"no answer from {command[0]}", "timed out", fix) from error
         except OSError as error:
             return CommandResult(127, b"", f"{command[0]}: {error.strerror}".encode())  # as a shell says it
         return CommandResult(run.returncode, run.stdout, run.stderr)
@@ -111,7 +131,8 @@ class LocalHost:
         try:
             return LocalTerminal(command)
         except OSError as error:
-            raise Unreachable(f"no terminal for {command[0]}", error.strerror or str(error), "try again") from error
+            fix = "check that /dev/pts is mounted, and the limits for open files and processes"
+            raise Unreachable(f"no terminal for {command[0]}", error.strerror or str(error), fix) from error
 
     def close(self) -> None:
         """Do nothing: no connection is open."""

@@ -99,6 +99,20 @@ class SshAddress:
     port: int | None = None
 
 
+def destination(address: SshAddress, config: Path | None) -> list[str]:
+    """The last arguments of `ssh` for a host."""
+    words = []
+    if config:
+        words += ["-F", str(config)]
+    if address.user:
+        words += ["-l", address.user]
+    if address.port:
+        words += ["-p", str(address.port)]
+    if address.host.startswith("-"):
+        words.append("--")  # after it, a name is never read as an option
+    return [*words, address.host]
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SshSettings:
     """The settings for connecting to one host."""
@@ -159,15 +173,8 @@ class SshConfig:
 
     def _ask_ssh(self, address: SshAddress, deadline: float) -> _Options | None:
         """The output of `ssh -G`; None if there is no ssh program."""
-        command = [self._program, "-G"]
-        if self._file:
-            command += ["-F", str(self._file)]
-        if address.user:
-            command += ["-l", address.user]
-        if address.port:
-            command += ["-p", str(address.port)]
-        command += ["-o", "ControlPath=%C"]  # the only way to ask for the value of %C; hsmctl uses no control socket
-        command += ["--", address.host]  # after --, a name is never read as an option
+        # ControlPath is the only way to ask for the value of %C.
+        command = [self._program, "-G", "-o", "ControlPath=%C", *destination(address, self._file)]
         try:
             run = subprocess.run(  # noqa: S603 - the words come from the user's own settings
                 command,

@@ -6,6 +6,7 @@ last of them is closed. So twenty clients behind one bastion need one login ther
 
 from __future__ import annotations
 
+import math
 import os
 import signal
 import socket
@@ -31,6 +32,10 @@ from hsmctl.host.rules.probe import ConnectionFailure
 _GRACE_SECONDS = 2.0
 
 
+class ProxyAsks(Unreachable):
+    """A ProxyCommand wants input from the terminal, which only OpenSSH gives it."""
+
+
 class ProxyCommand:
     """A running ProxyCommand; `socket` is the connection.
 
@@ -54,6 +59,9 @@ class ProxyCommand:
                 stderr=self._complaints,
                 process_group=0,
             )
+        self.asked = False
+        """Whether it has tried to read from the terminal."""
+        threading.Thread(target=self._watch, name=f"watch {self._process.pid}", daemon=True).start()
 
     def complaint(self) -> str:
         """The last line on standard error so far."""
@@ -67,9 +75,17 @@ class ProxyCommand:
             self._complaints.close()
             threading.Thread(target=self._reap, name=f"reap {self._process.pid}").start()
 
+    def _watch(self) -> None:
+        """End the connection if the program is stopped for using the terminal from the background."""
+        with suppress(OSError):  # it has been reaped, or the socket is closed
+            _, status = os.waitpid(self._process.pid, os.WUNTRACED)
+            if os.WIFSTOPPED(status) and os.WSTOPSIG(status) in (signal.SIGTTIN, signal.SIGTTOU):
+                self.asked = True
+                self.socket.shutdown(socket.SHUT_RDWR)
+
     def _reap(self) -> None:
         """Send SIGTERM to the program and its children, and SIGKILL if it does not end in time."""
-        self._signal(signal.SIGTERM)
+        self._signal(signal.SIGKILL if self.asked else signal.SIGTERM)  # a stopped program ignores SIGTERM
         try:
             self._process.wait(_GRACE_SECONDS)
         except subprocess.TimeoutExpired:
@@ -82,6 +98,7 @@ class ProxyCommand:
 
 
 CONNECT_SECONDS = 5.0
+BANNER_SECONDS = 10.0
 MAX_HOPS = 5
 """The host itself and up to four jump hosts."""
 
@@ -112,15 +129,18 @@ class SshRoutes:
         self._lock = threading.Lock()
         self._shared: dict[_Route, _SharedConnection] = {}
 
-    def connect(self, address: SshAddress, deadline: float) -> SshConnection:
-        """Connect to a host, through its jump hosts.
+    def connect(self, address: SshAddress, deadline: float, *, patient: bool = False) -> SshConnection:
+        """Connect to a host, through its jump hosts. With `patient`, each ConnectTimeout extends the deadline.
 
         Raises:
             Unreachable: a hop did not answer.
             Denied: the host key of a hop is not trusted, or a hop refused the login.
             UsageError: the configuration is not valid, or a hop is a Windows host.
         """
-        return self._open(self._route(address, deadline), deadline)
+        route = self._route(address, deadline)
+        if patient:
+            deadline += sum(hop.connect_timeout or 0.0 for hop in route)
+        return self._open(route, deadline)
 
     def _route(self, address: SshAddress, deadline: float, hops: int = 1) -> _Route:
         """The hops to a host. Only the first jump host can have jump hosts of its own (ssh(1), -J)."""
@@ -140,9 +160,9 @@ class SshRoutes:
         settings = route[-1]
         resources = ExitStack()
         try:
-            sock, complaint = self._socket(route, deadline, resources)
+            sock, proxy = self._socket(route, deadline, resources)
             resources.callback(sock.close)
-            with _as_unreachable(settings, complaint):
+            with _as_unreachable(settings, proxy):
                 transport = SshTransport(sock)
                 resources.callback(transport.close)
                 _handshake(transport, settings, deadline)
@@ -153,18 +173,18 @@ class SshRoutes:
             resources.close()
             raise
 
-    def _socket(self, route: _Route, deadline: float, resources: ExitStack) -> tuple[_Socket, Callable[[], str]]:
-        """The socket for the SSH protocol, and a function that returns the error output of its program."""
+    def _socket(self, route: _Route, deadline: float, resources: ExitStack) -> tuple[_Socket, ProxyCommand | None]:
+        """The socket for the SSH protocol, and the program behind it if there is one."""
         settings = route[-1]
-        with _as_unreachable(settings, _no_complaint):
+        with _as_unreachable(settings, None):
             if len(route) > 1:
                 jump_host = resources.enter_context(self._shared_connection(route[:-1], deadline))
-                return _through_jump_host(jump_host, settings, deadline), _no_complaint
+                return _through_jump_host(jump_host, settings, deadline), None
             if settings.proxy_command:
                 proxy = ProxyCommand(settings.proxy_command)
                 resources.callback(proxy.close)
-                return proxy.socket, proxy.complaint
-            return _tcp(settings, deadline), _no_complaint
+                return proxy.socket, proxy
+            return _tcp(settings, deadline), None
 
     @contextmanager
     def _shared_connection(self, route: _Route, deadline: float) -> Iterator[SshTransport]:
@@ -210,11 +230,6 @@ class _SharedConnection:
             self._outcome.value.close()
 
 
-def _no_complaint() -> str:
-    """The error output of a connection without a program."""
-    return ""
-
-
 def _tcp(settings: SshSettings, deadline: float) -> socket.socket:
     """Open the TCP connection to the first hop."""
     seconds = min(settings.connect_timeout or CONNECT_SECONDS, deadline - time.monotonic())
@@ -232,10 +247,19 @@ def _through_jump_host(jump_host: SshTransport, settings: SshSettings, deadline:
     return channel
 
 
+def _banner_seconds(settings: SshSettings) -> float:
+    """How long the server's first line may take. A ProxyCommand may need seconds to set up its tunnel."""
+    if settings.connect_timeout:
+        return settings.connect_timeout
+    if settings.proxy_command:
+        return math.inf
+    return BANNER_SECONDS
+
+
 def _handshake(transport: SshTransport, settings: SshSettings, deadline: float) -> None:
     """Do the SSH handshake, check the host key, and refuse Windows hosts."""
     known_hosts = known_lines(settings) + command_lines(settings, None, deadline)
-    host_key = transport.shake_hands(known_hosts, deadline)
+    host_key = transport.shake_hands(known_hosts, _banner_seconds(settings), deadline)
     check_host_key(settings, known_hosts + command_lines(settings, host_key, deadline), host_key)
     if "windows" in transport.remote_version.lower():
         why = "hsmctl needs a POSIX shell on client hosts"
@@ -247,13 +271,17 @@ def _handshake(transport: SshTransport, settings: SshSettings, deadline: float) 
 
 
 @contextmanager
-def _as_unreachable(settings: SshSettings, complaint: Callable[[], str]) -> Iterator[None]:
+def _as_unreachable(settings: SshSettings, proxy: ProxyCommand | None) -> Iterator[None]:
     """Turn connection errors into Unreachable."""
     try:
         yield
     except (paramiko.SSHException, OSError) as error:
-        why = complaint() or getattr(error, "strerror", None) or str(error) or type(error).__name__
-        raise Unreachable(f"{settings.alias} cannot be reached at {settings}", why, _hint(settings)) from error
+        what = f"{settings.alias} cannot be reached at {settings}"
+        if proxy and proxy.asked:
+            raise ProxyAsks(what, "its ProxyCommand asks for input at the terminal") from error
+        complaint = proxy.complaint() if proxy else ""
+        why = complaint or getattr(error, "strerror", None) or str(error) or type(error).__name__
+        raise Unreachable(what, why, _hint(settings)) from error
 
 
 def _hint(settings: SshSettings) -> str:

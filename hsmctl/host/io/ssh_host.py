@@ -6,92 +6,141 @@ lines are constant, because other users of the host can see them.
 
 from __future__ import annotations
 
-import shlex
+import threading
 import time
-from collections.abc import Sequence
-from contextlib import closing, suppress
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
 
 import paramiko
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.host.client_host import CommandResult
+from hsmctl.host.io.framed_shell import FramedSession, FramedShells, FramedTerminal
 from hsmctl.host.io.ssh_connection import SshConnection
-from hsmctl.host.io.ssh_transport import closing_at
-from hsmctl.host.io.terminal import SshTerminal
+from hsmctl.host.io.ssh_transport import closing_at, time_left
+from hsmctl.host.io.terminal import COLUMNS, KIND, ROWS
 from hsmctl.host.rules.probe import ConnectionFailure
 
 _CHUNK = 64 * 1024
-_OUTPUT_LIMIT = 16 * 1024 * 1024
-_POLL_SECONDS = 0.1
-"""How often standard error is read while there is no standard output."""
+
+
+class _TerminalRefusedError(Exception):
+    """sshd gives no terminal: `PermitTTY no`, or a key with `restrict` or `no-pty`."""
 
 
 class SshHost:
-    """A client host with one SSH connection."""
+    """A client host with one SSH connection, and with more if sshd limits the sessions of each."""
 
-    def __init__(self, name: str, connection: SshConnection) -> None:
+    def __init__(
+        self, name: str, ssh_command: str, connection: SshConnection, connect: Callable[[float], SshConnection]
+    ) -> None:
+        """`ssh_command` is how the user logs in, for hints; `connect` opens another connection before a deadline."""
         self.name = name
         self.round_trip = connection.round_trip
-        self._connection = connection
+        self._ssh_command = ssh_command
+        self._connections = [connection]
+        self._connect = connect
+        self._closed = threading.Event()
+        self._gives_terminals = True
+        no_shell_fix = f"use a user and key that may run commands; this must print ok: echo echo ok | {ssh_command} sh"
+        terminal_fix = "use a user and key whose commands run without a terminal"
+        self._shells = FramedShells(name, partial(self._start, "sh"), no_shell_fix, terminal_fix)
 
     def run(self, command: Sequence[str], stdin: bytes, deadline: float) -> CommandResult:
         """Run a command."""
-        transport = self._connection.transport
-        try:
-            with closing(transport.open_session(timeout=max(0.0, deadline - time.monotonic()))) as channel:
-                finished = _run(channel, shlex.join(command), stdin, deadline)
-        except paramiko.ChannelException as error:
-            raise self._unanswered(command, "its sshd refuses a session (MaxSessions)", deadline) from error
-        except (paramiko.SSHException, OSError) as error:
-            raise self._unanswered(command, str(error), deadline) from error
-        if time.monotonic() >= deadline or not transport.is_active():  # then the output may be incomplete
-            raise self._unanswered(command, "the SSH connection ended", deadline)
-        return finished
+        return self._shells.run(command, stdin, deadline)
 
     def open_stream(self, address: str, port: int, deadline: float) -> SshStream | ConnectionFailure:
         """Open a TCP connection through the host's sshd. If it cannot be opened, return the reason."""
         try:
-            channel = self._connection.transport.open_tcp(address, port, deadline)
+            channel = self._connections[-1].transport.open_tcp(address, port, deadline)
         except paramiko.SSHException as error:
-            raise Unreachable(f"lost the connection to {self.name}", str(error), "try again") from error
+            raise self._lost(str(error)) from error
         if isinstance(channel, ConnectionFailure):
             return channel
         return SshStream(channel)
 
-    def open_terminal(self, command: Sequence[str], deadline: float) -> SshTerminal:
-        """Start a program in a terminal on the host. Its command line must be constant.
+    def open_terminal(self, command: Sequence[str], deadline: float) -> FramedTerminal:
+        """Start a program in a terminal of sshd, or else in one that a program of the host makes.
+
+        Its command line must be constant.
 
         Raises:
-            Unreachable: the host refuses a session.
+            Unreachable: the host gives no shell.
+            UsageError: it gives no terminal, and has no program that makes one.
         """
-        try:
-            channel = self._connection.transport.open_session(timeout=max(0.0, deadline - time.monotonic()))
-            return SshTerminal(channel, shlex.join(command))
-        except (paramiko.SSHException, OSError) as error:
-            raise self._unanswered(command, str(error), deadline) from error
+        if self._gives_terminals:
+            start = partial(self._start, deadline=deadline, in_terminal=True)
+            try:
+                return self._shells.open_in_terminal(start, command, deadline)
+            except _TerminalRefusedError:
+                self._gives_terminals = False
+                self._shells.close_idle()  # an sshd that fails to make a terminal ends the connection
+        return self._shells.open_terminal(command, deadline)
 
-    def open_process(self, command: Sequence[str], deadline: float) -> SshProcess:
+    def open_process(self, command: Sequence[str], deadline: float) -> FramedSession:
         """Start a program on the host. Its command line must be constant.
 
         Raises:
-            Unreachable: the host refuses a session.
+            Unreachable: the host gives no shell.
         """
-        try:
-            channel = self._connection.transport.open_session(timeout=max(0.0, deadline - time.monotonic()))
-            with closing_at(deadline, channel):
-                channel.exec_command(shlex.join(command))
-        except (paramiko.SSHException, OSError) as error:
-            raise self._unanswered(command, str(error), deadline) from error
-        return SshProcess(channel)
+        return self._shells.open_process(command, deadline)
 
     def close(self) -> None:
-        """Close the SSH connection."""
-        self._connection.close()
+        """Close the SSH connections."""
+        self._closed.set()
+        for connection in self._connections:
+            connection.close()
 
-    def _unanswered(self, command: Sequence[str], why: str, deadline: float) -> Unreachable:
+    def _start(self, line: str, deadline: float, *, in_terminal: bool = False) -> SshSession:
+        """Give a line to the login shell, in a new session."""
+        channel = self._open_channel(deadline)
+        with closing_at(deadline, channel):
+            if in_terminal:
+                _request_terminal(channel)
+            with suppress(paramiko.SSHException, OSError):  # a session that has ended may have said why
+                channel.exec_command(line)
+        return SshSession(channel)
+
+    def _open_channel(self, deadline: float) -> paramiko.Channel:
+        """A session on any connection that has one left, or on a new connection."""
+        for connection in tuple(self._connections):
+            with suppress(paramiko.SSHException, OSError, EOFError):
+                return connection.transport.open_session(timeout=time_left(deadline))
+        connection = self._add_connection(deadline)
+        try:
+            return connection.transport.open_session(timeout=time_left(deadline))
+        except paramiko.ChannelException as error:
+            why = "its sshd refuses every session (MaxSessions)"
+            raise Unreachable(f"no shell on {self.name}", why, "raise MaxSessions in its sshd_config") from error
+        except (paramiko.SSHException, OSError, EOFError) as error:
+            raise self._lost(str(error)) from error
+
+    def _add_connection(self, deadline: float) -> SshConnection:
         if time.monotonic() >= deadline:
-            why = "timed out"
-        return Unreachable(f"no answer from {command[0]} on {self.name}", why, "try again")
+            raise Unreachable(f"no answer from {self.name}", "timed out", self._connection_fix)
+        if self._closed.is_set():
+            raise self._lost("it was closed")
+        connection = self._connect(deadline)
+        self._connections.append(connection)
+        if self._closed.is_set():  # by another thread, meanwhile
+            connection.close()
+        return connection
+
+    def _lost(self, why: str) -> Unreachable:
+        return Unreachable(f"lost the connection to {self.name}", why, self._connection_fix)
+
+    @property
+    def _connection_fix(self) -> str:
+        return f"check the connection: {self._ssh_command} true"
+
+
+def _request_terminal(channel: paramiko.Channel) -> None:
+    try:
+        channel.get_pty(KIND, COLUMNS, ROWS)
+    except (paramiko.SSHException, OSError, EOFError) as error:
+        raise _TerminalRefusedError from error
 
 
 class SshStream:
@@ -102,7 +151,7 @@ class SshStream:
 
     def send(self, data: bytes, deadline: float) -> None:
         """Send all data."""
-        self._channel.settimeout(max(0.0, deadline - time.monotonic()))
+        self._channel.settimeout(time_left(deadline))
         with suppress(paramiko.SSHException, OSError):
             self._channel.sendall(data)
 
@@ -121,48 +170,21 @@ class SshStream:
 
     def close(self) -> None:
         """Close the channel."""
-        with suppress(paramiko.SSHException, OSError):
+        with suppress(paramiko.SSHException, OSError, EOFError):
             self._channel.close()
 
 
-class SshProcess(SshStream):
-    """The standard input and output of a program on the host."""
+class SshSession(SshStream):
+    """The standard input and output of what the login shell has started."""
 
-    def complaint(self) -> str:
-        """The last line on standard error so far."""
-        stderr = b""
+    @property
+    def running(self) -> bool:
+        """Whether it has not ended."""
+        return not (self._channel.closed or self._channel.eof_received)
+
+    def take_errors(self) -> bytes:
+        """What has arrived on standard error since the last call."""
+        errors = b""
         while self._channel.recv_stderr_ready():
-            stderr += self._channel.recv_stderr(_CHUNK)
-        return stderr.decode(errors="backslashreplace").strip().rpartition("\n")[2]
-
-
-def _run(channel: paramiko.Channel, command: str, stdin: bytes, deadline: float) -> CommandResult:
-    """Run a command; at the deadline the output so far is returned."""
-    with closing_at(deadline, channel):
-        channel.exec_command(command)
-        with suppress(OSError):  # a command may end without reading its input
-            channel.sendall(stdin)
-        channel.shutdown_write()
-        stdout, stderr = _output(channel)
-        return CommandResult(channel.recv_exit_status(), stdout, stderr)
-
-
-def _output(channel: paramiko.Channel) -> tuple[bytes, bytes]:
-    """Read standard output and standard error until both end.
-
-    Both are read in turns, because they share one flow-control window: unread data of one blocks the other.
-    """
-    stdout = bytearray()
-    stderr = bytearray()
-    channel.settimeout(_POLL_SECONDS)
-    at_end = False
-    while not at_end:
-        with suppress(TimeoutError):
-            part = channel.recv(_CHUNK)
-            stdout += part
-            at_end = not part
-        while channel.recv_stderr_ready():
-            stderr += channel.recv_stderr(_CHUNK)
-        if len(stdout) + len(stderr) > _OUTPUT_LIMIT:
-            raise paramiko.SSHException(f"more than {_OUTPUT_LIMIT} bytes")
-    return bytes(stdout), bytes(stderr)
+            errors += self._channel.recv_stderr(_CHUNK)
+        return errors

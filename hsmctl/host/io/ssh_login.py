@@ -26,10 +26,14 @@ from paramiko.agent import AgentKey, AgentSSH
 from paramiko.pkey import PublicBlob, UnknownKeyType
 
 from hsmctl.base.errors import Denied, Unreachable
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.text_format import printable, shell_word, shortened
 from hsmctl.host.io.ssh_certificate import SUFFIX, expired, parsed, plain_key, type_of
 from hsmctl.host.io.ssh_config import SshSettings
 from hsmctl.host.io.ssh_transport import AUTH_SECONDS, SshTransport
+
+
+class LoginRefused(Denied):
+    """The server accepts none of the logins that hsmctl has; OpenSSH may have another."""
 
 
 class HeldKey(AgentKey):
@@ -90,7 +94,7 @@ def log_in(transport: SshTransport, settings: SshSettings, deadline: float) -> N
     """Log in to the server.
 
     Raises:
-        Denied: the server accepted no key.
+        LoginRefused: the server accepted no key.
         Unreachable: the server did not answer in time.
     """
     login_deadline = min(deadline, time.monotonic() + AUTH_SECONDS)
@@ -105,14 +109,22 @@ def log_in(transport: SshTransport, settings: SshSettings, deadline: float) -> N
             if _accepted(transport, settings, key, login_deadline):
                 return
             offers.refused += 1
-    raise offers.denial()
+    raise _refusal(transport, settings, offers.summary())
+
+
+def _refusal(transport: SshTransport, settings: SshSettings, why: str) -> LoginRefused:
+    """The error for a refused login, with the server's message if it has sent one."""
+    banner = " ".join((transport.get_banner() or b"").decode(errors="replace").split())
+    if banner:
+        why += f'; the host says "{shortened(printable(banner), 300)}"'
+    return LoginRefused(f"{settings.alias} refused {settings.user}", why)
 
 
 def _accepted(transport: SshTransport, settings: SshSettings, key: paramiko.PKey, deadline: float) -> bool:
     """Whether the server accepts the key.
 
     Raises:
-        Denied: the server needs another kind of login, or more than the key.
+        LoginRefused: the server needs another kind of login, or more than the key.
         Unreachable: there was no answer before the deadline.
     """
     transport.auth_timeout = max(0.0, deadline - time.monotonic())
@@ -123,14 +135,15 @@ def _accepted(transport: SshTransport, settings: SshSettings, key: paramiko.PKey
             f"it accepts {', '.join(error.allowed_types) or 'no login'}, but hsmctl supports only public key "
             "authentication"
         )
-        raise Denied(f"{settings.alias} refused {settings.user}", why, f"ssh {shell_word(settings.alias)}") from error
+        raise _refusal(transport, settings, why) from error
     except paramiko.AuthenticationException as error:
         if time.monotonic() >= deadline:
-            raise Unreachable(f"no answer from {settings.alias}", "the login timed out", "try again") from error
+            fix = f"ssh -v {shell_word(settings.alias)}"
+            raise Unreachable(f"no answer from {settings.alias}", "the login timed out", fix) from error
         return False
     if further_methods:
         why = f"it requires {', '.join(further_methods)} in addition to the key"
-        raise Denied(f"{settings.alias} refused {settings.user}", why, "use a user who can log in with a key only")
+        raise _refusal(transport, settings, why)
     return True
 
 
@@ -165,18 +178,15 @@ class _Offers:
             others = [key for key in others if key.plain in certified_keys]
         yield from self._from_agent(others)
 
-    def denial(self) -> Denied:
-        """The error if no key was accepted."""
+    def summary(self) -> str:
+        """Why no key was accepted."""
         if self.refused == 0:
             summary = "there is no usable key"
         elif self.refused == 1:
             summary = "one key was refused"
         else:
             summary = f"{self.refused} keys were refused"
-        why = "; ".join([summary, *self.left_out])
-        return Denied(
-            f"{self.settings.alias} refused {self.settings.user}", why, f"ssh {shell_word(self.settings.alias)}"
-        )
+        return "; ".join([summary, *self.left_out])
 
     def _from_agent(self, keys: Sequence[HeldKey], file: Path | None = None) -> Iterator[paramiko.PKey]:
         """Keys of the agent, each with its certificates first."""

@@ -14,14 +14,16 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from typing import cast
 
 import paramiko
+from paramiko.packet import Packetizer
 
+from hsmctl.base.text_format import printable
 from hsmctl.host.io.ssh_certificate import SUFFIX, plain_key, type_of
 from hsmctl.host.io.ssh_host_key import AUTHORITY, HostKey, KnownHost
 from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, closed
 
-BANNER_SECONDS = 10.0
 AUTH_SECONDS = 15.0
 _PROHIBITED = 1
 """SSH_OPEN_ADMINISTRATIVELY_PROHIBITED (RFC 4254, 5.1)."""
@@ -37,11 +39,29 @@ _WEAK = {
 logging.getLogger("paramiko").setLevel(logging.CRITICAL)
 
 
+class _GreetingReader(Packetizer):
+    """Waits for the server's first line. After any other line, such as Session Manager's, paramiko waits only 2 s."""
+
+    deadline = 0.0
+    last_line = ""
+    """The last line that came before the server's."""
+
+    def readline(self, timeout: float) -> str:  # noqa: ARG002 - paramiko's signature
+        """Read a line before the deadline. paramiko reads lines only until the server's."""
+        line = super().readline(time_left(self.deadline))
+        if line.startswith("SSH-"):
+            self.last_line = ""
+        elif line.strip():
+            self.last_line = line.strip()
+        return line
+
+
 class SshTransport(paramiko.Transport):
     """One SSH connection. Several threads can call `open_tcp` at the same time."""
 
     def __init__(self, sock: socket.socket | paramiko.Channel) -> None:
-        super().__init__(sock, disabled_algorithms=_WEAK)
+        super().__init__(sock, disabled_algorithms=_WEAK, packetizer_class=_GreetingReader)
+        self._greeting = cast(_GreetingReader, self.packetizer)
         self._algorithms: tuple[str, ...] = ()
         self._this_thread = threading.local()
         self._reasons: dict[int, tuple[int, str]] = {}
@@ -51,18 +71,24 @@ class SshTransport(paramiko.Transport):
         """The host key algorithms to offer, best first. Overrides paramiko's property, which prefers plain keys."""
         return self._algorithms or tuple(super().preferred_keys)
 
-    def shake_hands(self, known_hosts: Sequence[KnownHost], deadline: float) -> HostKey:
-        """Do the SSH handshake and return the server's host key.
+    def shake_hands(self, known_hosts: Sequence[KnownHost], banner_seconds: float, deadline: float) -> HostKey:
+        """Do the SSH handshake and return the server's host key; its first line must come within `banner_seconds`.
 
         Raises:
             paramiko.SSHException: there is no common SSH version or algorithm, or no answer before the deadline.
         """
-        self.banner_timeout = min(BANNER_SECONDS, _time_left(deadline))
-        self.handshake_timeout = self.banner_timeout
+        self._greeting.deadline = min(time.monotonic() + banner_seconds, deadline)
+        self.handshake_timeout = time_left(deadline)
         self._algorithms = tuple(_best_first(super().preferred_keys, known_hosts))
-        self.start_client(timeout=_time_left(deadline))
+        try:
+            self.start_client(timeout=time_left(deadline))
+        except paramiko.SSHException as error:
+            if self.remote_version:
+                raise
+            raise paramiko.SSHException(self._why_no_banner()) from error
         if not self.initial_kex_done:  # start_client returns without an error at its time-out
-            raise paramiko.SSHException("the SSH handshake timed out")
+            why = "the SSH handshake timed out" if self.remote_version else self._why_no_banner()
+            raise paramiko.SSHException(why)
         key = self.get_remote_server_key()
         certificate = key.public_blob.key_blob if key.public_blob else b""
         blob = plain_key(certificate) or key.asbytes()
@@ -82,7 +108,7 @@ class SshTransport(paramiko.Transport):
         self._this_thread.number = None
         try:
             # Without a time-out paramiko waits an hour. A channel that sshd opens after it is ignored.
-            return self.open_channel("direct-tcpip", (host, port), ("127.0.0.1", 0), timeout=_time_left(deadline))
+            return self.open_channel("direct-tcpip", (host, port), ("127.0.0.1", 0), timeout=time_left(deadline))
         except paramiko.SSHException as error:  # the error may belong to another thread
             reason = self._reasons.pop(self._this_thread.number, None)
             if reason is not None:
@@ -99,6 +125,14 @@ class SshTransport(paramiko.Transport):
         if error is None or isinstance(error, paramiko.SSHException):
             return error
         return paramiko.SSHException(str(error) or "the server closed the connection")
+
+    def _why_no_banner(self) -> str:
+        why = "the connection ended before an SSH server answered"
+        if time.monotonic() >= self._greeting.deadline:
+            why = "timed out before an SSH server answered (ConnectTimeout)"
+        if self._greeting.last_line:
+            why += f', after "{printable(self._greeting.last_line)}"'
+        return why
 
     def _next_channel(self) -> int:
         """Remember the number of the channel that this thread opens. Overrides paramiko's method."""
@@ -155,14 +189,15 @@ def _key_type(algorithm: str) -> str:
     return algorithm.removesuffix(SUFFIX)
 
 
-def _time_left(deadline: float) -> float:
+def time_left(deadline: float) -> float:
+    """The seconds until the deadline."""
     return max(0.0, deadline - time.monotonic())
 
 
 @contextmanager
 def closing_at(deadline: float, closable: paramiko.Transport | paramiko.Channel) -> Iterator[None]:
     """Close it at the deadline. This ends calls of paramiko that have no time-out."""
-    timer = threading.Timer(_time_left(deadline), closable.close)
+    timer = threading.Timer(time_left(deadline), closable.close)
     timer.start()
     try:
         yield

@@ -1,4 +1,4 @@
-"""Programs in a pseudo-terminal, on this machine or over SSH.
+"""Programs in a pseudo-terminal, and how one is made on this machine.
 
 cloudhsm-cli asks for passwords only in a terminal. Echo is turned off before the program starts, so that sent text is
 not printed. The terminal is wide, so that lines are not wrapped, and has the type `dumb`, so that there are few control
@@ -17,8 +17,6 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Protocol
-
-import paramiko
 
 from hsmctl.base.errors import Unreachable
 
@@ -99,35 +97,6 @@ class LocalTerminal:
             self._process.wait()
 
 
-class SshTerminal:
-    """A terminal on a client host, over an SSH channel."""
-
-    def __init__(self, channel: paramiko.Channel, command: str) -> None:
-        self._channel = channel
-        channel.get_pty(KIND, COLUMNS, ROWS)
-        channel.exec_command(f"stty -echo && exec {command}")
-
-    def send(self, data: bytes) -> None:
-        """Send input."""
-        with suppress(paramiko.SSHException, OSError):
-            self._channel.sendall(data)
-
-    def receive(self, deadline: float) -> bytes:
-        """Receive output; empty if the program or the connection has ended."""
-        self._channel.settimeout(max(0.0, deadline - time.monotonic()))
-        try:
-            return self._channel.recv(_CHUNK)
-        except TimeoutError as error:
-            raise timed_out() from error
-        except (paramiko.SSHException, OSError):
-            return b""
-
-    def close(self) -> None:
-        """Close the channel."""
-        with suppress(paramiko.SSHException, OSError):
-            self._channel.close()
-
-
 def _prepare(slave: int) -> None:
     """Turn off echo and set a wide window."""
     mode = termios.tcgetattr(slave)
@@ -141,5 +110,5 @@ def timed_out() -> Unreachable:
     return Unreachable(
         "no answer from cloudhsm-cli",
         "timed out",
-        "check the HSMs with hsmctl net probe, then try again",
+        "check that the host reaches the HSMs: hsmctl net probe",
     )

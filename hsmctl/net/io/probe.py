@@ -21,7 +21,7 @@ from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.pem import read_certificates
 from hsmctl.connection import Connection
 from hsmctl.host.client_host import ClientHost
-from hsmctl.host.io.exec_host import ExecProcess
+from hsmctl.host.io.exec_host import RelayedStream
 from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, ProbeMethod, ProbeResult, ProbeTarget, closed
 from hsmctl.net.io.outer_tls import HandshakeResult, do_handshake
 
@@ -118,7 +118,7 @@ class TlsProber:
         began = time.monotonic()
         stream_or_failure = host.open_stream(target.address, target.port, min(deadline, began + self._limits.open))
         ended = time.monotonic()
-        if isinstance(stream_or_failure, ExecProcess):
+        if isinstance(stream_or_failure, RelayedStream):
             return _Opened(stream_or_failure, stream_or_failure.connect_seconds)
         if not isinstance(stream_or_failure, ConnectionFailure):
             return _Opened(stream_or_failure, max(0.0, ended - began - host.round_trip))

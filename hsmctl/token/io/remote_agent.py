@@ -16,10 +16,19 @@ from typing import Protocol
 from hsmctl import __version__
 from hsmctl.agent import ckr, conversation, frame, inventory, listing, module_start, object_reader, proof, remote
 from hsmctl.base.bytestream import ByteStream
+from hsmctl.base.errors import Unreachable
+from hsmctl.base.text_format import printable
 from hsmctl.token.io.address import RemoteAddress
 
 _logger = logging.getLogger(__name__)
-COMMAND = ("python3", "-I", "-S", "-c", remote.BOOT)
+_START = """for python in python3 python3.14 python3.13 python3.12 python3.11 python3.10 python3.9; do
+  "$python" -I -S -c 'import sys; sys.exit(sys.version_info < (3, 9))' </dev/null >/dev/null 2>&1 || continue
+  echo
+  exec "$python" -I -S -c "$1"
+done
+if command -v python3 >/dev/null; then python3 --version 2>&1; else echo no python3; fi"""
+"""Prints an empty line and starts the first Python that is new enough, or prints what the host has instead."""
+COMMAND = ("sh", "-c", _START, "sh", remote.BOOT)
 """The command on the client host, always the same."""
 _AFTERWARDS = 30.0
 """Seconds after the deadline at which an agent that hangs in a PKCS#11 module ends itself."""
@@ -57,16 +66,32 @@ def open_remote(address: RemoteAddress, hosts: Hosts, deadline: float) -> Remote
     """Open a channel to an agent on a client host.
 
     Raises:
-        HsmctlError: The login to the host failed.
+        HsmctlError: The login to the host failed, or it has no Python that is new enough.
     """
     host = hosts(address.host, deadline)
     try:
         process = host.open_process(COMMAND, deadline)
+        _check_started(process, address.host, deadline)
         process.send(_header_and_sources(address, deadline), deadline)
     except BaseException:
         host.close()
         raise
     return RemoteChannel(host, process, deadline)
+
+
+def _check_started(process: Process, host: str, deadline: float) -> None:
+    """Read the line that says whether a Python has started."""
+    line = b""
+    while b"\n" not in line:
+        part = process.receive(deadline)
+        if part is None:
+            raise TimeoutError("timed out")
+        if not part:
+            raise ConnectionResetError(process.complaint() or "the token agent ended")
+        line += part
+    if version := line.decode(errors="replace").partition("\n")[0]:
+        why = f"tokens need Python 3.9 or newer, and it has {printable(version)}"
+        raise Unreachable(f"Python on {host} is missing or too old", why, "install python3.9 or newer there")
 
 
 class RemoteChannel:

@@ -1,0 +1,289 @@
+"""Runs every command on another host, over SSH or behind `exec`, between markers.
+
+A login can print greetings, have a shell that is no POSIX shell, or run a forced command, and `exec` commands differ in
+how they pass on arguments, exit statuses and standard error. So the host is asked only for `sh`, and commands go
+through its standard input. What it prints outside the markers is skipped, or quoted if no marker comes.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+import shlex
+import time
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
+from typing import Protocol
+
+from hsmctl.base.bytestream import ByteStream
+from hsmctl.base.child_process import LARGEST_OUTPUT
+from hsmctl.base.errors import Unreachable, UsageError
+from hsmctl.base.text_format import printable, shortened
+from hsmctl.host.client_host import CommandResult
+from hsmctl.host.io.terminal import COLUMNS, KIND, ROWS, timed_out
+
+PYTHON = ("python3", "-I", "-S", "-c")
+RELAY = """
+def relay(far):
+    while True:
+        for source in select.select([0, far], [], [])[0]:
+            data = os.read(source, 65536)
+            if not data:
+                return
+            while data:
+                data = data[os.write(1 if source else far, data):]
+"""
+"""A function that connects a file descriptor to standard input and output."""
+_IN_TERMINAL = f"""import os, select, sys{RELAY}
+child, terminal = os.forkpty()
+if not child:
+    os.execvp("sh", ["sh", "-c", sys.argv[1]])
+try:
+    relay(terminal)
+except OSError:
+    pass
+"""
+"""Runs a shell command in a terminal, which hangs up when standard input ends."""
+_LIST_PROGRAMS = "$(for p in python3 script; do command -v $p >/dev/null && echo $p; done; [ -t 0 ] && echo terminal)"
+_KEPT_ERROR_BYTES = 64 * 1024
+_QUOTED_CHARACTERS = 400
+_SEND_SECONDS = 1.0
+
+
+class Session(ByteStream, Protocol):
+    """The standard input and output of what a host has started."""
+
+    @property
+    def running(self) -> bool:
+        """Whether it has not ended."""
+        ...
+
+    def take_errors(self) -> bytes:
+        """What has arrived on standard error since the last call."""
+        ...
+
+
+class FramedSession:
+    """A session whose output can be read up to a marker."""
+
+    def __init__(self, session: Session) -> None:
+        self.send = session.send
+        self.close = session.close
+        self._session = session
+        self._unread = b""
+        self._errors = b""
+
+    @property
+    def running(self) -> bool:
+        """Whether it has not ended."""
+        return self._session.running
+
+    def receive(self, deadline: float) -> bytes | None:
+        """Receive data; empty at the end of the output, None at the deadline."""
+        if not self._unread:
+            return self._session.receive(deadline)
+        data = self._unread
+        self._unread = b""
+        return data
+
+    def read_until(self, end: str, deadline: float) -> bytes | None:
+        """The output before `end`; None if that does not come, and then the output stays unread."""
+        printed = bytearray()
+        searched = 0
+        while (index := printed.find(end.encode(), searched)) < 0:
+            searched = max(0, len(printed) - len(end))
+            part = self.receive(deadline)
+            if not part or len(printed) > LARGEST_OUTPUT:
+                self._unread = bytes(printed)
+                return None
+            printed += part
+        self._unread = bytes(printed[index + len(end) :])
+        return bytes(printed[:index])
+
+    def skip_errors(self) -> None:
+        """Forget what is on standard error so far."""
+        self._session.take_errors()
+        self._errors = b""
+
+    def complaint(self) -> str:
+        """The last line on standard error so far."""
+        return printable(next(reversed(self._error_lines()), ""))
+
+    def quotation(self) -> str:
+        """The unread output and standard error, as one line."""
+        text = " ".join([self._unread[-_KEPT_ERROR_BYTES:].decode(errors="backslashreplace"), *self._error_lines()])
+        return shortened(printable(" ".join(text.split())), _QUOTED_CHARACTERS)
+
+    def _error_lines(self) -> list[str]:
+        """The last lines on standard error, without kubectl's remark about the exit status."""
+        self._errors = (self._errors + self._session.take_errors())[-_KEPT_ERROR_BYTES:]
+        lines = self._errors.decode(errors="backslashreplace").strip().splitlines()
+        return [line for line in lines if "terminated with exit code" not in line]
+
+
+class FramedShells:
+    """The shells of one host, one for each program that runs at the same time. Several threads can use it."""
+
+    def __init__(
+        self, host: str, start_shell: Callable[[float], Session], no_shell_fix: str, terminal_fix: str
+    ) -> None:
+        """`start_shell` asks the host for `sh` before a deadline.
+
+        The fixes are the hints for a host that gives no shell, and for one that gives it in a terminal.
+        """
+        self._host = host
+        self._start_shell = start_shell
+        self._no_shell_fix = no_shell_fix
+        self._terminal_fix = terminal_fix
+        self._marker = f"hsmctl-{secrets.token_hex(8)}"
+        self._programs: list[str] = []
+        self._started: list[FramedSession] = []
+        self._idle: list[FramedSession] = []
+
+    def has(self, program: str, deadline: float) -> bool:
+        """Whether the host has `python3` or `script`. It starts the first shell if there was none."""
+        if not self._programs:
+            self._idle.append(self._shell(deadline))
+        return program in self._programs
+
+    def run(self, command: Sequence[str], stdin: bytes, deadline: float) -> CommandResult:
+        """Run a command. printf is built into the shell, so the input is in no command line."""
+        text = _for_printf(stdin)
+        piped = f"printf '{text}' 2>/dev/null | {shlex.join(command)} 2>&1 >&3 3>&-; echo \" $?\""
+        shell = self._shell(deadline)
+        # The shell prints the marker, standard output, the marker, standard error with the status, and the marker.
+        mark = f"echo {self._marker}"
+        shell.send(f'{mark}; {{ errors=$({piped}); }} 3>&1; {mark}; printf %s "$errors"; {mark}\n'.encode(), deadline)
+        self.read_until(shell, f"{self._marker}\n", command[0], deadline)
+        stdout = self.read_until(shell, f"{self._marker}\n", command[0], deadline)
+        stderr, _, status = self.read_until(shell, f"{self._marker}\n", command[0], deadline).rpartition(b" ")
+        self._idle.append(shell)
+        exit_status = int(status) if status.isdigit() else -1
+        return CommandResult(exit_status, stdout, stderr)
+
+    def open_process(self, command: Sequence[str], deadline: float) -> FramedSession:
+        """Start a program in place of a shell."""
+        shell = self._shell(deadline)
+        # A shell reads ahead, so the program's input is sent only after the marker.
+        shell.send(f"{{ echo {self._marker}; exec {shlex.join(command)}; }}\n".encode(), deadline)
+        self.read_until(shell, f"{self._marker}\n", command[0], deadline)
+        return shell
+
+    def open_terminal(self, command: Sequence[str], deadline: float) -> FramedTerminal:
+        """Start a program in a terminal that a program of the host makes.
+
+        Raises:
+            UsageError: the host has no such program.
+        """
+        line = f"export TERM={KIND}; stty -echo cols {COLUMNS} rows {ROWS} && exec {shlex.join(command)}"
+        if self.has("python3", deadline):
+            return FramedTerminal(self.open_process((*PYTHON, _IN_TERMINAL, line), deadline))
+        if self.has("script", deadline):
+            return FramedTerminal(self.open_process(("env", "SHELL=sh", "script", "-qfc", line, "/dev/null"), deadline))
+        why = "cloudhsm-cli asks for passwords only in a terminal, and the host has neither python3 nor script"
+        raise UsageError(f"no terminal on {self._host}", why, "install python3 or util-linux there")
+
+    def open_in_terminal(
+        self, start: Callable[[str], Session], command: Sequence[str], deadline: float
+    ) -> FramedTerminal:
+        """Start a program in a terminal of sshd; `start` gives a line to the login shell in that terminal.
+
+        A terminal takes no long input, so the script is in the line, quoted in a way that csh and fish read too.
+        """
+        script = f"stty -echo && printf %s {self._marker} && exec {shlex.join(command)}"
+        line = f"""sh -c 'eval "$(printf "$1")"' sh '{_for_printf(script.encode())}'"""
+        session = FramedSession(start(line))
+        self._started.append(session)
+        self._skip_greeting(session, self._marker, deadline)
+        return FramedTerminal(session)
+
+    def read_until(self, shell: FramedSession, end: str, program: str, deadline: float) -> bytes:
+        """The output of a program before `end`.
+
+        Raises:
+            Unreachable: it did not come; the shell is ended.
+        """
+        printed = shell.read_until(end, deadline)
+        if printed is not None:
+            return printed
+        why = "timed out" if time.monotonic() >= deadline else ""
+        shell.close()
+        why = why or shell.complaint() or "it ended or printed too much without a result"
+        fix = f"the command may have run; check the load of {self._host} and the connection to it"
+        raise Unreachable(f"no answer from {program} on {self._host}", why, fix)
+
+    def close_idle(self) -> None:
+        """End the shells that run nothing."""
+        while (shell := self._take_idle()) is not None:
+            shell.close()
+
+    def close(self) -> None:
+        """End all shells and their programs."""
+        with ExitStack() as stack:
+            for shell in self._started:
+                stack.callback(shell.close)
+
+    def _take_idle(self) -> FramedSession | None:
+        with suppress(IndexError):  # another thread may take the last one at any time
+            return self._idle.pop()
+        return None
+
+    def _shell(self, deadline: float) -> FramedSession:
+        """An idle shell, or a new one."""
+        while (shell := self._take_idle()) is not None:
+            if shell.running:
+                return shell
+            shell.close()
+        shell = FramedSession(self._start_shell(deadline))
+        self._started.append(shell)
+        # bash inherits options such as xtrace, which prints the input. The quotes tell an echo from the answer.
+        shell.send(f"set +evx; echo {self._marker}'' sh {_LIST_PROGRAMS}\n".encode(), deadline)
+        self._skip_greeting(shell, f"{self._marker} ", deadline)
+        self._programs = self.read_until(shell, "\n", "sh", deadline).decode(errors="replace").split()
+        if "terminal" in self._programs:
+            shell.close()
+            why = "a terminal echoes passwords, and may be recorded"
+            raise UsageError(f"client {self._host} allocates a terminal for every command", why, self._terminal_fix)
+        return shell
+
+    def _skip_greeting(self, session: FramedSession, marker: str, deadline: float) -> None:
+        """Skip what the host prints before the marker.
+
+        Raises:
+            Unreachable: there was no marker; the error quotes the host.
+        """
+        if session.read_until(marker, deadline) is not None:
+            session.skip_errors()
+            return
+        outcome = "timed out" if time.monotonic() >= deadline else "the session ended"
+        session.close()
+        quotation = session.quotation()
+        why = f'{outcome} after "{quotation}"' if quotation else f"{outcome} without any output"
+        raise Unreachable(f"no shell on {self._host}", why, self._no_shell_fix)
+
+
+class FramedTerminal:
+    """A terminal on the host."""
+
+    def __init__(self, session: FramedSession) -> None:
+        self._session = session
+
+    def send(self, data: bytes) -> None:
+        """Send input."""
+        self._session.send(data, time.monotonic() + _SEND_SECONDS)
+
+    def receive(self, deadline: float) -> bytes:
+        """Receive output; empty if the program or the session has ended."""
+        part = self._session.receive(deadline)
+        if part is None:
+            raise timed_out()
+        return part
+
+    def close(self) -> None:
+        """Hang up."""
+        self._session.close()
+
+
+def _for_printf(data: bytes) -> str:
+    """The format with which printf prints the data. No shell changes it between single quotes."""
+    return re.sub(rb"[^\w ./+=:,]", lambda byte: b"\\%03o" % byte[0][0], data).decode()

@@ -1,0 +1,42 @@
+"""OpenSSH's own `ssh` as the way to a host, where only it can log in: with a second factor, or at a prompt."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+import time
+from pathlib import Path
+
+from hsmctl.base.settings_hints import toml_hint
+from hsmctl.host.io.ssh_config import SshAddress, destination
+
+_NO_QUESTIONS = ("BatchMode=yes", "StrictHostKeyChecking=yes", "ControlMaster=no")
+_ONLY_A_COMMAND = ("RemoteCommand=none", "ClearAllForwardings=yes", "ForwardAgent=no", "ForwardX11=no")
+_CONTROL_PATH = "~/.ssh/hsmctl-%C"
+
+
+def shared_connection(address: SshAddress, config: Path | None, deadline: float) -> tuple[str, ...]:
+    """The command that runs `sh` through an open ControlMaster of the host; empty if there is none."""
+    words = destination(address, config)
+    try:
+        check = subprocess.run(  # noqa: S603 - the words come from the user's own settings
+            ["ssh", "-O", "check", *words],  # noqa: S607 - the user's ssh
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=max(0.0, deadline - time.monotonic()),
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return ()
+    if check.returncode:
+        return ()
+    options = (f"-o{option}" for option in (*_NO_QUESTIONS, *_ONLY_A_COMMAND))
+    return ("ssh", "-T", *options, *words, "sh")
+
+
+def exec_hint(address: SshAddress, config: Path | None) -> str:
+    """How to log in with `ssh` once, and the `exec` line that uses that login."""
+    words = ("-S", _CONTROL_PATH, *destination(address, config))
+    says = f"if ssh can log in, run {shlex.join(('ssh', '-fNM', *words))} and replace this client's host with exec"
+    return toml_hint(says, f"exec = {json.dumps(['ssh', '-T', *words])}", table="clients")
