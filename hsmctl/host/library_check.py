@@ -128,4 +128,4 @@ class LibraryCheck:
         raise Unreachable(f"cannot tell which cluster the library on {host} serves", why, _NO_FILE)
 
 
-_NO_FILE = "run configure-pkcs11 there, or set config_folder for this client"
+_NO_FILE = "run configure-pkcs11 there, or check config_folder of this client"

@@ -10,7 +10,6 @@ from contextlib import suppress
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
-from hsmctl.base.settings_hints import ALLOW_SUDO
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Service
@@ -125,7 +124,7 @@ def _check_can_add(state: ClientState) -> None:
         "added to its own"
     )
     if state.locked:
-        raise Conflict(what, state.locked, ALLOW_SUDO)
+        raise Conflict(what, state.locked, state.unlock)
     if not all(each.cluster_id for each in _configured(state)):
         raise Conflict(
             what, "the cluster in that configuration has no ID", "run there: configure-cli --cluster-id CLUSTER"

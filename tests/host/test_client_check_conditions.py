@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import timedelta
 
 import pytest
@@ -59,3 +60,21 @@ def test_clock_and_ca_are_good_up_to_their_limits():
     assert problems(entry(), time=NOW - MOST_SKEW, ca_expires=NOW + LEAST_CA_LIFE) == {}
     beyond = problems(entry(), time=NOW - MOST_SKEW - SECOND, ca_expires=NOW + LEAST_CA_LIFE - SECOND)
     assert beyond == {"clock": FindingLevel.WARN, "CA": FindingLevel.WARN}
+
+
+@pytest.mark.parametrize(
+    ("ports", "expected"),
+    [(("2223",), {}), (("2223", "2224"), {"port": FindingLevel.WARN}), (("2224", "2233"), {"port": FindingLevel.BAD})],
+)
+def test_another_port_is_named(ports, expected):
+    assert problems(replace(entry(), ports=ports)) == expected
+
+
+@pytest.mark.parametrize(("name", "expected"), [("cli", ["the login cannot read /key"]), ("pkcs11", [])])
+def test_only_the_key_of_cloudhsm_cli_must_be_readable_for_the_login(name, expected):
+    configuration = ClientConfiguration(clusters=(replace(entry(), client_certificate="/crt", client_key="/key"),))
+    component = Component(name=name, path="/etc/a.cfg", configuration=configuration)
+    state = ClientState(host="app1", components=(component,), ca_files={}, time=NOW, unreadable=frozenset({"/key"}))
+    cluster = ExpectedClient(cluster_id=CLUSTER, hsm_type="hsm2m.medium", hsms=three_hsms().hsms, trusted={})
+    findings = check_client(state, cluster, NOW)
+    assert [finding.says for finding in findings if finding.what == "client certificate"] == expected

@@ -27,8 +27,9 @@ PUBLIC_KEY = "public key PEM file path"
 _PROMPT = re.compile(r"[^\"'{}]{0,200}>[ ]?")
 """`aws-cloudhsm > `. With several clusters it also contains user and cluster, so only the end is fixed (measured)."""
 _QUESTION = re.compile(r"([^\"{}]{0,200}(?:password|file path)[^\"{}]{0,200}):[ ]?", re.IGNORECASE)
-_MISSING = re.compile(r": (?:not found|No such file or directory|Permission denied)\s*\Z")
+_MISSING = re.compile(r": (?:not found|No such file or directory)\s*\Z")
 """The messages of a shell if there is no such program."""
+_FORBIDDEN = re.compile(r": Permission denied\s*\Z")
 _LINE = re.compile(r'(?:[\w ./:=@+-]|"[^"\\\x00-\x1f\x7f-\x9f]*")+')
 _START = "cloudhsm-cli interactive"
 _MOST_QUESTIONS = 4
@@ -118,8 +119,11 @@ class CliDialog:
             raise Conflict(
                 "no cloudhsm-cli on this host",
                 text.strip(),
-                toml_hint("install it, or add its path to the client's entry", "cli", table="clients"),
+                toml_hint("install it, or give its actual path in the client's entry", "cli", table="clients"),
             )
+        if _FORBIDDEN.search(without_log(text)):
+            fix = "check its file mode, and that its file system is not mounted with noexec"
+            raise Conflict("cloudhsm-cli cannot be run on this host", text.strip(), fix)
         if "Error:" in without_log(text):
             answer(what, text)  # raises the error that the program printed
         if what == _START and text.strip():

@@ -13,15 +13,17 @@ from hsmctl.aws.cluster import usual_address
 from hsmctl.base.clock import Clock
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
+from hsmctl.base.text_format import printable
 from hsmctl.host.client_host import ClientHost, CommandResult
 from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster
 
 SECONDS = 30.0
 
-_READ = ("sh", "-c", 'IFS= read -r path && cat -- "$path"')
+_READ = ("sh", "-c", 'IFS= read -r path && LC_ALL=C cat -- "$path"')
 _WRITE = ("sh", "-c", 'umask 077; IFS= read -r path && cat > "$path"')
 _MAKE_FOLDER = ("sh", "-c", "umask 077; mktemp -d")
 _REMOVE = ("sh", "-c", 'IFS= read -r path && rm -rf -- "$path"')
+_FULL_OR_READ_ONLY = "check that the login can write to /tmp there, or to its TMPDIR, and the free space"
 
 
 class HostFiles:
@@ -59,14 +61,14 @@ class HostFiles:
         """
         run = self.run(_WRITE, f"{path}\n{text}".encode())
         if run.status:
-            raise Unreachable(f"{self._host.name}: {path}", run.stderr.decode(errors="replace").strip(), "df -h")
+            raise Unreachable(f"{self._host.name}: {path}", _complaint(run), _FULL_OR_READ_ONLY)
 
     def fresh(self) -> str:
         """The path of a new temporary file."""
         if not self._folder:
             run = self.run(_MAKE_FOLDER, b"")
             if run.status:
-                raise Unreachable(self._host.name, "a temporary folder cannot be created", "df -h /tmp")
+                raise Unreachable(f"no temporary folder on {self._host.name}", _complaint(run), _FULL_OR_READ_ONLY)
             self._folder = run.stdout.decode().strip()
         self._number += 1
         return f"{self._folder}/{self._number}"
@@ -104,11 +106,12 @@ def parse_configuration(path: str, text: str) -> ClientConfiguration:
 
 
 def _cluster(raw: Mapping[str, Any]) -> ConfiguredCluster:
-    servers = raw.get("servers", [])
+    servers = [server for server in raw.get("servers", []) if server.get("enable", True)]
     options = raw.get("options", {})
     return ConfiguredCluster(
         cluster_id=str(raw.get("cluster_id", "")),
-        addresses=tuple(usual_address(str(server["hostname"])) for server in servers if server.get("enable", True)),
+        addresses=tuple(usual_address(str(server["hostname"])) for server in servers),
+        ports=tuple(dict.fromkeys(printable(str(server["port"])) for server in servers if "port" in server)),
         ca_file=str(raw.get("hsm_ca_file", "")),
         availability_check=not options.get("disable_key_availability_check", False),
         client_certificate=str(raw.get("client_cert_hsm_tls_path", "")),
@@ -122,10 +125,14 @@ def _retry_mode(raw: Mapping[str, Any]) -> str:
     return mode if isinstance(mode, str) else ""
 
 
+def _complaint(run: CommandResult) -> str:
+    return printable(run.stderr.decode(errors="replace").strip())
+
+
 def _unreadable(host: str, path: str, stderr: str) -> HsmctlError:
     if "ermission denied" in stderr:
         return Denied(f"{host}: {path}", "this user cannot read it", "log in as a user who can use the CloudHSM client")
     why = stderr.strip() or "it cannot be read"
     if "o such file" in stderr:
         why = "no such file"
-    return Conflict(f"{host}: {path}", why, "install the CloudHSM client, or set config_folder for this client")
+    return Conflict(f"{host}: {path}", why, "install the CloudHSM client, or check the path and config_folder")

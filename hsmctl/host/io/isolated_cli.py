@@ -21,6 +21,7 @@ from hsmctl.host.io.context_clients import ConnectedClient
 from hsmctl.host.io.terminal import Terminal
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.sudo import sudo_fix
 from hsmctl.token.login import Login
 
 _START_SECONDS = 30.0
@@ -75,8 +76,8 @@ class IsolatedCli:
             return terminal, CliDialog(terminal, self._clock, seconds)
         except HsmctlError as error:
             output = " ".join(read.cleaned(terminal.first_output.decode(errors="replace")).split())
-            if output.startswith("sudo:"):
-                raise Denied(f"sudo on {entry.name}", output, "allow python3 in sudoers without a password") from error
+            if sudo and "sudo:" in output:
+                raise Denied(f"sudo on {entry.name}", output, sudo_fix(output, "python3")) from error
             if isinstance(error, Conflict) and "python3" in output:
                 raise Conflict(f"no python3 on {entry.name}", output, "install it there") from error
             if one_hsm.NO_NAMESPACES not in output:
@@ -105,7 +106,8 @@ class ReadingSession:
         """
         keys, total = self._session.keys(only, verbose=verbose)
         if total is not None and total != len(keys):
-            raise Unreachable("key list", f"it listed {len(keys):,} of {total:,} keys", "try again")
+            fix = "try again while no keys are created or deleted"
+            raise Unreachable("key list", f"it listed {len(keys):,} of {total:,} keys", fix)
         return tuple(key for key in keys if key.token)
 
 

@@ -1,7 +1,7 @@
 """Checks of the CloudHSM client on a client host.
 
 Each component of Client SDK 5 has its own configuration, so each one is checked: the configured addresses against the
-HSMs of the cluster, the CA file against the cluster's CA, file modes, retry mode and the availability check.
+HSMs of the cluster, ports, the CA file against the cluster's CA, file modes, retry mode and the availability check.
 """
 
 from __future__ import annotations
@@ -13,7 +13,9 @@ from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.findings import FindingLevel
+from hsmctl.base.settings_hints import ALLOW_SUDO
 from hsmctl.base.text_format import shell_word
+from hsmctl.host.rules.probe import PORTS
 
 _FIRST_FOR_HSM2 = (5, 9)
 _OLDEST_SUPPORTED = (5, 15)
@@ -52,6 +54,8 @@ class ConfiguredCluster:
     cluster_id: str = ""
     """Empty if the cluster was configured by addresses."""
     addresses: tuple[str, ...] = ()
+    ports: tuple[str, ...] = ()
+    """The ports of those addresses, as they are written, each once."""
     ca_file: str = ""
     availability_check: bool = True
     client_certificate: str = ""
@@ -102,8 +106,14 @@ class ClientState:
     """The host's clock."""
     locked: str = ""
     """Why hsmctl cannot change the client's files; empty if it can."""
+    unlock: str = ALLOW_SUDO
+    """The fix for `locked`."""
+    unfit: str = ""
+    """Why cloudhsm-cli cannot run on the host; empty if nothing shows that."""
     missing: frozenset[str] = frozenset()
     """The client certificates and keys that a configuration names and that do not exist."""
+    unreadable: frozenset[str] = frozenset()
+    """Those that the login cannot read, although they may exist."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -171,16 +181,38 @@ def _check_component(
     retry = component.configuration.retry_mode or "standard"
     addresses = expected_addresses(expected.hsms, entry.addresses)
     yield "addresses", *_check_addresses(entry, addresses, expected.foreign), configure
+    yield from _check_ports(entry, configure)
     yield "CA", *_check_ca(entry, now, expected.trusted), f"hsmctl client install-ca {shell_word(state.host)}"
     yield _availability_check(entry)
     yield "retry mode", _warn_unless(retry == "standard"), retry, "--default-retry-mode standard"
     yield _check_file_mode(component)
-    missing_files = [path for path in (entry.client_certificate, entry.client_key) if path in state.missing]
+    yield from _check_client_certificate(state, component, entry, configure)
+
+
+def _check_client_certificate(
+    state: ClientState, component: Component, entry: ConfiguredCluster, configure: str
+) -> Iterator[_Check]:
+    """Check the files for mutual TLS. Only cloudhsm-cli runs as the login; applications have users of their own."""
+    paths = (entry.client_certificate, entry.client_key)
+    missing_files = [path for path in paths if path in state.missing]
+    unreadable_files = [path for path in paths if path in state.unreadable]
     if missing_files:
         fix = configure
         if component.own_tool:
             fix = f"put the files there, or set other paths: {configure} --client-cert PATH --client-key PATH"
         yield "client certificate", FindingLevel.BAD, f"no such file: {', '.join(missing_files)}", fix
+    elif unreadable_files and component.name == "cli":
+        fix = "cloudhsm-cli runs as the login, without sudo: let that user read the file and enter its folder"
+        yield "client certificate", FindingLevel.BAD, f"the login cannot read {', '.join(unreadable_files)}", fix
+
+
+def _check_ports(entry: ConfiguredCluster, configure: str) -> Iterator[_Check]:
+    """Name ports other than the one that the configure tools write. AWS reserves two more, without saying for what."""
+    usual_port, *reserved_ports = map(str, PORTS)
+    other_ports = [port for port in entry.ports if port != usual_port]
+    if other_ports:
+        level = FindingLevel.WARN if set(other_ports) <= set(reserved_ports) else FindingLevel.BAD
+        yield "port", level, f"port {', '.join(other_ports)} is configured, but clients use {usual_port}", configure
 
 
 _Check = tuple[str, FindingLevel, str, str]

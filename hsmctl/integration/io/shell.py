@@ -9,6 +9,7 @@ from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.secret import redact
 from hsmctl.base.text_format import printable, shortened
 from hsmctl.host.client_host import ClientHost
+from hsmctl.host.rules.sudo import sudo_fix
 
 COMMAND_SECONDS = 150
 """Time limit of one command; systemd gives a service 90 seconds to stop."""
@@ -36,7 +37,7 @@ class HostShell:
             return done.stdout.decode(errors="replace")
         said = _complaint(done.stderr) or f"exit code {done.status}"
         if said.startswith("sudo:"):
-            raise Denied(f"sudo on {self.host.name}", said, "allow it in sudoers without a password")
+            raise Denied(f"sudo on {self.host.name}", said, sudo_fix(said, "sh"))
         raise Conflict(f"{what} failed on {self.host.name}", said, "fix this on the host, and try again")
 
 
