@@ -29,3 +29,8 @@ class AccessAction(StrEnum):
     INSTALL_CA = "install-customer-ca"
     CLOSE_FILE = "close-client-file"
     CHECK_CLIENT = "check-client"
+    EDIT_ADDRESSES = "edit-client-addresses"
+    UPDATE_CLIENTS = "update-clients"
+    ADMIT_HOST = "admit-host"
+    REVOKE_HOST = "revoke-host"
+    CONNECT_HOST = "connect-host"

@@ -6,8 +6,8 @@ run after it (user guide, configure-sdk-5; AWS does not document the order).
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
 from itertools import pairwise
@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from hsmctl.access.actions import AccessAction
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Partial, Unreachable, UsageError
-from hsmctl.base.evidence import Outcome
+from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.fanout import each, within
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.key_recognition import holds_key
@@ -26,8 +26,9 @@ from hsmctl.base.text_format import shell_word, some
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
+from hsmctl.cluster.rules.client_ownership import Ownership, ownership
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
     UNCONFIGURED,
@@ -50,6 +51,8 @@ OTHER_CLUSTER = "cluster"
 """The finding about a host or a component that is configured for another cluster."""
 FIXED_BY_ADDRESSES = ("addresses", "configuration", OTHER_CLUSTER)
 """The findings that writing the addresses fixes."""
+_ADD_CLUSTER = "run the configure tool on that host, with remove-cluster and add-cluster"
+_PLAN_SECONDS = 120.0
 _BEFORE_TLS = (ClusterState.UNINITIALIZED, ClusterState.INITIALIZE_IN_PROGRESS)
 """The states in which no client can connect."""
 
@@ -98,6 +101,20 @@ class FileInputs(Inputs):
 
 
 @dataclass(frozen=True, kw_only=True)
+class EntryInputs(Inputs):
+    """The addresses of one cluster in a configuration with several."""
+
+    host: str
+    path: str
+    cluster: str
+    addresses: tuple[str, ...]
+
+
+class NothingToFix(Conflict):
+    """A host has no finding with a fix."""
+
+
+@dataclass(frozen=True, kw_only=True)
 class CheckInputs(Inputs):
     """What the components of a client host must have; what is empty is not checked."""
 
@@ -106,6 +123,8 @@ class CheckInputs(Inputs):
     certificate: str
     hsms: int | None = None
     """How many of the addresses each component needs, if an HSM has an IPv4 and an IPv6 one among them."""
+    cluster: str | None = None
+    """The cluster whose entry is checked in a configuration with several."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -121,6 +140,15 @@ class NamedInputs(Inputs):
 def set_addresses(host: str, component: str, addresses: Sequence[str]) -> Step:
     """Write these addresses instead of all others."""
     return _run_configure(host, component, "-a", *addresses)
+
+
+def address_step(host: str, component: Component, cluster_id: str, addresses: Sequence[str]) -> Step:
+    """Write these addresses for a cluster, and keep the entries of other clusters."""
+    if len(_entries(component)) <= 1:
+        return set_addresses(host, component.name, addresses)
+    path = _path_on(host, component.path)
+    inputs = EntryInputs(host=host, path=path, cluster=cluster_id, addresses=tuple(addresses))
+    return _step(AccessAction.EDIT_ADDRESSES, f"write {' '.join(addresses)} for {cluster_id} into {path}", inputs)
 
 
 def set_certificate(host: str, component: str, pair: CertificatePaths | None) -> tuple[Step, ...]:
@@ -156,54 +184,62 @@ def client_uses(step: Step, _: StepResults) -> Uses:
     return Uses(files=tuple(files), clients=(inputs.host,))
 
 
-def check_result(host: str, by_component: Mapping[str, Sequence[str]], pair: CertificatePaths | None) -> Step:
+def check_result(
+    host: str, by_component: Mapping[str, Sequence[str]], pair: CertificatePaths | None, cluster_id: str | None = None
+) -> Step:
     """Check the host afterwards, with the addresses and the certificate that it must have."""
     addresses = tuple(
         dict.fromkeys(address for component_addresses in by_component.values() for address in component_addresses)
     )
     hsms = min(map(len, by_component.values()), default=None)
     certificate = pair.certificate if pair else ""
-    inputs = CheckInputs(host=host, addresses=addresses, certificate=certificate, hsms=hsms)
+    inputs = CheckInputs(host=host, addresses=addresses, certificate=certificate, hsms=hsms, cluster=cluster_id)
     return _step(AccessAction.CHECK_CLIENT, f"check the configuration of {host}", inputs, Effect.WAIT)
 
 
 def fix_steps(
-    state: ClientState, findings: Sequence[ClientFinding], addresses: Mapping[str, Sequence[str]], ca: str
+    state: ClientState,
+    findings: Sequence[ClientFinding],
+    addresses: Mapping[str, Sequence[str]],
+    ca: str,
+    cluster_id: str = "",
 ) -> list[Step]:
     """The steps for the findings, each once. The availability check and the clock have no step."""
     components = {component.name: component for component in state.components}
     steps: list[Step] = []
     for finding in findings:
         if finding.fix and finding.component in components:
-            new_steps = _steps_for(finding.what, state, components[finding.component], addresses, ca)
+            new_steps = _steps_for(finding.what, state, components[finding.component], addresses, ca, cluster_id)
             steps += [step for step in new_steps if step not in steps]
-    return steps
+    # AWS's guide puts the CA file in place before a configure tool runs.
+    return sorted(steps, key=lambda step: step.action != AccessAction.INSTALL_CA)
 
 
 def _steps_for(
-    what: str, state: ClientState, component: Component, addresses: Mapping[str, Sequence[str]], ca: str
+    what: str,
+    state: ClientState,
+    component: Component,
+    addresses: Mapping[str, Sequence[str]],
+    ca: str,
+    cluster_id: str,
 ) -> list[Step]:
     """The steps that fix one finding of a component."""
     if what == "CA":
-        return [install_ca_step(state, path, ca) for path in _ca_files(state).get(component.name, ())]
+        return [install_ca_step(state, path, ca) for path in _ca_files(component, cluster_id)]
     if what == "mode":
         return [_restrict_mode(state.host, component.path)]
     if not component.own_tool:  # only a configure tool fixes the other findings
         return []
     if what in FIXED_BY_ADDRESSES:
-        return [set_addresses(state.host, component.name, addresses[component.name])]
+        return [address_step(state.host, component, cluster_id, addresses[component.name])]
     if what == "retry mode":
         return [_run_configure(state.host, component.name, "--default-retry-mode", "standard")]
     return []
 
 
-def _ca_files(state: ClientState) -> dict[str, list[str]]:
-    """The CA files of each component whose configuration can be read."""
-    return {
-        component.name: [entry.ca_file for entry in _entries(component) if entry.ca_file]
-        for component in state.components
-        if component.configuration
-    }
+def _ca_files(component: Component, cluster_id: str) -> list[str]:
+    """The CA files that a component uses for a cluster."""
+    return [entry.ca_file for entry in _entries(component, cluster_id) if entry.ca_file]
 
 
 def _path_on(host: str, path: str) -> str:
@@ -235,11 +271,18 @@ class ClientSetups(Service):
         return Playbook(
             {
                 AccessAction.CONFIGURE_CLIENT: Runner(self._configure, lambda _, __: None, uses=client_uses),
+                AccessAction.EDIT_ADDRESSES: Runner(self._edit_addresses, lambda _, __: None, uses=client_uses),
                 AccessAction.INSTALL_CA: Runner(self._install_ca, lambda _, __: None, uses=client_uses),
                 AccessAction.CLOSE_FILE: Runner(self._close_file, lambda _, __: None, uses=client_uses),
                 AccessAction.CHECK_CLIENT: Runner(self._check, uses=client_uses),
             }
         )
+
+    def run(self, *steps: Step) -> None:
+        """Run steps that configure a host, as part of a larger step."""
+        runners = self.playbook().runners
+        for step in steps:
+            list(runners[step.action].run(step, {}))
 
     def check(
         self, cluster: Cluster, hosts: Sequence[str], *, seconds: float, connect: bool = False
@@ -269,19 +312,95 @@ class ClientSetups(Service):
         """Plan to write the addresses of the cluster's HSMs, and a client certificate if given, into every component.
 
         Raises:
-            Conflict: the host has no client, a component is configured for several clusters, or the certificate or its
+            Conflict: the host has no client, a component is configured for other clusters, or the certificate or its
                 key is missing or cannot be used.
         """
         state = self._changeable_state(host)
         if pair:
             pair = pair.on(host)
-            self._check_pair(host, pair)
-        addresses = _addresses(cluster, state)
-        steps: list[Step] = []
-        for component in self._configurable_components(cluster, state):
-            steps.append(set_addresses(host, component, addresses[component]))
-            steps += set_certificate(host, component, pair)
+        steps = self._configure_steps(cluster, state, pair)
         return self._plan(cluster, state, f"configure the CloudHSM client of {host}", steps, pair)
+
+    def plan_set_up(self, cluster: Cluster, host: str, ca: str = "", pair: CertificatePaths | None = None) -> Plan:
+        """Plan what a host lacks to be a client: the CA first, as in AWS's guide, then the addresses. It may be empty.
+
+        Raises:
+            Conflict: the host serves another cluster, or for the reasons of `plan_configure` and `plan_install_ca`.
+        """
+        state = self.connection.clients.look(host)
+        cluster_ids = self.ownership().clusters_of(state)
+        if cluster_ids and cluster.cluster_id not in cluster_ids:
+            switch = f"hsmctl client configure {shell_word(host)} --cluster {cluster.cluster_id}"
+            why = "its applications would lose that cluster"
+            raise Conflict(f"{host} serves {some(sorted(cluster_ids))}", why, f"to switch it first: {switch}")
+        ca_paths = dict.fromkeys(
+            path for component in state.components for path in _ca_files(component, cluster.cluster_id)
+        )
+        untrusted_paths = [path for path in ca_paths if not self._ca_expiry(state.ca_files.get(path, ""), cluster)]
+        steps: list[Step] = []
+        if untrusted_paths:
+            pem = self._ca(ca, cluster)
+            steps += [install_ca_step(state, path, pem) for path in untrusted_paths]
+        findings = self._findings(cluster, state)
+        if pair:
+            pair = pair.on(host)
+        if pair or any(finding.fix and finding.what in FIXED_BY_ADDRESSES for finding in findings):
+            steps += self._configure_steps(cluster, state, pair)
+        plan = self._plan(cluster, state, f"set up the CloudHSM client of {host}", steps, pair)
+        if not steps:
+            return replace(plan, steps=())
+        _check_changeable(state)
+        return plan
+
+    def plan_several(self, cluster: Cluster, hosts: Sequence[str], title: str, plan_one: Callable[[str], Plan]) -> Plan:
+        """One plan for these hosts; without any, for all hosts of the cluster except those that serve another.
+
+        A host for which nothing can be planned is an unmet precondition, so that it hides no other.
+
+        Raises:
+            Conflict: no host needs a change.
+        """
+        names = tuple(dict.fromkeys(hosts)) or self.connection.host_names(cluster, self.connection.clients.names())
+        owners = self.ownership()
+
+        def plan_unless_foreign(host: str) -> Plan | None:
+            if not hosts:
+                cluster_ids = owners.clusters_of(self.connection.clients.look(host))
+                if cluster_ids and cluster.cluster_id not in cluster_ids:
+                    return None
+            return plan_one(host)
+
+        deadline = self.clock.monotonic() + _PLAN_SECONDS
+        outcomes = dict(each(names, plan_unless_foreign, clock=self.clock, deadline=deadline))
+        steps: list[Step] = []
+        warnings = []
+        obstacles = []
+        for host in names:
+            outcome = outcomes[host]
+            if isinstance(outcome, Failed):
+                if not isinstance(outcome.error, NothingToFix):
+                    obstacles.append(_obstacle(host, outcome.error))
+            elif outcome.value is None:
+                warnings.append(f"{host} is left out, because it serves another cluster")
+            else:
+                steps += [replace(step, says=f"{host}: {step.says}") for step in outcome.value.steps]
+                warnings += outcome.value.warnings
+        if not steps and not obstacles:
+            why = "; ".join(warnings) or "no host needs a change"
+            raise Conflict("nothing to change", why, f"hsmctl client check --cluster {cluster.cluster_id}")
+        return self.connection.plan(
+            "client",
+            title,
+            None,
+            tuple(steps),
+            tuple(obstacles),
+            subject="clients",
+            warnings=tuple(dict.fromkeys(warnings)),
+        )
+
+    def ownership(self) -> Ownership:
+        """Which cluster has or had an address."""
+        return ownership(self.account.described(), self.connection.operations.all())
 
     def plan_fix(self, cluster: Cluster, host: str, ca: str = "") -> Plan:
         """Plan to fix every finding of a check that hsmctl can fix.
@@ -295,10 +414,11 @@ class ClientSetups(Service):
         pem = self._ca(ca, cluster) if "CA" in to_fix else ""
         if to_fix.intersection(FIXED_BY_ADDRESSES):
             self._configurable_components(cluster, state)  # raises if addresses cannot be written
-        steps = fix_steps(state, findings, _addresses(cluster, state), pem)
+        steps = fix_steps(state, findings, _addresses(cluster, state), pem, cluster.cluster_id)
         if not steps:
             why = "hsmctl cannot fix the remaining findings" if to_fix else "nothing to fix"
-            raise Conflict(f"client {host}", why, f"hsmctl client check {shell_word(host)} -o wide")
+            refusal = Conflict if to_fix else NothingToFix
+            raise refusal(f"client {host}", why, f"hsmctl client check {shell_word(host)} -o wide")
         return self._plan(cluster, state, f"fix the CloudHSM client of {host}", steps)
 
     def plan_install_ca(self, cluster: Cluster, host: str, ca: str = "") -> Plan:
@@ -336,15 +456,28 @@ class ClientSetups(Service):
             Denied: the login cannot change its files.
         """
         state = self.connection.clients.look(host)
-        if state.locked:
-            raise Denied(f"the CloudHSM client of {host}", state.locked, ALLOW_SUDO)
+        _check_changeable(state)
         return state
 
-    def _configurable_components(self, cluster: Cluster, state: ClientState) -> Sequence[str]:
+    def _configure_steps(self, cluster: Cluster, state: ClientState, pair: CertificatePaths | None) -> list[Step]:
+        """Write the addresses, and a client certificate if given, into every component that has a configure tool."""
+        if pair:
+            self._check_pair(state.host, pair)
+        addresses = _addresses(cluster, state)
+        steps: list[Step] = []
+        for component in self._configurable_components(cluster, state):
+            if pair and len(_entries(component)) > 1:
+                why = "it is configured for several clusters, so the configure tool does not accept a certificate"
+                raise Conflict(f"{state.host}: {component.path}", why, _ADD_CLUSTER)
+            steps.append(address_step(state.host, component, cluster.cluster_id, addresses[component.name]))
+            steps += set_certificate(state.host, component.name, pair)
+        return steps
+
+    def _configurable_components(self, cluster: Cluster, state: ClientState) -> Sequence[Component]:
         """The components that can be configured for the cluster.
 
         Raises:
-            Conflict: the cluster has no HSM, or a component is configured for another or for several clusters.
+            Conflict: the cluster has no HSM, or a component is configured only for other clusters.
         """
         if not expected_addresses(cluster.hsms, ()):
             raise Conflict(f"{cluster.cluster_id} has no HSM", "there is no address to configure", "hsmctl hsm add")
@@ -352,16 +485,15 @@ class ClientSetups(Service):
             configuration = component.configuration
             if configuration is None or not configuration.clusters:
                 continue
-            if len(configuration.clusters) > 1:
+            if len(configuration.clusters) > 1 and not configuration.of(cluster.cluster_id):
                 why = "it is configured for several clusters, so the configure tool does not accept addresses"
-                fix = "run the configure tool on that host, with remove-cluster and add-cluster"
-                raise Conflict(f"{state.host}: {component.path}", why, fix)
+                raise Conflict(f"{state.host}: {component.path}", why, _ADD_CLUSTER)
             if component.own_tool and not configuration.of(cluster.cluster_id):
                 other_id = configuration.clusters[0].cluster_id
                 why = f"it is configured for {other_id}, and new addresses would not change that"
                 fix = f"to switch the host, run there: configure-{component.name} --cluster-id {cluster.cluster_id}"
                 raise Conflict(f"{state.host}: {component.path}", why, fix)
-        return [component.name for component in state.components if component.own_tool]
+        return [component for component in state.components if component.own_tool]
 
     def _check_pair(self, host: str, pair: CertificatePaths) -> None:
         """Check that a client certificate and its key exist on the host."""
@@ -447,6 +579,12 @@ class ClientSetups(Service):
         self.connection.clients.configure(run.host, run.component, list(run.options))
         return {}
 
+    def _edit_addresses(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        edit = EntryInputs.of(step.inputs)
+        yield f"writing {edit.path} on {edit.host}"
+        self.connection.clients.edit_addresses(edit.host, edit.path, edit.cluster, edit.addresses)
+        return {}
+
     def _close_file(self, step: Step, _: StepResults) -> Wait[StepResults]:
         file = FileInputs.of(step.inputs)
         yield f"changing the mode of {file.path} on {file.host}"
@@ -485,9 +623,9 @@ class ClientSetups(Service):
         steps: Sequence[Step],
         pair: CertificatePaths | None = None,
     ) -> Plan:
-        sets_addresses = any("-a" in NamedInputs.of(step.inputs).options for step in steps)
+        sets_addresses = any(map(_sets_addresses, steps))
         addresses = _addresses(cluster, state) if sets_addresses else {}
-        check = check_result(state.host, addresses, pair)
+        check = check_result(state.host, addresses, pair, cluster.cluster_id)
         warnings = ["running applications keep the old configuration until they are restarted"]
         if served_ids := self._served_instead(cluster, state):
             warnings.insert(0, f"{state.host} serves {some(served_ids)} now; its applications may lose that cluster")
@@ -504,24 +642,45 @@ class ClientSetups(Service):
         )
 
 
+def _check_changeable(state: ClientState) -> None:
+    if state.locked:
+        raise Denied(f"the CloudHSM client of {state.host}", state.locked, ALLOW_SUDO)
+
+
+def _obstacle(host: str, error: HsmctlError) -> Precondition:
+    fix = "name only the other hosts"
+    if error.hint:
+        fix = f"{error.hint}; or {fix}"
+    what = f"{host} can be changed"
+    return Precondition(what=what, problem=f"{host} cannot be changed", holds=False, why=str(error), fix=fix)
+
+
+def _sets_addresses(step: Step) -> bool:
+    return step.action == AccessAction.EDIT_ADDRESSES or "-a" in NamedInputs.of(step.inputs).options
+
+
 def _addresses(cluster: Cluster, state: ClientState) -> Mapping[str, tuple[str, ...]]:
     """The addresses of the cluster's HSMs for each component; one without any gets the IP version of the others."""
     configured = {
-        component.name: sorted(_configured_addresses(component) - {UNCONFIGURED}) for component in state.components
+        component.name: sorted(_configured_addresses(component, cluster.cluster_id) - {UNCONFIGURED})
+        for component in state.components
     }
     on_host = [address for addresses in configured.values() for address in addresses]
     return {name: expected_addresses(cluster.hsms, addresses or on_host[:1]) for name, addresses in configured.items()}
 
 
-def _entries(component: Component) -> tuple[ConfiguredCluster, ...]:
-    """The clusters in its configuration; none if that cannot be read."""
+def _entries(component: Component, cluster_id: str | None = None) -> tuple[ConfiguredCluster, ...]:
+    """The clusters in its configuration, of several only the one with this id; none if that cannot be read."""
     if component.configuration is None:
         return ()
-    return component.configuration.clusters
+    entries = component.configuration.clusters
+    if cluster_id and len(entries) > 1:
+        return tuple(entry for entry in entries if entry.cluster_id == cluster_id)
+    return entries
 
 
-def _configured_addresses(component: Component) -> set[str]:
-    return {address for entry in _entries(component) for address in entry.addresses}
+def _configured_addresses(component: Component, cluster_id: str | None = None) -> set[str]:
+    return {address for entry in _entries(component, cluster_id) for address in entry.addresses}
 
 
 def _is_set(component: Component, expected: CheckInputs) -> bool:
@@ -532,7 +691,7 @@ def _has_addresses(component: Component, expected: CheckInputs) -> bool:
     allowed = set(expected.addresses)
     if not allowed:
         return True
-    addresses = _configured_addresses(component)
+    addresses = _configured_addresses(component, expected.cluster)
     return addresses <= allowed and len(addresses) >= (expected.hsms or len(allowed))
 
 

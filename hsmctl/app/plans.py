@@ -1,4 +1,4 @@
-"""What plans need from other areas: warnings, the key check, their playbook, and the next command."""
+"""What plans need from other areas: warnings, the key check, client hosts, their playbook, and the next command."""
 
 from __future__ import annotations
 
@@ -11,9 +11,11 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
+    from hsmctl.access.client_updates import PlanChoice
     from hsmctl.app.left_behind import LeftBehind
     from hsmctl.change.operations import Playbook
     from hsmctl.change.rules.operation import Operation
@@ -23,7 +25,7 @@ if TYPE_CHECKING:
 
 _PLAYBOOKS: Mapping[str, tuple[str, str]] = {
     "backup": ("hsmctl.cluster.backups", "Backups"),
-    "client": ("hsmctl.access.client_setup", "ClientSetups"),
+    "client": ("hsmctl.access.client_admission", "ClientAdmissions"),
     "cluster": ("hsmctl.initialization.playbook", "AllClusterSteps"),
     "cluster up": ("hsmctl.initialization.up_playbook", "UpSteps"),
     "integration": ("hsmctl.integration.plans", "IntegrationPlans"),
@@ -38,6 +40,8 @@ _PLAYBOOKS: Mapping[str, tuple[str, str]] = {
 """For the noun that a plan stores, the service whose method `playbook` says how to run it."""
 _NEXT_BY_ACTION: Mapping[str, str] = {
     "delete-cluster": "backup list",
+    "connect-host": "status {cluster}",
+    "revoke-host": "net exposure {cluster}",
     "activate": "user list {cluster}",
     "initialize-cluster": "cluster activate {cluster}",
     "create-hsm": "status {cluster}",
@@ -71,6 +75,8 @@ def next_command(session: Session, plan: Plan, found: Mapping[str, str]) -> str:
         command = "key list --on {subject}" if configured else "token list"
     elif plan.noun == "kms" and any(action.endswith("-kms-key") for action in actions):
         command = "kms key list"
+    elif plan.subject == "clients" and plan.noun == "client":
+        command = "client check --cluster " + plan.steps[-1].inputs["cluster"]
     names = {"cluster": cluster, "subject": plan.subject, "client": plan.subject.removeprefix("client-")}
     words = shlex.join(filter(None, (word.format(**names) for word in command.split())))
     region = actions["copy-backup"].inputs["region"] if "copy-backup" in actions else None
@@ -116,6 +122,25 @@ def with_key_check(connection: Connection, plan: Plan, waivers: Waivers) -> Plan
     from hsmctl.sync.removal_check import RemovalCheck
 
     return connection.use(RemovalCheck).guarded(plan, waivers)
+
+
+def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:
+    """A plan that adds or deletes HSMs, with and without updates of the client hosts; None for any other plan."""
+    if not any(step.action in ("create-hsm", "delete-hsm") for step in plan.steps):
+        return None
+    from hsmctl.access.client_updates import ClientUpdates
+
+    return connection.use(ClientUpdates).choice(plan)
+
+
+def with_clients(connection: Connection, plan: Plan, options: ClientOptions) -> Plan:
+    """The plan with the updates of client hosts if the options or the context ask for them, else with warnings."""
+    choice = client_choice(connection, plan)
+    if choice is None:
+        return plan
+    if options.update or (options.update is None and connection.context.update_clients):
+        return choice.updating.waiving({ALLOW_STALE: options.allow_stale})
+    return choice.leaving_alone
 
 
 def leaves_behind(connection: Connection, operation: Operation, *, ask_aws: bool) -> tuple[LeftBehind, ...]:

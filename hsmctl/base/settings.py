@@ -72,6 +72,8 @@ class Context:
     """Where a team shares journal, locks, holds and checks; None keeps them on this machine."""
     managed_by: str = ""
     """The tool that manages the clusters, such as terraform; plans then warn of drift."""
+    update_clients: bool = False
+    """Whether commands that add or delete HSMs also update the client hosts."""
     protect: bool = False
     read_only: bool = False
     price_per_hour: Decimal | None = None

@@ -30,6 +30,7 @@ EXAMPLES: Mapping[str, Mapping[str, str]] = {
         "canary": "true",
         "managed_by": '"terraform"',
         "state": '"s3://my-bucket/hsmctl"',
+        "update_clients": "true",
         "protect": "true",
         "read_only": "true",
         "price_per_hour": "1.60",

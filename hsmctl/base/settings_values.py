@@ -282,6 +282,7 @@ _KEYS: Mapping[str, _Parser] = {
     "canary": _flag,
     "managed_by": _string,
     "state": _state,
+    "update_clients": _flag,
     "protect": _flag,
     "read_only": _flag,
     "price_per_hour": _price,

@@ -11,7 +11,7 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable, Generator, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from typing import TypeVar, assert_never
 
@@ -19,11 +19,13 @@ import click
 
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
 from hsmctl.base.text_format import clipped, lasting, shell_word
+from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change_view import CHANGE, PLAN, CompletedChange, change_document, plan_document, plan_lines
+from hsmctl.cli.parameters import Rare
 from hsmctl.cli.progress_line import LINE
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import LONG
@@ -41,6 +43,8 @@ class ChangeOptions:
     dry_run: bool = False
     confirm: str | None = None
     break_glass: str = ""
+    clients: ClientOptions | None = None
+    """Set for a command that adds or deletes HSMs."""
 
 
 def changes(function: Callable[..., int]) -> Callable[..., int]:
@@ -62,6 +66,27 @@ def changes(function: Callable[..., int]) -> Callable[..., int]:
     ):
         option(call)
     vars(call)["usual_limit"] = LONG
+    return call
+
+
+def updates_clients(function: Callable[..., int]) -> Callable[..., int]:
+    """Add the options for client hosts to a command that adds or deletes HSMs; it stands below `@changes`."""
+
+    @functools.wraps(function)
+    def call(
+        *values: object, options: ChangeOptions, update_clients: bool | None, allow_stale_clients: str, **named: object
+    ) -> int:
+        clients = ClientOptions(update=update_clients, allow_stale=allow_stale_clients)
+        return function(*values, options=replace(options, clients=clients), **named)
+
+    click.option(
+        ALLOW_STALE, cls=Rare, metavar="REASON", default="", help="Allow although a client host cannot be updated."
+    )(call)
+    click.option(
+        "--update-clients/--no-update-clients",
+        default=None,
+        help="Write the new addresses to the cluster's client hosts. Default: update_clients of the context.",
+    )(call)
     return call
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from hsmctl.access.client_updates import ClientUpdates
 from hsmctl.change.operations import Playbook
 from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.connection import Service
@@ -13,10 +14,11 @@ from hsmctl.sync.removal_check import RemovalCheck
 
 
 class AllClusterSteps(Service):
-    """The steps of this area, and those for clusters and HSMs with the key check before a deletion."""
+    """The steps of this area, and those for clusters and HSMs with the key check and the updates of client hosts."""
 
     def playbook(self) -> Playbook:
         """How to run them."""
         cluster_playbook = self.use(RemovalCheck).added_to(self.use(ClusterSteps).playbook())
+        cluster_playbook = self.use(ClientUpdates).added_to(cluster_playbook)
         own_runners = {**self.use(Initializations).runners(), **self.use(Activations).runners()}
         return replace(cluster_playbook, runners={**cluster_playbook.runners, **own_runners})

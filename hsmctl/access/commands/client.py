@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 import click
 
 from hsmctl.access.client_setup import OTHER_CLUSTER, CertificatePaths, ClientSetups
+from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.base.settings_hints import ADD_CLIENT
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import counted, shell_word, some
+from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
@@ -31,6 +34,15 @@ _cluster_option = click.option(
 )
 _ca_option = click.option(
     "--ca", metavar="FILE", default="", help="Customer CA file. Default: customer_ca of the context."
+)
+_all_option = click.option(
+    "--all", "all_hosts", is_flag=True, help="All client hosts, except those that serve another cluster."
+)
+_certificate_option = click.option(
+    "--client-cert", cls=Rare, metavar="PATH", help="Client certificate: a path on that host."
+)
+_key_option = click.option(
+    "--client-key", cls=Rare, metavar="PATH", help="Its private key, without a passphrase: a path on that host."
 )
 
 
@@ -122,55 +134,117 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
 
 
 @verb(
-    "configure",
-    "hsmctl -c prod client configure app1 --dry-run",
-    "hsmctl -c prod client configure app1 --client-cert /etc/hsm/app1.crt --client-key /etc/hsm/app1.key",
+    "add",
+    "hsmctl -c prod client add app3 --dry-run",
+    "hsmctl -c prod client add app3 --cluster orders --admit 192.168.4.0/24",
 )
 @click.argument("host", type=Completed("client"))
-@click.option("--client-cert", cls=Rare, metavar="PATH", help="Client certificate: a path on that host.")
 @click.option(
-    "--client-key", cls=Rare, metavar="PATH", help="Its private key, without a passphrase: a path on that host."
+    "--admit",
+    "peers",
+    metavar="GROUP|PREFIX",
+    multiple=True,
+    help="Security group or prefix to allow; can be repeated. Default: the narrowest rule for the host.",
 )
+@_ca_option
+@_certificate_option
+@_key_option
 @_cluster_option
 @changes
-def configure(
+def add(
     session: Session,
+    *,
     host: str,
+    peers: tuple[str, ...],
+    ca: str,
     client_cert: str | None,
     client_key: str | None,
     cluster: str | None,
     options: ChangeOptions,
 ) -> int:
-    """Write the addresses of the cluster's HSMs into the client configuration of a host.
+    """Make a host of the context a client of the cluster, and test that it connects.
+
+    This allows it in the cluster's security group, installs the customer CA and writes the addresses of the HSMs, if
+    that is still needed. Routes and network ACLs are not changed; if they are in the way, the fix is shown.
+    """
+    from hsmctl.access.client_admission import ClientAdmissions  # loads the network rules
+
+    connection = session.connection
+    pair = _pair(client_cert, client_key)
+    admissions = connection.use(ClientAdmissions)
+    return run_change(
+        session, options, lambda: admissions.plan_add(connection.account.only(cluster), host, peers, ca, pair)
+    )
+
+
+@verb("remove", "hsmctl -c prod client remove app3 --dry-run", "hsmctl -c prod client remove app3 --cluster orders")
+@click.argument("host", type=Completed("client"))
+@_cluster_option
+@changes
+def remove(session: Session, host: str, cluster: str | None, options: ChangeOptions) -> int:
+    """Take back the rule that allows a host in the cluster's security group.
+
+    Only a rule that hsmctl added and that no other client of the context needs is taken back. The host is not
+    contacted, so this also works after it was terminated.
+    """
+    from hsmctl.access.client_admission import ClientAdmissions  # loads the network rules
+
+    connection = session.connection
+    admissions = connection.use(ClientAdmissions)
+    return run_change(session, options, lambda: admissions.plan_remove(connection.account.only(cluster), host))
+
+
+@verb(
+    "configure",
+    "hsmctl -c prod client configure app1 app2 --dry-run",
+    "hsmctl -c prod client configure --all",
+    "hsmctl -c prod client configure app1 --client-cert /etc/hsm/app1.crt --client-key /etc/hsm/app1.key",
+)
+@click.argument("host", type=Completed("client"), nargs=-1)
+@_all_option
+@_certificate_option
+@_key_option
+@_cluster_option
+@changes
+def configure(
+    session: Session,
+    *,
+    host: tuple[str, ...],
+    all_hosts: bool,
+    client_cert: str | None,
+    client_key: str | None,
+    cluster: str | None,
+    options: ChangeOptions,
+) -> int:
+    """Write the addresses of the cluster's HSMs into the client configuration of hosts.
 
     This runs the configure tool of each installed component. --client-cert and --client-key also set the client
     certificate for mutual TLS; set it before mTLS is enforced.
 
     To fix everything that `client check` reports use `client fix`.
     """
-    connection = session.connection
     pair = _pair(client_cert, client_key)
-    return run_change(
-        session,
-        options,
-        lambda: connection.use(ClientSetups).plan_configure(connection.account.only(cluster), host, pair),
-    )
+    _check_selection("configure", host, all_hosts=all_hosts)
+    plan_one = partial(session.connection.use(ClientSetups).plan_configure, pair=pair)
+    return run_change(session, options, lambda: _plan_for_hosts(session, cluster, host, "configure", plan_one))
 
 
-@verb("fix", "hsmctl -c prod client fix app1 --dry-run", "hsmctl -c prod client fix app1 --ca customerCA.crt")
-@click.argument("host", type=Completed("client"))
+@verb("fix", "hsmctl -c prod client fix app1 app2 --dry-run", "hsmctl -c prod client fix --all --ca customerCA.crt")
+@click.argument("host", type=Completed("client"), nargs=-1)
+@_all_option
 @_ca_option
 @_cluster_option
 @changes
-def fix(session: Session, host: str, ca: str, cluster: str | None, options: ChangeOptions) -> int:
-    """Fix what `client check` reports on a host: addresses, CA file, retry mode, file modes.
+def fix(
+    session: Session, *, host: tuple[str, ...], all_hosts: bool, ca: str, cluster: str | None, options: ChangeOptions
+) -> int:
+    """Fix what `client check` reports on hosts: addresses, CA file, retry mode, file modes.
 
     The availability check stays as it is, because it may be off on purpose. The clock is not changed either.
     """
-    connection = session.connection
-    return run_change(
-        session, options, lambda: connection.use(ClientSetups).plan_fix(connection.account.only(cluster), host, ca)
-    )
+    _check_selection("fix", host, all_hosts=all_hosts)
+    plan_one = partial(session.connection.use(ClientSetups).plan_fix, ca=ca)
+    return run_change(session, options, lambda: _plan_for_hosts(session, cluster, host, "fix", plan_one))
 
 
 @verb(
@@ -196,7 +270,27 @@ def install_ca(session: Session, host: str, ca: str, cluster: str | None, option
     )
 
 
-noun = Noun("client", "Check and configure client hosts.", list_clients, check, configure, install_ca, fix)
+noun = Noun("client", "Check and configure client hosts.", list_clients, check, add, remove, configure, install_ca, fix)
+
+
+def _check_selection(verb_name: str, hosts: Sequence[str], *, all_hosts: bool) -> None:
+    if bool(hosts) == all_hosts:
+        raise UsageError(f"client {verb_name}", "give either host names or --all", "hsmctl client list")
+
+
+def _plan_for_hosts(
+    session: Session,
+    cluster: str | None,
+    hosts: Sequence[str],
+    verb_name: str,
+    plan_one: Callable[[Cluster, str], Plan],
+) -> Plan:
+    """The plan for one host, for several, or without names for all."""
+    target = session.connection.account.only(cluster)
+    if len(hosts) == 1:
+        return plan_one(target, hosts[0])
+    title = f"{verb_name} the CloudHSM client of {some(hosts) or 'all hosts'} for {target.cluster_id}"
+    return session.connection.use(ClientSetups).plan_several(target, hosts, title, partial(plan_one, target))
 
 
 def _pair(certificate: str | None, key: str | None) -> CertificatePaths | None:

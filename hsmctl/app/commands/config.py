@@ -211,6 +211,7 @@ class ContextDetails:
     canary: bool
     managed_by: str | None
     waivers: tuple[WaiverSettings, ...]
+    update_clients: bool = False
     protect: bool
     read_only: bool
     price_per_hour: str | None
@@ -257,6 +258,7 @@ def _details(settings: Settings, config: Path) -> ContextDetails:
             WaiverSettings(rule=each.rule, about=each.about, reason=each.reason, until=each.until.isoformat())
             for each in context.waivers
         ),
+        update_clients=context.update_clients,
         protect=context.protect,
         read_only=context.read_only,
         price_per_hour=None if context.price_per_hour is None else str(context.price_per_hour),
@@ -374,6 +376,7 @@ EXAMPLE = """\
 # customer_ca = "customerCA.crt"
 # deep_allow = ["app-*"]                # labels of the keys that sync check --deep may use
 # canary = true                         # sync canary may create keys, as a user without other keys
+# update_clients = true                 # adding and deleting HSMs updates the client hosts
 # protect = true                        # changes need --break-glass REASON
 # managed_by = "terraform"              # plans warn of drift
 # price_per_hour = 1.60                 # USD per HSM

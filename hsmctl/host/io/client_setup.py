@@ -1,12 +1,14 @@
 """Reads and configures Client SDK 5 on client hosts.
 
 One constant command reads every component's configuration file (user guide, pkcs11-library-install and
-configure-sdk-5). Configurations are changed only by the configure tools.
+configure-sdk-5). The configure tools change configurations. They accept no addresses for a file with several
+clusters, so hsmctl replaces the servers of one entry in such a file itself.
 """
 
 from __future__ import annotations
 
 import base64
+import json
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -14,6 +16,7 @@ from datetime import UTC, datetime
 from pathlib import PurePosixPath
 
 from hsmctl.base.clock import Clock
+from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.base.settings_hints import ALLOW_SUDO
@@ -22,6 +25,7 @@ from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.context_clients import ContextClients
 from hsmctl.host.io.host_files import HostFiles, parse_configuration
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientState, Component, ConfiguredCluster
+from hsmctl.host.rules.probe import PORTS
 
 _LOOK = (
     "sh",
@@ -58,6 +62,14 @@ _INSTALL = (
     "-c",
     'IFS= read -r path && cat > "$path.hsmctl" && chmod 644 "$path.hsmctl" && mv "$path.hsmctl" "$path"',
 )
+_REWRITE = (
+    "sh",
+    "-c",
+    """IFS= read -r path && path=$(readlink -f -- "$path") && new=$(mktemp "$path.XXXXXX") || exit
+cp -p -- "$path" "$new" && cat > "$new" && tail -n 1 -- "$new" | grep -qx '}' && mv -- "$new" "$path" && exit
+rm -f -- "$new"; exit 1""",
+)
+"""Replaces a JSON file at once and keeps its owner and mode; a text that was cut off is not used."""
 
 
 class HostClients:
@@ -117,6 +129,21 @@ class HostClients:
             if run.status:
                 raise _refused(host, str(tool), run.stderr.decode(errors="replace"))
 
+    def edit_addresses(self, host: str, path: str, cluster_id: str, addresses: Sequence[str]) -> None:
+        """Replace the servers of one cluster in a configuration, and keep all else.
+
+        Raises:
+            Conflict: the file is no configuration, or has no entry with this id.
+        """
+        with self._clients.connected(host) as (_, files, entry):
+            text = files.read(path)
+            if cluster_id not in (cluster.cluster_id for cluster in parse_configuration(path, text).clusters):
+                raise Conflict(f"{host}: {path}", f"{cluster_id} is not configured in it", "hsmctl client check")
+            edited = _with_addresses(text, cluster_id, addresses)
+            run = files.run(_as_root(entry, _REWRITE), f"{path}\n{edited}\n".encode())
+            if run.status:
+                raise _refused(host, path, run.stderr.decode(errors="replace"))
+
     def check_key(self, host: str, path: str) -> None:
         """Check that a private key on the host is readable and has no passphrase. The key is not copied.
 
@@ -144,6 +171,17 @@ class HostClients:
             run = files.run(_as_root(entry, _INSTALL), f"{path}\n{certificate}".encode())
             if run.status:
                 raise _refused(host, path, run.stderr.decode(errors="replace"))
+
+
+def _with_addresses(text: str, cluster_id: str, addresses: Sequence[str]) -> str:
+    """The configuration with these servers for a cluster; they inherit the other members of its first server."""
+    document = json_document(text)
+    for entry in document["clusters"]:
+        cluster = entry["cluster"]
+        if cluster.get("cluster_id") == cluster_id:
+            first_server = next(iter(cluster.get("servers", ())), {"port": PORTS[0]})
+            cluster["servers"] = [{**first_server, "hostname": address, "enable": True} for address in addresses]
+    return json.dumps(document, indent=2)
 
 
 def _as_root(entry: ClientEntry, command: tuple[str, ...]) -> tuple[str, ...]:

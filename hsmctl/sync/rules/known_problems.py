@@ -62,10 +62,10 @@ def of_client(host: str, findings: Sequence[ClientFinding]) -> Seen:
     failures = [f"client {host}: {finding.says}" for finding in findings if finding.level is FindingLevel.BAD]
     seen = {f"{CLIENT} {host}": failures}
     for finding in findings:
-        if (finding.component, finding.what) == ("cli", "addresses"):
-            seen[addresses_of(host)] = []
-            if finding.level is FindingLevel.WARN:
-                seen[addresses_of(host)].append(refusal(host, finding.says))
+        if finding.what == "addresses":
+            problems = seen.setdefault(addresses_of(host), [])
+            if finding.component == "cli" and finding.level is FindingLevel.WARN:
+                problems.append(refusal(host, finding.says))
     return seen
 
 

@@ -1,0 +1,246 @@
+"""Makes a host a client of a cluster, from the security group to a tested connection, and takes its rule back."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from hsmctl.access.actions import AccessAction
+from hsmctl.access.client_setup import CertificatePaths, ClientSetups
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.evidence import Ok
+from hsmctl.base.findings import FindingLevel
+from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import shell_word, some
+from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.operation import OperationFailed, StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.admission import Admissions
+from hsmctl.cluster.io.security_groups import AwsClusterGroups
+from hsmctl.cluster.rules.admission import InboundRule, depends_on, is_admitted, is_for
+from hsmctl.connection import Service
+from hsmctl.host.rules.probe import ProbeAnswer, probe_targets
+from hsmctl.net.collect import NetCollector
+from hsmctl.net.endpoints import Endpoints, without_absent_hsms
+from hsmctl.net.explain import explain, load
+from hsmctl.net.probe import NetProbes
+from hsmctl.net.rules.endpoint import named_client
+from hsmctl.net.rules.finding import FindingCode, NetFinding
+from hsmctl.state.known_problems import keep
+from hsmctl.state.rules.past_check import addresses_of
+from hsmctl.sync.rules.known_problems import CLIENT
+
+_CONNECT_SECONDS = 60.0
+_PROBE_SECONDS = 15.0
+_MOST_OBSTACLES = 3
+
+
+@dataclass(frozen=True, kw_only=True)
+class AdmissionInputs(Inputs):
+    """A client host of a cluster, with the prefixes or security groups of its rules."""
+
+    cluster: str
+    host: str
+    peers: tuple[str, ...] = ()
+
+
+class ClientAdmissions(Service):
+    """Plans and runs `client add` and `client remove`."""
+
+    def playbook(self) -> Playbook:
+        """How the steps of all client plans are run. Its own can be repeated."""
+        setup_playbook = self.use(ClientSetups).playbook()
+        own_runners: dict[str, Runner] = {
+            AccessAction.ADMIT_HOST: Runner(self._admit, lambda _, __: None),
+            AccessAction.REVOKE_HOST: Runner(self._revoke, lambda _, __: None),
+            AccessAction.CONNECT_HOST: Runner(self._connect, uses=_host_uses),
+        }
+        return replace(setup_playbook, runners={**setup_playbook.runners, **own_runners})
+
+    def plan_add(
+        self, cluster: Cluster, host: str, peers: Sequence[str] = (), ca: str = "", pair: CertificatePaths | None = None
+    ) -> Plan:
+        """Plan what is missing of the host's rule, CA and addresses, and a connection test. No HSM is asked for it.
+
+        `peers` are allowed instead of the narrowest rule.
+
+        Raises:
+            Conflict: the cluster has no ACTIVE HSM, or as `ClientSetups.plan_set_up`.
+        """
+        cluster_id = cluster.cluster_id
+        if not cluster.active_hsms:
+            raise Conflict(f"{cluster_id} has no ACTIVE HSM", "a client needs one", f"hsmctl hsm add {cluster_id}")
+        setup = self.use(ClientSetups).plan_set_up(cluster, host, ca, pair)
+        if peers:
+            new_peers: tuple[str, ...] | None = self.use(AwsClusterGroups).not_admitted(cluster, peers)
+        else:
+            new_peers = self.use(Admissions).peers_of(cluster, host)
+        inputs = AdmissionInputs(cluster=cluster_id, host=host, peers=new_peers or ())
+        steps = list(setup.steps)
+        if new_peers:
+            says = f"allow {', '.join(new_peers)} in the cluster's security group, {cluster.security_group}"
+            permissions = ("ec2:AuthorizeSecurityGroupIngress",)
+            steps.insert(0, _step(AccessAction.ADMIT_HOST, says, inputs, permissions))
+        test = _step(AccessAction.CONNECT_HOST, f"test that {host} connects to every HSM", inputs, ())
+        steps.append(replace(test, effect=Effect.WAIT))
+        warnings = tuple(self._addition_warnings(cluster, host, new_peers))
+        return replace(setup, title=f"add client {host} to {cluster_id}", steps=tuple(steps), warnings=warnings)
+
+    def plan_remove(self, cluster: Cluster, host: str) -> Plan:
+        """Plan to take back the rules that hsmctl added and only this host needs. The host itself is not contacted.
+
+        Raises:
+            Conflict: there is no such rule.
+        """
+        revocable, kept_reasons = self._sort_rules(cluster, host)
+        if not revocable:
+            why = "; ".join(kept_reasons) or f"no rule in {cluster.security_group} is known to be for it"
+            raise Conflict(f"no rule to take back for {host}", why, f"hsmctl net exposure {cluster.cluster_id}")
+        inputs = AdmissionInputs(cluster=cluster.cluster_id, host=host, peers=revocable)
+        says = f"take back the rule for {', '.join(revocable)} in {cluster.security_group}"
+        step = _step(AccessAction.REVOKE_HOST, says, inputs, ("ec2:RevokeSecurityGroupIngress",))
+        warnings = [f"{host} can still connect: {reason}" for reason in kept_reasons]
+        if not kept_reasons:
+            warnings.append(f"applications on {host} can no longer connect to the HSMs")
+        warnings.append(f"the files on {host} stay; remove its entry from the context yourself")
+        title = f"remove client {host} from {cluster.cluster_id}"
+        return self.connection.plan("client", title, None, (step,), subject=f"client-{host}", warnings=tuple(warnings))
+
+    def _sort_rules(self, cluster: Cluster, host: str) -> tuple[tuple[str, ...], list[str]]:
+        """The peers of the host's rules that can be taken back, and why each of its other rules stays."""
+        admissions = self.use(Admissions)
+        rules = self.use(AwsClusterGroups).inbound(cluster)
+        origins = admissions.origins(host)
+        other_names = [entry.name for entry in self.connection.context_of(cluster).clients if entry.name != host]
+        other_origins = {name: admissions.origins(name) for name in other_names}
+        remaining = list(rules)
+        revocable = []
+        kept_reasons = []
+        for rule in rules:
+            if not is_for(rule, host, origins):
+                continue
+            other_peers = [other.peer for other in remaining if other is not rule]
+            users = [name for name in other_names if depends_on(other_origins[name], rule.peer, other_peers)]
+            if reason := _reason_to_keep(rule, cluster, users):
+                kept_reasons.append(reason)
+            else:
+                remaining.remove(rule)
+                revocable.append(rule.peer)
+        return tuple(revocable), kept_reasons
+
+    def _addition_warnings(self, cluster: Cluster, host: str, new_peers: Sequence[str] | None) -> Iterator[str]:
+        if new_peers is None:
+            yield (
+                f"no rule is added, because {host} has no source in this account and region; "
+                "if the cluster's security group does not allow it yet, add --admit PREFIX"
+            )
+        origins = self.use(Admissions).origins(host)
+        will_be_admitted = bool(new_peers) and (
+            not origins or any(is_admitted(origin, new_peers or ()) for origin in origins)
+        )
+        obstacles = self._obstacles(cluster, host)
+        if will_be_admitted:
+            obstacles = [finding for finding in obstacles if finding.code is not FindingCode.SG_INGRESS_NO_MATCH]
+        for finding in obstacles[:_MOST_OBSTACLES]:
+            yield f"{host} will not connect: {_sentence(finding)}; fix: {finding.fix}"
+        if host not in self.connection.host_names(cluster, [host]):
+            table = f"[context.{self.context.name}.cluster.{cluster.cluster_id}]"
+            yield f"other commands use {host} for this cluster only if you list it under clients in {table}"
+
+    def _obstacles(self, cluster: Cluster, host: str) -> list[NetFinding]:
+        """What `net explain` finds in the way, one finding for each fix; nothing if the network cannot be read."""
+        source = next((entry.source for entry in self.context.clients if entry.name == host), "")
+        if not source:
+            return []
+        client = named_client(source, host)
+        ends = Endpoints(cluster=without_absent_hsms(cluster), clients=(client,), families=client.families or (4,))
+        try:
+            inquiry = load(self.use(NetCollector).collect(ends, fresh=True).document)
+        except HsmctlError:
+            return []
+        pairs = explain(replace(inquiry, families=ends.families, asked=None)).pairs
+        by_fix = {finding.fix: finding for pair in pairs for finding in pair.findings if finding.blocks}
+        return list(by_fix.values())
+
+    def _admit(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        inputs = AdmissionInputs.of(step.inputs)
+        yield "calling AuthorizeSecurityGroupIngress"
+        self.use(AwsClusterGroups).admit(self.account.cluster(inputs.cluster), inputs.peers, inputs.host)
+        return {"allowed": ", ".join(inputs.peers)}
+
+    def _revoke(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        """Take back those of the planned rules that are still there, and that no other client needs by now."""
+        inputs = AdmissionInputs.of(step.inputs)
+        cluster = self.account.cluster(inputs.cluster)
+        yield "calling RevokeSecurityGroupIngress"
+        revocable, kept_reasons = self._sort_rules(cluster, inputs.host)
+        for peer in inputs.peers:
+            if peer in revocable:
+                self.use(AwsClusterGroups).revoke(cluster, peer)
+        keep(self.connection.history, inputs.cluster, (f"{CLIENT} {inputs.host}", addresses_of(inputs.host)), ())
+        return {"cluster_id": inputs.cluster, "kept": "; ".join(kept_reasons)}
+
+    def _connect(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        """Test the connection. Its failure ends the operation, because running the command again does what is left.
+
+        Raises:
+            OperationFailed: the host does not connect to every ACTIVE HSM.
+        """
+        inputs = AdmissionInputs.of(step.inputs)
+        host = inputs.host
+        cluster = self.account.cluster(inputs.cluster)
+        yield f"connecting from {host}"
+        connects, says, fix = self._test(cluster, host)
+        obstacles = self._obstacles(cluster, host)  # also replaces the cached answers about the security group
+        if connects:
+            return {"cluster_id": inputs.cluster, "client": host, "connection": says}
+        if obstacles:
+            says = "; ".join(map(_sentence, obstacles[:_MOST_OBSTACLES]))
+            details = f"hsmctl net explain {inputs.cluster} --client {shell_word(host)}"
+            fix = f"{obstacles[0].fix}; then run hsmctl client add again. For the whole path: {details}"
+        raise OperationFailed(f"{host} is configured, but does not connect to every HSM", says, fix)
+
+    def _test(self, cluster: Cluster, host: str) -> tuple[bool, str, str]:
+        """Whether the host connects, what was seen, and the next step if it does not."""
+        ((_, outcome),) = self.use(ClientSetups).check(cluster, [host], seconds=_CONNECT_SECONDS, connect=True)
+        if not isinstance(outcome, Ok):
+            return False, str(outcome.error), outcome.error.hint
+        for finding in outcome.value:
+            if finding.what == "connection":
+                return finding.level is FindingLevel.OK, finding.says, finding.fix
+        deadline = self.clock.monotonic() + _PROBE_SECONDS
+        probes = self.use(NetProbes).probe(
+            [host], probe_targets(cluster), deadline=deadline, cluster_id=cluster.cluster_id
+        )
+        answers = [isinstance(probe, Ok) and probe.value.answer is ProbeAnswer.OPEN_TLS_SERVER for _, probe in probes]
+        says = f"{sum(answers)} of {len(answers)} HSMs answer with TLS; more cannot be tested without cloudhsm-cli"
+        return (
+            bool(answers) and all(answers),
+            says,
+            f"hsmctl net probe {cluster.cluster_id} --client {shell_word(host)}",
+        )
+
+
+def _reason_to_keep(rule: InboundRule, cluster: Cluster, users: Sequence[str]) -> str:
+    if rule.peer == cluster.security_group:
+        return f"it is a member of the cluster's security group, {rule.peer}"
+    if not rule.is_own:
+        return f"hsmctl did not add the rule for {rule.peer}"
+    if users:
+        return f"{some(users)} may need the rule for {rule.peer}"
+    return ""
+
+
+def _sentence(finding: NetFinding) -> str:
+    return f"{finding.sentence.removesuffix('.')} ({finding.code})"
+
+
+def _step(action: str, says: str, inputs: Inputs, permissions: tuple[str, ...]) -> Step:
+    return Step(action=action, says=says, inputs=inputs.stored(), permissions=permissions)
+
+
+def _host_uses(step: Step, _: StepResults) -> Uses:
+    return Uses(clients=(AdmissionInputs.of(step.inputs).host,))

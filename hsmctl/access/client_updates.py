@@ -1,0 +1,384 @@
+"""Keeps client hosts configured for a cluster whose HSMs change, or says which hosts are left behind.
+
+A client starts only if one of its addresses is an HSM, and a new HSM gets a new address.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from hsmctl.access.actions import AccessAction
+from hsmctl.access.client_setup import CertificatePaths, ClientSetups, address_step, set_certificate
+from hsmctl.access.recheck import Rechecks
+from hsmctl.aws.cluster import Cluster, Hsm, usual_address
+from hsmctl.base.errors import HsmctlError, Partial
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each
+from hsmctl.base.polling import Wait
+from hsmctl.base.settings_hints import ALLOW_SUDO
+from hsmctl.base.text_format import shell_word, some
+from hsmctl.change.operation_run import Run
+from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.client_options import ALLOW_STALE
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.client_ownership import STRANDED, ClusterAddresses, OwnEntry, Ownership
+from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion
+from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys
+from hsmctl.connection import Service
+from hsmctl.host.rules.client_check import UNCONFIGURED, ClientState, expected_addresses
+from hsmctl.host.rules.serving import hsm_addresses
+from hsmctl.state.known_problems import keep, recall
+from hsmctl.state.rules.past_check import ADDRESSES, KnownProblem, addresses_of
+from hsmctl.sync.rules.known_problems import CLIENT
+
+_READ_SECONDS = 20.0
+_WRITE_SECONDS = 180.0
+_LAST_ACTIONS = (
+    ClusterAction.WAIT_HSM,
+    ClusterAction.WAIT_GONE,
+    ClusterAction.WAIT_BACKUP,
+    ClusterAction.CHECK_ADDRESSES,
+    AccessAction.UPDATE_CLIENTS,
+)
+"""The steps with which a change of HSMs can end."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class UpdateInputs(Inputs):
+    """The inputs of the step that updates client hosts."""
+
+    hosts: str
+    """Their names, as a JSON list."""
+    leaving: tuple[str, ...] = ()
+    """The ids of the HSMs that later steps delete."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PlanChoice:
+    """One change of HSMs, planned in two ways."""
+
+    updating: Plan
+    leaving_alone: Plan
+
+
+@dataclass(frozen=True, slots=True)
+class _Hosts:
+    """What the client hosts of a cluster were found to be, in the order of the context. Others' hosts are left out."""
+
+    serving: dict[str, list[OwnEntry]] = field(default_factory=dict)
+    """The entries that hsmctl can update."""
+    unmanaged: dict[str, list[str]] = field(default_factory=dict)
+    """The files with an entry for the cluster that no configure tool writes."""
+    unowned: list[str] = field(default_factory=list)
+    """The hosts with addresses of no known cluster."""
+    locked: dict[str, str] = field(default_factory=dict)
+    unread: dict[str, HsmctlError] = field(default_factory=dict)
+
+
+class ClientUpdates(Service):
+    """Adds the client hosts to plans that add or delete HSMs, and runs that part of them."""
+
+    def choice(self, plan: Plan) -> PlanChoice | None:
+        """The plan with and without updates of the hosts; None if it changes no HSM that clients use."""
+        if plan.noun != "cluster" or not plan.cluster_id or not (_creations(plan) or _deletions(plan)):
+            return None
+        cluster = self.account.cluster(plan.cluster_id)
+        if not has_keys(cluster) or not self._host_names(cluster):
+            return None
+        hosts = self._read(cluster)
+        if not _creations(plan) and not _remaining_hsms(cluster, _deleted_ids(plan)):
+            parking = _reporting(_with_warnings(plan, _parking_warnings(hosts)), cluster)
+            return PlanChoice(updating=parking, leaving_alone=parking)
+        plan = _with_warnings(plan, _skipped_warnings(cluster, hosts))
+        return PlanChoice(
+            updating=_reporting(_updating(plan, hosts), cluster),
+            leaving_alone=_reporting(_leaving_alone(plan, cluster, hosts), cluster),
+        )
+
+    def added_to(self, playbook: Playbook) -> Playbook:
+        """The playbook for clusters with the update, and with a report on the hosts at the end of a plan."""
+        update = Runner(self._update, lambda _, __: None, uses=_update_uses)
+        runners = {**playbook.runners, AccessAction.UPDATE_CLIENTS: update}
+        for action in _LAST_ACTIONS:
+            runners[action] = replace(runners[action], run=partial(self._run_and_report, runners[action].run))
+        return replace(playbook, runners=runners)
+
+    def _host_names(self, cluster: Cluster) -> tuple[str, ...]:
+        return self.connection.host_names(cluster, self.connection.clients.names())
+
+    def _read(self, cluster: Cluster) -> _Hosts:
+        names = self._host_names(cluster)
+        deadline = self.clock.monotonic() + _READ_SECONDS
+        outcomes = dict(each(names, self.connection.clients.look, clock=self.clock, deadline=deadline))
+        owners = self.use(ClientSetups).ownership()
+        hosts = _Hosts()
+        for name in names:
+            outcome = outcomes[name]
+            if isinstance(outcome, Failed):
+                hosts.unread[name] = outcome.error
+            else:
+                _classify(hosts, outcome.value, cluster, owners)
+        return hosts
+
+    def _update(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Update all hosts at once; it can be repeated.
+
+        Raises:
+            Partial: a host was not updated. The others were.
+        """
+        inputs = UpdateInputs.of(step.inputs)
+        names = json.loads(inputs.hosts)
+        yield f"configuring {some(names)}"
+        cluster = self.account.cluster(results["cluster_id"])
+        work = partial(
+            self._update_host, cluster, _remaining_hsms(cluster, inputs.leaving), self.use(ClientSetups).ownership()
+        )
+        outcomes = dict(each(names, work, clock=self.clock, deadline=self.clock.monotonic() + _WRITE_SECONDS))
+        errors = {name: outcome.error for name, outcome in outcomes.items() if isinstance(outcome, Failed)}
+        if errors:
+            failed_names = sorted(errors)
+            fix = f"fix what hsmctl client check {_arguments(failed_names, cluster)} reports, and resume the operation"
+            raise Partial(f"{some(failed_names)} could not be updated", str(errors[failed_names[0]]), fix)
+        return {}
+
+    def _update_host(self, cluster: Cluster, hsms: Sequence[Hsm], owners: Ownership, host: str) -> None:
+        """Write the addresses of these HSMs into the host's entries for the cluster, and read them back.
+
+        Whether a configure tool keeps the client certificate when it gets addresses is UNCONFIRMED.
+        """
+        setups = self.use(ClientSetups)
+        own_entries = _managed(owners.entries(self.connection.clients.look(host), cluster.cluster_id))
+        outdated = [own for own in own_entries if not _names_exactly(own, hsms)]
+        if not outdated or not hsms:
+            return
+        for own in outdated:
+            addresses = expected_addresses(hsms, own.entry.addresses)
+            setups.run(address_step(host, own.component, cluster.cluster_id, addresses))
+        written = _managed(owners.entries(self.connection.clients.look(host), cluster.cluster_id))
+        written_by_path = {own.component.path: own for own in written}
+        for own in outdated:
+            now = written_by_path.get(own.component.path)
+            if now is None or not _names_exactly(now, hsms):
+                raise Partial(f"{host}: {own.component.path}", "it still has other addresses")
+            if own.entry.client_certificate and not now.entry.client_certificate:
+                pair = CertificatePaths(own.entry.client_certificate, own.entry.client_key)
+                setups.run(*set_certificate(host, own.component.name, pair))
+
+    def _run_and_report(self, run: Run, step: Step, results: StepResults) -> Wait[StepResults]:
+        step_results = yield from run(step, results)
+        if not ClusterAddresses().stored().keys() <= step.inputs.keys():
+            return step_results
+        cluster = self.account.cluster(results["cluster_id"])
+        hsms = _remaining_hsms(cluster, ())
+        if not hsms:  # a parked cluster has no addresses to configure
+            keep(self.connection.history, cluster.cluster_id, [*map(addresses_of, self._host_names(cluster))], ())
+            return step_results
+        yield "reading the client hosts"
+        hosts = self._read(cluster)
+        self._store_problems(cluster, hsms, hosts)
+        return {**step_results, **_host_results(cluster, hsms, hosts)}
+
+    def _store_problems(self, cluster: Cluster, hsms: Sequence[Hsm], hosts: _Hosts) -> None:
+        """Tell `status` about hosts without a valid address, and clear what an update or a new HSM has fixed."""
+        history = self.connection.history
+        stranded = _stranded(hosts, _addresses(hsms))
+        says = "has no valid HSM address, so applications cannot start there"
+        problems = [KnownProblem(addresses_of(host), self.clock.now(), f"{host} {says}", STRANDED) for host in stranded]
+        was_stranded = {known.subject for known in recall(history, cluster.cluster_id) if known.details == STRANDED}
+        outdated = _outdated(hosts, hsms)
+        fixed = [host for host in hosts.serving if host not in outdated or addresses_of(host) in was_stranded]
+        keep(history, cluster.cluster_id, [*map(addresses_of, fixed)], problems)
+        if not outdated:
+            self.use(Rechecks).check(cluster.cluster_id, (CLIENT, ADDRESSES))
+
+
+def _classify(hosts: _Hosts, state: ClientState, cluster: Cluster, owners: Ownership) -> None:
+    own_entries = owners.entries(state, cluster.cluster_id)
+    if managed := _managed(own_entries):
+        hosts.serving[state.host] = managed
+        if state.locked:
+            hosts.locked[state.host] = state.locked
+    if paths := [own.component.path for own in own_entries if not own.component.own_tool]:
+        hosts.unmanaged[state.host] = paths
+    for component in state.components:
+        if component.configuration is None:
+            hosts.unread[state.host] = HsmctlError(component.path, component.problem)
+    cluster_ids = owners.clusters_of(state)
+    may_serve = cluster.cluster_id in cluster_ids or (not cluster_ids and _is_configured(state))
+    if may_serve and not own_entries:
+        hosts.unowned.append(state.host)
+
+
+def _is_configured(state: ClientState) -> bool:
+    configurations = [component.configuration for component in state.components if component.configuration]
+    entries = [entry for configuration in configurations for entry in configuration.clusters]
+    return any(set(entry.addresses) - {UNCONFIGURED} for entry in entries)
+
+
+def _managed(own_entries: Sequence[OwnEntry]) -> list[OwnEntry]:
+    return [own for own in own_entries if own.component.own_tool]
+
+
+def _names_exactly(own: OwnEntry, hsms: Sequence[Hsm]) -> bool:
+    return set(own.entry.addresses) == set(expected_addresses(hsms, own.entry.addresses))
+
+
+def _outdated(hosts: _Hosts, hsms: Sequence[Hsm]) -> list[str]:
+    return [host for host, entries in hosts.serving.items() if not all(_names_exactly(own, hsms) for own in entries)]
+
+
+def _stranded(hosts: _Hosts, valid_addresses: Collection[str]) -> list[str]:
+    """The hosts on which a component has none of these addresses."""
+    return [
+        host
+        for host, entries in hosts.serving.items()
+        if any(set(own.entry.addresses).isdisjoint(valid_addresses) for own in entries)
+    ]
+
+
+def _remaining_hsms(cluster: Cluster, leaving_ids: Collection[str]) -> list[Hsm]:
+    return [hsm for hsm in existing_hsms(cluster) if hsm.hsm_id not in leaving_ids and not hsm.creation_failed]
+
+
+def _addresses(hsms: Sequence[Hsm]) -> set[str]:
+    return {usual_address(address) for hsm in hsms for address in (hsm.address, hsm.address6) if address}
+
+
+def _creations(plan: Plan) -> list[HsmCreation]:
+    return [HsmCreation.of(step.inputs) for step in plan.steps if step.action == ClusterAction.CREATE_HSM]
+
+
+def _deletions(plan: Plan) -> list[HsmDeletion]:
+    return [HsmDeletion.of(step.inputs) for step in plan.steps if step.action == ClusterAction.DELETE_HSM]
+
+
+def _deleted_ids(plan: Plan) -> tuple[str, ...]:
+    return tuple(deletion.hsm for deletion in _deletions(plan))
+
+
+def _updating(plan: Plan, hosts: _Hosts) -> Plan:
+    """The plan with an update before its first deletion, and one after its last creation if no deletion follows."""
+    names = [host for host in hosts.serving if host not in hosts.locked]
+    obstacles = tuple(_obstacles(hosts))
+    if _deletions(plan):
+        plan = replace(plan, preconditions=(*plan.preconditions, *obstacles))
+    plan = _with_warnings(plan, [f"{host} is not updated: {why}" for host, why in hosts.locked.items()])
+    if not names:
+        return plan
+    steps = list(plan.steps)
+    actions = [step.action for step in steps]
+    changes = [action for action in actions if action in (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM)]
+    if changes[-1] == ClusterAction.CREATE_HSM:
+        after_last_wait = len(actions) - actions[::-1].index(ClusterAction.WAIT_HSM)
+        steps.insert(after_last_wait, _update_step(names, ()))
+    if ClusterAction.DELETE_HSM in actions:
+        steps.insert(actions.index(ClusterAction.DELETE_HSM), _update_step(names, _deleted_ids(plan)))
+    return replace(plan, steps=tuple(steps))
+
+
+def _update_step(names: Sequence[str], leaving_ids: tuple[str, ...]) -> Step:
+    which = "the remaining HSMs" if leaving_ids else "all HSMs"
+    return Step(
+        action=AccessAction.UPDATE_CLIENTS,
+        says=f"write the addresses of {which} to {', '.join(names)}",
+        inputs=UpdateInputs(hosts=json.dumps(names), leaving=leaving_ids).stored(),
+        permissions=("cloudhsm:DescribeClusters",),
+    )
+
+
+def _update_uses(step: Step, _: StepResults) -> Uses:
+    return Uses(clients=tuple(json.loads(UpdateInputs.of(step.inputs).hosts)))
+
+
+def _obstacles(hosts: _Hosts) -> Iterator[Precondition]:
+    """A deletion can take the last valid address from a host that cannot be updated."""
+    reasons = {host: (why, ALLOW_SUDO) for host, why in hosts.locked.items()}
+    reasons |= {host: (str(error), f"hsmctl client check {shell_word(host)}") for host, error in hosts.unread.items()}
+    for host, (why, fix) in reasons.items():
+        yield Precondition(
+            what=f"{host} can be updated",
+            problem=f"{host} cannot be updated",
+            holds=False,
+            why=why,
+            fix=f"to go on without this host: {ALLOW_STALE} REASON; else {fix}",
+            waiver=ALLOW_STALE,
+        )
+
+
+def _leaving_alone(plan: Plan, cluster: Cluster, hosts: _Hosts) -> Plan:
+    """The plan with the hosts that it outdates. Those that it strands are in its title, which is asked to confirm."""
+    kept_addresses = _addresses(_remaining_hsms(cluster, _deleted_ids(plan)))
+    reused_addresses = {creation.address for creation in _creations(plan) if creation.address}
+    stranded = []
+    if existing_hsms(cluster):  # else it depends on which of the old addresses AWS gives back
+        stranded = _stranded(hosts, kept_addresses | reused_addresses)
+    outdated = [host for host in hosts.serving if host not in stranded]
+    if outdated and not reused_addresses:
+        plan = _with_warnings(plan, [f"{', '.join(outdated)} will not be updated; {_advice(outdated, cluster)}"])
+    if not stranded:
+        return plan
+    warning = (
+        f"{', '.join(stranded)} will have NO VALID HSM ADDRESS, so applications cannot start there; "
+        f"{_advice(stranded, cluster)}"
+    )
+    title = f"{plan.title}, leaving {some(stranded)} without a valid HSM address"
+    return replace(plan, title=title, warnings=(warning, *plan.warnings))
+
+
+def _advice(names: Sequence[str], cluster: Cluster) -> str:
+    return f"add --update-clients, or run afterwards: {_configure_command(names, cluster)}"
+
+
+def _parking_warnings(hosts: _Hosts) -> Iterator[str]:
+    if hosts.serving:
+        names = ", ".join(hosts.serving)
+        yield f"the old addresses stay on {names}; to update them when you add HSMs again, use --update-clients"
+
+
+def _skipped_warnings(cluster: Cluster, hosts: _Hosts) -> Iterator[str]:
+    """The hosts and files that are never updated."""
+    for host, error in hosts.unread.items():
+        command = _configure_command([host], cluster)
+        yield f"client {host} could not be read ({error}); if it serves this cluster, run afterwards: {command}"
+    for host in hosts.unowned:
+        command = _configure_command([host], cluster)
+        yield f"the addresses on client {host} do not show whom it serves; if this cluster, run afterwards: {command}"
+    for host, paths in hosts.unmanaged.items():
+        yield f"no configure tool manages {', '.join(paths)} on client {host}; edit the addresses by hand"
+
+
+def _host_results(cluster: Cluster, hsms: Sequence[Hsm], hosts: _Hosts) -> Mapping[str, str]:
+    texts = dict.fromkeys(hosts.serving, "its addresses are valid")
+    for host in _outdated(hosts, hsms):
+        texts[host] = f"has a valid address, but is outdated: {_configure_command([host], cluster)}"
+    for host in _stranded(hosts, _addresses(hsms)):
+        texts[host] = f"needs new addresses: {_configure_command([host], cluster)}"
+    for host, error in hosts.unread.items():
+        texts[host] = f"not checked ({error}): hsmctl client check {shell_word(host)}"
+    return {f"client {host}": text for host, text in texts.items()}
+
+
+def _configure_command(names: Sequence[str], cluster: Cluster) -> str:
+    return f"hsmctl client configure {_arguments(names, cluster)}"
+
+
+def _arguments(names: Sequence[str], cluster: Cluster) -> str:
+    return f"{' '.join(map(shell_word, names))} --cluster {cluster.cluster_id}"
+
+
+def _with_warnings(plan: Plan, warnings: Iterable[str]) -> Plan:
+    return replace(plan, warnings=(*plan.warnings, *warnings))
+
+
+def _reporting(plan: Plan, cluster: Cluster) -> Plan:
+    """The plan whose last step reports on the hosts."""
+    *earlier_steps, last_step = plan.steps
+    addresses = ClusterAddresses(cluster_addresses=tuple(sorted(hsm_addresses(cluster))))
+    return replace(plan, steps=(*earlier_steps, replace(last_step, inputs={**last_step.inputs, **addresses.stored()})))
