@@ -135,5 +135,10 @@ class Rechecks(Service):
 
 def _is_about_one_of(plan: Plan, known_problems: Sequence[KnownProblem]) -> bool:
     """Whether the plan names a key that has a problem. Listing all keys after every other change would be slow."""
-    findings = map(stored_finding, known_problems)
-    return any(finding and finding.name in plan.title for finding in findings)
+    # A step names its key by the key-reference, or by the label, as text or in hex.
+    step_inputs = {text for step in plan.steps for text in step.inputs.values() if text}
+    for finding in filter(None, map(stored_finding, known_problems)):
+        label_in_hex = finding.name.encode(errors="replace").hex()
+        if step_inputs & {finding.name, label_in_hex, *finding.references}:
+            return True
+    return False

@@ -5,6 +5,20 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.marks import Mark
+from hsmctl.base.scale import Level, OpenScale
+
+
+class KeyStoreState(OpenScale):
+    """The state of a key store's connection to its cluster."""
+
+    CONNECTED = "connected", Mark.REPORTED
+    CONNECTING = "connecting", Mark.PENDING
+    DISCONNECTING = "disconnecting", Mark.PENDING
+    DISCONNECTED = "disconnected", Mark.ATTENTION, Level.WARNING, ExitCode.NO
+    FAILED = "failed", Mark.BAD, Level.CRITICAL, ExitCode.NO
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyStore:

@@ -3,23 +3,24 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from enum import StrEnum
 from typing import Generic, TypeVar
 
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.base.scale import Scale
 
 T = TypeVar("T")
 Default = TypeVar("Default")
 
 
-class Grade(StrEnum):
+class Grade(Scale):
     """How reliable a statement is, best first."""
 
-    PROVED = "proved"
+    PROVED = "proved", Mark.PROVED
     """The replica proved it: it answered a challenge, or returned the public key itself."""
-    REPORTED = "reported"
+    REPORTED = "reported", Mark.REPORTED
     """AWS or the HSM reports it, for example as key coverage or as attributes."""
-    INFERRED = "inferred"
+    INFERRED = "inferred", Mark.INFERRED
     """Concluded from key counts or logs."""
 
 

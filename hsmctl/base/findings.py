@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from enum import StrEnum
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
@@ -25,13 +24,13 @@ class FindingLevel(Scale):
         return min(levels, key=list(cls).index, default=default)
 
 
-class Severity(StrEnum):
+class Severity(Scale):
     """How bad it is if a rule is broken, worst first."""
 
-    CRITICAL = "critical"
-    HIGH = "high"
-    MEDIUM = "medium"
-    LOW = "low"
+    CRITICAL = "critical", Mark.BAD, Level.CRITICAL
+    HIGH = "high", Mark.BAD, Level.CRITICAL
+    MEDIUM = "medium", Mark.ATTENTION, Level.WARNING
+    LOW = "low", Mark.ATTRIBUTES
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,22 +56,3 @@ CELLS: Mapping[str, Mark] = {
     "proved": Mark.PROVED,
 }
 """The mark of one key on one replica, by the values of `state.rules.past_check.Cell`, which is not imported here."""
-
-GRADES: Mapping[str, Mark] = {"proved": Mark.PROVED, "reported": Mark.REPORTED, "inferred": Mark.INFERRED}
-"""The mark of a good result, by the values of `base.evidence.Grade`."""
-
-OPERATIONS: Mapping[str, Mark] = {
-    "open": Mark.ATTENTION,
-    "finished": Mark.REPORTED,
-    "refused": Mark.BAD,
-    "abandoned": Mark.UNPROVEN,
-}
-"""The mark of an operation, by the values of `change.rules.operation.OperationState`."""
-
-STEPS: Mapping[str, Mark | None] = {
-    "planned": None,
-    "uncertain": Mark.ATTENTION,
-    "failed": Mark.BAD,
-    "done": Mark.REPORTED,
-}
-"""The mark of a step, by the values of `change.rules.operation.StepState`; planned steps have none."""

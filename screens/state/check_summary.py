@@ -12,7 +12,6 @@ from dataclasses import dataclass
 from hsmctl.screens.state.mark_rank import rank
 
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.marks import CELLS
 from hsmctl.base.text_format import counted
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.comparison_problems import comparison_problems, reason_of
@@ -92,7 +91,7 @@ def _agreeing(rows: Sequence[ComparedKey]) -> Iterator[AgreeingKeys]:
 
 def _weakest(rows: Iterable[tuple[Cell, ...]]) -> tuple[Cell, ...]:
     """Return the weakest result of each replica."""
-    return tuple(min(column, key=lambda cell: rank(CELLS[cell])) for column in zip(*rows, strict=True))
+    return tuple(min(column, key=lambda cell: rank(cell.mark)) for column in zip(*rows, strict=True))
 
 
 def _listed(report: Report) -> Mapping[Identity, tuple[Key, ...]]:

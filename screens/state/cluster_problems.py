@@ -9,7 +9,7 @@ from hsmctl.screens.state.sync_check import SyncCheck
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.base.evidence import Failed
-from hsmctl.base.marks import CELLS, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic, ranked
 from hsmctl.status.rules.region_problems import of_slow_aws, of_unread_region
@@ -111,7 +111,7 @@ def replica_mark(name: str, check: SyncCheck) -> Mark:
         return Mark.PENDING if name in check.waiting_for else Mark.REPORTED
     if isinstance(reading.outcome, Failed):
         return Mark.PENDING if reading.replica.absent else Mark.UNREADABLE
-    worst = CELLS[check.judgement.worst.get(name, Cell.PROVED)]
+    worst = check.judgement.worst.get(name, Cell.PROVED).mark
     if is_problem(worst) or worst in (Mark.PARTIAL, Mark.PENDING):
         return worst
     if check.judgement.report.verdict is SyncVerdict.IN_SYNC:

@@ -17,7 +17,7 @@ from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import Severity
-from hsmctl.base.marks import CELLS, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
@@ -271,7 +271,7 @@ def _of_comparison(row: ComparedKey, names: Sequence[str], noun: str) -> KeySync
 
     if row.worst in _DIFFERENCES:
         brief, says = _DIFFERENCES[row.worst]
-        return KeySync(CELLS[row.worst], brief.format(noun), f"{says} {having(row.worst)}", f"Read from each {noun}")
+        return KeySync(row.worst.mark, brief.format(noun), f"{says} {having(row.worst)}", f"Read from each {noun}")
     if unread := row.cells.count(Cell.UNREADABLE):
         says = f"Could not read {having(Cell.UNREADABLE)}"
         return KeySync(Mark.UNREADABLE, f"unknown on {counted(unread, noun)}", says, f"Read from the other {noun}s")

@@ -17,10 +17,12 @@ class Circumstances(NamedTuple):
     """Of clusters and HSMs, with their ids."""
     refused_logins: frozenset[Hashable]
     lab_faults: frozenset[Hashable]
+    probes: frozenset[Hashable]
+    """The results of the last connection tests, which a shell may have run."""
 
     def outdate(self, before: Circumstances) -> bool:
         """Return whether results from before may be wrong now. A new refusal is no reason to try again."""
-        changed = (self.states, self.lab_faults) != (before.states, before.lab_faults)
+        changed = (self.states, self.lab_faults, self.probes) != (before.states, before.lab_faults, before.probes)
         return changed or bool(before.refused_logins - self.refused_logins)
 
 
@@ -31,10 +33,17 @@ def read_circumstances(connection: Connection, clusters: Sequence[Cluster], *, l
         HsmctlError: the refused logins or the lab's faults cannot be read.
     """
     from hsmctl.lab_client.io.lab_program import LabProgram
+    from hsmctl.net.rules.past_probe import past_probes
+    from hsmctl.state.known_problems import recall
 
     states = {(cluster.cluster_id, str(cluster.state)) for cluster in clusters}
     states |= {(hsm.hsm_id, str(hsm.state)) for cluster in clusters for hsm in cluster.hsms}
     faults: frozenset[Hashable] = frozenset()
     if lab:
         faults = frozenset(connection.use(LabProgram).faults())
-    return Circumstances(frozenset(states), frozenset(connection.breaker.refused()), faults)
+    probes = {
+        (probe.client, probe.address, probe.verdict)
+        for cluster in clusters
+        for probe in past_probes(recall(connection.history, cluster.cluster_id))
+    }
+    return Circumstances(frozenset(states), frozenset(connection.breaker.refused()), faults, frozenset(probes))

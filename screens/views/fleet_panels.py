@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, NamedTuple
@@ -21,12 +21,10 @@ from hsmctl.aws.cluster import BackupState, Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted, shortened
-from hsmctl.status.rules.fact_findings import NEARLY
 from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.hsm_usage import HsmUsage, key_usage, session_peaks
 from hsmctl.status.rules.problem import StatusTopic
 from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
-from hsmctl.token.rules.hsm_limits import SESSIONS, limits
 
 _PANEL = 56
 """Least width of a panel."""
@@ -128,33 +126,22 @@ class FleetPanels:
     def _keys(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
         yield from _unknown(status, facts.coverage)
         if isinstance(facts.coverage, Ok):
-            counts = facts.coverage.value.evidence.counts.get(KEY_METRIC, {})
-            fewer = {name for name, count in counts.items() if count < max(counts.values())}
-            yield from self._by_hsm(status.cluster, counts, limits(status.cluster.hsm_type).keys, fewer)
+            yield from self._by_hsm(status.cluster, key_usage(status.cluster, facts.coverage.value.evidence))
 
     def _sessions(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
         yield from _unknown(status, facts.sessions)
         if isinstance(facts.sessions, Ok):
-            peaks = {
-                name: int(max(sample.value for sample in samples))
-                for name, samples in facts.sessions.value.items()
-                if samples
-            }
-            full = {name for name, peak in peaks.items() if 100 * peak >= NEARLY * SESSIONS}
-            yield from self._by_hsm(status.cluster, peaks, SESSIONS, full)
+            yield from self._by_hsm(status.cluster, session_peaks(status.cluster, facts.sessions.value))
 
-    def _by_hsm(
-        self, cluster: Cluster, counts: Mapping[str, int], limit: int, flagged: Collection[str]
-    ) -> list[PanelRow]:
+    def _by_hsm(self, cluster: Cluster, usages: Sequence[HsmUsage]) -> list[PanelRow]:
         """A row for each HSM; with several clusters, only for the worst of each."""
         rows = []
-        for name in (hsm.hsm_id for hsm in cluster.active_hsms):
-            if name in counts:
-                mark = Mark.ATTENTION if name in flagged else Mark.REPORTED
-                part = counts[name] / limit
-                rows.append(PanelRow(mark, cluster, f"{name} {counts[name]:>6,}", part, part))
+        for usage in usages:
+            if usage.count is None:
+                rows.append(PanelRow(usage.severity.mark, cluster, f"{usage.hsm_id} no recent value"))
             else:
-                rows.append(PanelRow(Mark.UNREADABLE, cluster, f"{name} no recent value"))
+                part = usage.count / usage.limit
+                rows.append(PanelRow(usage.severity.mark, cluster, f"{usage.hsm_id} {usage.count:>6,}", part, part))
         if len(self.clusters) == 1:
             return rows
         return sorted(rows, key=_order)[:1]
@@ -162,10 +149,7 @@ class FleetPanels:
     def _capacity(self, status: ClusterStatus, _: Facts) -> Iterator[PanelRow]:
         for finding in status.findings:
             if finding.topic is StatusTopic.CAPACITY:
-                if finding.figure is None:
-                    says = finding.says
-                else:
-                    says = "".join(finding.says.partition(finding.about)[:2])
+                says = finding.usage or finding.says
                 yield PanelRow(finding.mark, status.cluster, says, finding.figure, finding.figure or 0)
 
     def _backups(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:

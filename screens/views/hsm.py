@@ -9,7 +9,7 @@ from typing import ClassVar, NamedTuple
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of_hsm
+from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of, problems_of_hsm
 from hsmctl.screens.state.cluster_verdict import problem_word
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import (
@@ -46,7 +46,6 @@ from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.errors import HsmctlError, UsageError
-from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.io.audit_log import AwsAuditLog
@@ -279,10 +278,12 @@ class HsmScreen(ClusterBaseScreen):
             return verdict_lines(Mark.ATTENTION, "deleted", says, room.width)
         mark = hsm_marks(cluster, self.fleet)[hsm.hsm_id]
         problems = problems_of_hsm(cluster, hsm.hsm_id, self.fleet)
+        blocked_paths = [path for path in problems_of(cluster, self.fleet) if hsm.hsm_id in path.cut_off_hsms]
         if problems:
             verdict = problems[0].mark, problem_word(problems[0]), f"{counted(len(problems), 'problem')} on this HSM"
-        elif cut_off := self._cut_off():
-            verdict = Mark.BAD, "blocked", f"{', '.join(cut_off)} cannot reach this HSM. Press 5 to see why."
+        elif blocked_paths:
+            clients = ", ".join(path.client for path in blocked_paths)
+            verdict = blocked_paths[0].mark, "blocked", f"{clients} cannot reach this HSM. Press 5 to see why."
         elif mark.tone is Tone.GOOD:
             verdict = mark, "active", "No problems found on this HSM"
         else:
@@ -291,14 +292,6 @@ class HsmScreen(ClusterBaseScreen):
         if self._tail.gap:
             lines += note_lines(sign(Mark.UNREADABLE), capital(self._tail.gap), room.width)
         return lines
-
-    def _cut_off(self) -> list[str]:
-        """The clients whose path to this HSM is blocked."""
-        status = self.fleet.statuses.get(self.cluster.cluster_id)
-        if not (status and status.facts and isinstance(status.facts.reach, Ok)):
-            return []
-        blocked = status.facts.reach.value.blocked
-        return [client for client, hsms in blocked.items() if self._hsm_id in hsms]
 
     def _show_plots(self) -> None:
         history = self._history

@@ -29,7 +29,7 @@ from hsmctl.screens.widgets.table import Table
 from textual.geometry import Size
 
 from hsmctl.app.form_fields import FieldValues, Form
-from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
+from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore, KeyStoreState
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant
@@ -37,7 +37,7 @@ from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.rules.key import KmsKey
 from hsmctl.kms.rules.key_list import KmsKeyEntry, KmsKeyList
-from hsmctl.kms.rules.store import DISCONNECTED, FAILED, cause, store_mark
+from hsmctl.kms.rules.store import DISCONNECTED, FAILED, cause
 
 _NEXT = {FAILED: ":repair_store", DISCONNECTED: ":connect_store"}
 
@@ -84,7 +84,7 @@ def _store_line(store: KeyStore) -> KmsLine:
     return KmsLine(
         identity=store.store_id,
         kind="key store",
-        mark=store_mark(store.state),
+        mark=KeyStoreState(store.state).mark,
         state=store.state,
         note=store.error or store.cluster_id,
         facts=_facts({"cluster": store.cluster_id, "ID": store.store_id}),

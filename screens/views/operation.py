@@ -32,7 +32,7 @@ from textual.geometry import Size
 from hsmctl.app.left_behind import LeftBehind, left_behind_lines
 from hsmctl.app.plans import leaves_behind
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.marks import OPERATIONS, STEPS, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted, instant, lasting
 from hsmctl.change.rules.operation import Operation, OperationState, StepState
 from hsmctl.change.rules.plan import Plan
@@ -72,7 +72,7 @@ class OperationEntry:
         if self.running:
             return Mark.PENDING
         if self.journaled is not None:
-            return OPERATIONS[self.journaled.state]
+            return self.journaled.state.mark
         if self.run is not None and self.run.error:
             return Mark.BAD
         return Mark.REPORTED
@@ -162,9 +162,11 @@ def step_lines(entry: OperationEntry, now: datetime, width: int, after: int = 0)
     for number, step in enumerate(entry.plan.steps[after:], after + 1):
         state = entry.step(number)
         in_progress = entry.running and state is StepState.UNCERTAIN
-        mark: Mark | None = Mark.PENDING
-        if not in_progress:
-            mark = STEPS[state]
+        mark: Mark | None = state.mark
+        if in_progress:
+            mark = Mark.PENDING
+        elif state is StepState.PLANNED:
+            mark = None
         spent = None
         if entry.run:
             spent = entry.run.spent(number, now)

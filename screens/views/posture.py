@@ -27,7 +27,6 @@ from hsmctl.screens.widgets.table import Table
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.findings import Severity
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant
@@ -38,20 +37,11 @@ from hsmctl.posture.rules.observation import PostureOutcome
 SECONDS = 60.0
 """Time limit for the check."""
 _WORDS = {PostureOutcome.BROKEN: "failed", PostureOutcome.KEPT: "passed", PostureOutcome.NOT_APPLICABLE: "n/a"}
-_SEVERE = (Severity.CRITICAL, Severity.HIGH)
 
 
 def mark_of(result: PostureResult) -> Mark:
     """The mark of a rule's result, as in `hsmctl posture check`."""
-    match result.outcome:
-        case PostureOutcome.BROKEN:
-            return Mark.BAD if result.severity in _SEVERE else Mark.ATTENTION
-        case PostureOutcome.UNKNOWN:
-            return Mark.UNREADABLE
-        case PostureOutcome.KEPT:
-            return Mark.REPORTED
-        case _:
-            return Mark.UNPROVEN
+    return result.outcome.mark_for(result.severity)
 
 
 def _outcome(result: PostureResult) -> Spans:

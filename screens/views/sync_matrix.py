@@ -22,7 +22,7 @@ from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.tiles import tile_lines
 from textual.geometry import Size
 
-from hsmctl.base.marks import CELLS, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, shortened
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.history import sparks
@@ -30,7 +30,7 @@ from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Replica
 
-_MARKS = {**CELLS, Cell.UNPROVEN: Mark.REPORTED}
+_MARKS = {cell: cell.mark for cell in Cell} | {Cell.UNPROVEN: Mark.REPORTED}
 """A key without a check value is still there with the same metadata; the details say how it is known."""
 _WORDS = {Cell.UNPROVEN: "present", Cell.REPORTED: "same", Cell.PROVED: "verified", Cell.HEALING: "copying"}
 _NAMED = 28

@@ -40,7 +40,7 @@ from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, shell_word
-from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, largest
+from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, approvers_level, largest
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import APPLIANCE, FULL, HsmUser, Trouble
 from hsmctl.status.rules.timeline import EventSource, Timeline
@@ -55,12 +55,7 @@ def quorum_lines(state: QuorumState) -> Iterator[Spans]:
     needed = largest(state.values)
     spare = len(approvers) - needed
     yield (" Approvals needed  ", TextRole.MUTED), (_quorum_values_text(state.values), TextRole.PLAIN)
-    if not needed or spare > 0:
-        mark = Mark.REPORTED
-    elif spare == 0:
-        mark = Mark.ATTENTION
-    else:
-        mark = Mark.BAD
+    mark = approvers_level(state.values, len(approvers)).mark
     names = f" {', '.join(approvers) or 'none'}"
     yield (
         (" Approvers         ", TextRole.MUTED),
@@ -347,7 +342,7 @@ class UserScreen(ClusterBaseScreen):
             fix = ""
             if index == 0:
                 fix = _FIX_TITLES.get(trouble, "Repair")
-            lines += finding_lines(_mark(user), capital(brief), effect, room.width, fix=fix)
+            lines += finding_lines(user.mark, capital(brief), effect, room.width, fix=fix)
         return [*lines, *section("", _facts(user), room.width)]
 
     def _wrapped_quorum(self, room: Size) -> list[Spans]:
@@ -374,7 +369,7 @@ def _verdict(listing: UserListing, width: int) -> list[Spans]:
     troubled_users = [user for user in users.users if not user.healthy]
     source = f"Reported by {users.host} for {connected_hsms(users.connected, users.active)}"
     if troubled_users:
-        mark = min(map(_mark, troubled_users), key=list(Mark).index)
+        mark = min((user.mark for user in troubled_users), key=list(Mark).index)
         word = "failed" if mark is Mark.BAD else "unknown"
         verdict = mark, word, f"{counted(len(troubled_users), 'user')} with problems"
     elif users.connected < users.active:
@@ -414,14 +409,6 @@ def _unread_lines(why: str, room: Size) -> list[Spans]:
     return note_lines(sign(Mark.UNREADABLE), f"Could not read the audit log: {why}", room.width)
 
 
-def _mark(user: HsmUser) -> Mark:
-    if user.healthy:
-        return Mark.REPORTED
-    if user.troubles == (Trouble.UNKNOWN,):
-        return Mark.UNREADABLE
-    return Mark.BAD
-
-
 def _facts(user: HsmUser) -> Iterator[Fact]:
     if user.name == APPLIANCE:
         yield "Role", "Belongs to CloudHSM, which synchronizes keys with it."
@@ -447,7 +434,7 @@ _COLUMNS: tuple[TableColumn[HsmUser], ...] = (
     TableColumn(
         heading=("USER",),
         text=lambda user: user.name,
-        draw=lambda user: (sign(_mark(user)), (f" {user.name}", TextRole.PLAIN)),
+        draw=lambda user: (sign(user.mark), (f" {user.name}", TextRole.PLAIN)),
         width=16,
         grows=True,
     ),

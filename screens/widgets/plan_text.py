@@ -14,7 +14,7 @@ from hsmctl.screens.widgets.column import apart, wrap_spans
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.marks import GRADES, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import lasting
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -152,7 +152,7 @@ def plan_lines(plan: Plan, width: int) -> Iterator[Spans]:
 
 def _check_mark(check: Precondition) -> Mark:
     if check.holds:
-        return GRADES.get(check.grade, Mark.REPORTED)
+        return check.grade.mark
     if check.waived:
         return Mark.ATTENTION
     return Mark.UNPROVEN if check.unknown else Mark.BAD

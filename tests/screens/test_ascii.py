@@ -14,13 +14,13 @@ from support.world import World
 from textual.color import Color
 
 from hsmctl.base.errors import Unreachable
-from hsmctl.base.marks import CELLS, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 
 def test_every_cell_and_verdict_has_a_sign_and_every_sign_a_role() -> None:
-    assert set(CELLS) == set(Cell)
+    assert [cell for cell in Cell if cell.mark is Mark.UNREADABLE] == [Cell.UNREADABLE]  # the default sign
     assert all(isinstance(verdict.mark, Mark) for verdict in SyncVerdict)
     assert all(role(mark) for mark in Mark)
     assert sorted(Mark, key=rank)[0] is Mark.BAD

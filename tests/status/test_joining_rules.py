@@ -47,7 +47,12 @@ KEY = CoverageFinding(
     steps=protecting_steps(CLUSTER, "a key is missing"),
 )
 USER = CoverageFinding(
-    EvidenceKind.USER, "bob", "locked, missing on some HSM", EvidenceSeverity.DRIFT, EvidenceLevel.HOST
+    EvidenceKind.USER,
+    "bob",
+    "is locked and missing",
+    EvidenceSeverity.DRIFT,
+    EvidenceLevel.HOST,
+    troubles=("locked", "missing on some HSM"),
 )
 LACKS = Problem(topic=StatusTopic.KEYS, severity=StatusSeverity.CRITICAL, cause=Cause.MISSING, brief="", says="lacks")
 COMPARED = Comparison(problems=(LACKS,), at=NOW, saw_every_key=True, stores_problems=False)

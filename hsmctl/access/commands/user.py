@@ -10,7 +10,6 @@ import click
 from hsmctl.access.commands.quorum import KEY, client_option
 from hsmctl.access.passwords import SINK_HELP
 from hsmctl.access.user import UserAccounts, Users
-from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import shell_word
 from hsmctl.cli.admin_options import AdminOptions, through
 from hsmctl.cli.change import ChangeOptions, changes, run_change
@@ -21,7 +20,7 @@ from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.reported import connected_hsms
-from hsmctl.host.rules.user import HsmUser, Role, Trouble
+from hsmctl.host.rules.user import HsmUser, Role, Trouble, troubles_mark
 from hsmctl.sync.commands.last_check import exchange_findings
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
@@ -240,8 +239,7 @@ def _warnings(listing: Users) -> tuple[str, ...]:
 
 
 def _glyph(row: UserRow) -> str:
-    mark = Mark.BAD if row.troubles else Mark.REPORTED
-    return mark.glyph
+    return troubles_mark(row.troubles).glyph
 
 
 def _locked_cell(row: UserRow) -> str:

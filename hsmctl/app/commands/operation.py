@@ -10,7 +10,7 @@ import click
 
 from hsmctl.app.left_behind import LeftBehind, left_behind_lines
 from hsmctl.app.plans import leaves_behind, playbook_of
-from hsmctl.base.marks import OPERATIONS, STEPS, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, clipped, instant
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
 from hsmctl.cli.change import ChangeOptions, begin, changes, completed, confirm, run_with_progress
@@ -190,7 +190,7 @@ def _state(row: OperationRow) -> str:
 def _mark(row: OperationRow) -> Mark:
     if row.pid or row.running_elsewhere:
         return Mark.PENDING
-    return OPERATIONS[row.state]
+    return OperationState(row.state).mark
 
 
 def _list_lines(rows: tuple[OperationRow, ...], page: Page) -> list[str]:
@@ -233,8 +233,10 @@ def _show_lines(shown: OperationShown, page: Page) -> Iterator[str]:
 def _step_lines(shown: OperationShown) -> Iterator[str]:
     for each in shown.steps:
         words = "" if each.state in (StepState.DONE, StepState.PLANNED) else f" ({each.state})"
-        mark = STEPS[each.state]
-        yield f"{mark.glyph if mark else ' '} {each.step.number} {clipped(each.step.says)}{words}"
+        glyph = StepState(each.state).mark.glyph
+        if each.state == StepState.PLANNED:
+            glyph = " "
+        yield f"{glyph} {each.step.number} {clipped(each.step.says)}{words}"
         if each.error:
             yield f"    {each.error}"
         for name, value in each.found.items():

@@ -10,10 +10,11 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from enum import StrEnum
 from typing import Any
 
 from hsmctl.base.errors import Conflict
+from hsmctl.base.marks import Mark
+from hsmctl.base.scale import Scale
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Step, plan_from_record
 
 StepResults = Mapping[str, str]
@@ -23,26 +24,26 @@ class OperationFailed(Conflict):
     """A step failed for good: the operation is closed, because resuming it could not succeed."""
 
 
-class OperationState(StrEnum):
+class OperationState(Scale):
     """The state of an operation."""
 
-    OPEN = "open"
+    OPEN = "open", Mark.ATTENTION
     """Steps are left. The lock shows whether a process is running them."""
-    FINISHED = "finished"
-    REFUSED = "refused"
+    FINISHED = "finished", Mark.REPORTED
+    REFUSED = "refused", Mark.BAD
     """It failed before it had changed anything."""
-    ABANDONED = "abandoned"
+    ABANDONED = "abandoned", Mark.UNPROVEN
 
 
-class StepState(StrEnum):
+class StepState(Scale):
     """The state of a step."""
 
-    PLANNED = "planned"
-    UNCERTAIN = "uncertain"
+    PLANNED = "planned", Mark.UNPROVEN
+    UNCERTAIN = "uncertain", Mark.ATTENTION
     """It was started, and its result is unknown."""
-    FAILED = "failed"
+    FAILED = "failed", Mark.BAD
     """It was refused and changed nothing."""
-    DONE = "done"
+    DONE = "done", Mark.REPORTED
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

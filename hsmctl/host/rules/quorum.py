@@ -18,6 +18,7 @@ from typing import Any
 
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.findings import FindingLevel
 from hsmctl.host.rules.user import HsmUser
 
 OFF = 1
@@ -200,6 +201,16 @@ def approvals(value: int) -> int:
 def largest(values: QuorumValues) -> int:
     """The largest quorum value, without services about which HSMs disagree."""
     return max((value for value in values.values() if value is not None), default=0)
+
+
+def approvers_level(values: QuorumValues, approvers: int) -> FindingLevel:
+    """Whether this many approvers can give every approval, and still can after the loss of one."""
+    needed = largest(values)
+    if not needed or approvers > needed:
+        return FindingLevel.OK
+    if approvers == needed:
+        return FindingLevel.WARN
+    return FindingLevel.BAD
 
 
 def disputed(values: QuorumValues) -> tuple[str, ...]:

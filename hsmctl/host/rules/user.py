@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from hsmctl.base.errors import Conflict, Denied, UsageError
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import shell_word
 
 FULL = "full"
@@ -67,6 +68,11 @@ class HsmUser:
         return tuple(trouble for trouble in Trouble if _TROUBLED[trouble](self))
 
     @property
+    def mark(self) -> Mark:
+        """Its sign in tables and screens."""
+        return troubles_mark(self.troubles)
+
+    @property
     def problems(self) -> str:
         """Its troubles in words; empty if it has none."""
         return "; ".join(trouble.words for trouble in self.troubles)
@@ -101,6 +107,15 @@ class Trouble(StrEnum):
         if self is Trouble.UNKNOWN:
             return "user list"
         return "user repair"
+
+
+def troubles_mark(troubles: Sequence[str]) -> Mark:
+    """The sign of a user with these words of `Trouble`. A state that was not reported is unknown, not wrong."""
+    if not troubles:
+        return Mark.REPORTED
+    if set(troubles) == {Trouble.UNKNOWN}:
+        return Mark.UNREADABLE
+    return Mark.BAD
 
 
 _WORDS: Mapping[Trouble, str] = {

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import click
 
-from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
+from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore, KeyStoreState
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.plan import Precondition
@@ -19,7 +19,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.kms.commands.options import ca_option, client_option, store_argument
-from hsmctl.kms.rules.store import FAILED, cause, next_command, store_mark
+from hsmctl.kms.rules.store import FAILED, cause, next_command
 from hsmctl.kms.store_checks import StoreChecks
 
 _MARKS = {"met": Mark.REPORTED, "not met": Mark.BAD, "unknown": Mark.UNREADABLE}
@@ -161,7 +161,7 @@ def _code(rows: Sequence[RequirementRow]) -> ExitCode:
 
 
 def _state(row: KeyStoreRow) -> str:
-    return f"{store_mark(row.state).glyph} {row.state}"
+    return f"{KeyStoreState(row.state).mark.glyph} {row.state}"
 
 
 def _list_lines(rows: tuple[KeyStoreRow, ...], page: Page) -> Iterator[str]:

@@ -9,7 +9,6 @@ from enum import StrEnum
 
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
@@ -23,7 +22,6 @@ STATE_CHECK = "key-store-state"
 NEEDS_PASSWORD = ("INVALID_CREDENTIALS", "USER_LOCKED_OUT", "USER_NOT_FOUND")
 NEEDS_CLUSTER = ("CLUSTER_NOT_FOUND", "SUBNET_NOT_FOUND")
 """The ConnectionErrorCodes that only a new password, and only another cluster, can repair."""
-_MARKS = {CONNECTED: Mark.REPORTED, FAILED: Mark.BAD, DISCONNECTED: Mark.ATTENTION}
 
 
 class KmsPassword(StrEnum):
@@ -47,11 +45,6 @@ class StateInputs(StoreInputs):
     """The states that a key store may have."""
 
     states: tuple[str, ...]
-
-
-def store_mark(state: str) -> Mark:
-    """The mark of a connection state."""
-    return _MARKS.get(state, Mark.PENDING)
 
 
 def cause(code: str) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -10,6 +10,7 @@ import click
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
+from hsmctl.base.scale import Scale
 from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
@@ -28,12 +29,13 @@ from hsmctl.net.rules.endpoint import named_client
 from hsmctl.net.rules.exposure import AccessFound, Exposure, Registered, find_exposure
 from hsmctl.net.rules.json_row import row_of
 
-_OPEN = "exposed"
-_UNKNOWN = "unknown"
-_CLOSED = "closed"
-_LEVELS: Mapping[str, Level] = {_OPEN: Level.CRITICAL, _UNKNOWN: Level.UNKNOWN, _CLOSED: Level.OK}
-_MARKS: Mapping[str, Mark] = {_OPEN: Mark.BAD, _UNKNOWN: Mark.UNREADABLE, _CLOSED: Mark.REPORTED}
-_EXITS: Mapping[str, ExitCode] = {_OPEN: ExitCode.NO, _UNKNOWN: ExitCode.UNKNOWN, _CLOSED: ExitCode.OK}
+
+class ExposureVerdict(Scale):
+    """Whether a source that is no registered client can reach the HSMs, worst first."""
+
+    EXPOSED = "exposed", Mark.BAD, Level.CRITICAL, ExitCode.NO
+    UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.UNKNOWN
+    CLOSED = "closed", Mark.REPORTED
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -160,15 +162,17 @@ def _from_aws(session: Session, question: options.NetOptions) -> tuple[options.L
 
 
 def _document(exposed: Exposure, registered: tuple[str, ...]) -> NetExposure:
-    sources = sorted(map(_source_row, exposed.opened), key=lambda row: list(_LEVELS).index(row.verdict))
-    open_count = sum(row.verdict == _OPEN for row in sources)
+    sources = sorted(
+        map(_source_row, exposed.opened), key=lambda row: list(ExposureVerdict).index(ExposureVerdict(row.verdict))
+    )
+    open_count = sum(row.verdict == ExposureVerdict.EXPOSED for row in sources)
     unknown_count = len(sources) - open_count + len(exposed.gaps)
     if open_count:
-        verdict = _OPEN
+        verdict = ExposureVerdict.EXPOSED
     elif unknown_count:
-        verdict = _UNKNOWN
+        verdict = ExposureVerdict.UNKNOWN
     else:
-        verdict = _CLOSED
+        verdict = ExposureVerdict.CLOSED
     clauses = []
     if open_count:
         clauses.append(f"{counted(open_count, 'unregistered source')} can reach the HSMs")
@@ -177,7 +181,7 @@ def _document(exposed: Exposure, registered: tuple[str, ...]) -> NetExposure:
     return NetExposure(
         verdict=verdict,
         says=", ".join(clauses) or "only registered clients can reach the HSMs",
-        exit=_EXITS[verdict],
+        exit=verdict.exit_code,
         registered=registered,
         sources=tuple(sources),
         unknown=tuple(map(finding_row, exposed.gaps)),
@@ -193,7 +197,7 @@ def _source_row(access: AccessFound) -> SourceRow:
         kind=access.source.kind.value,
         name=access.source.name,
         place=access.source.place or None,
-        verdict=_OPEN if access.sure else _UNKNOWN,
+        verdict=ExposureVerdict.EXPOSED if access.sure else ExposureVerdict.UNKNOWN,
         hsms=tuple(dict.fromkeys(hsm for hsm, _ in access.reaches)),
         ports=tuple(dict.fromkeys(port for _, port in access.reaches)),
         let_in_by=group_ids,
@@ -203,7 +207,7 @@ def _source_row(access: AccessFound) -> SourceRow:
 
 
 def _lines(document: NetExposure, page: Page) -> Iterator[str]:
-    yield f"{_MARKS[document.verdict].glyph} {document.says}"
+    yield f"{ExposureVerdict(document.verdict).mark.glyph} {document.says}"
     yield f"  registered: {', '.join(document.registered) or 'none'}"
     if document.sources:
         yield ""
@@ -218,7 +222,7 @@ def _lines(document: NetExposure, page: Page) -> Iterator[str]:
 
 def _table(document: NetExposure, page: Page) -> list[str]:
     columns: tuple[Column[SourceRow], ...] = (
-        Column(title="", cell=lambda row: _MARKS[row.verdict].glyph),
+        Column(title="", cell=lambda row: ExposureVerdict(row.verdict).mark.glyph),
         Column(title="SOURCE", cell=lambda row: row.name),
         Column(title="SUBNET", cell=lambda row: row.place or "outside AWS", shrinks=True),
         Column(title="HSMS", cell=lambda row: str(len(row.hsms)), right=True),
@@ -236,7 +240,7 @@ def _why_cell(row: SourceRow) -> str:
 
 def _check(document: NetExposure) -> Check:
     return Check(
-        level=_LEVELS[document.verdict],
+        level=ExposureVerdict(document.verdict).level,
         says=monitoring_line(document.says, [row.name for row in document.sources]),
         figures={"sources": len(document.sources), "unknown": len(document.unknown)},
         cases=[*map(_case, document.sources), *map(_gap_case, document.unknown)],
@@ -245,7 +249,9 @@ def _check(document: NetExposure) -> Check:
 
 def _case(row: SourceRow) -> Case:
     says = f"reaches {', '.join(row.hsms)} on {', '.join(map(str, row.ports))}\nrules: {row.fix}"
-    return Case(labels={"source": row.name, "place": row.place or ""}, level=_LEVELS[row.verdict], says=says)
+    return Case(
+        labels={"source": row.name, "place": row.place or ""}, level=ExposureVerdict(row.verdict).level, says=says
+    )
 
 
 def _gap_case(gap: NetFindingRow) -> Case:

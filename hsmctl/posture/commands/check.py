@@ -24,19 +24,6 @@ from hsmctl.posture.posture import PostureChecks, PostureOptions, PostureReport
 from hsmctl.posture.rules.judge import EVERY_RULE, PostureResult
 from hsmctl.posture.rules.observation import Observation, PostureOutcome
 
-MARKS: Mapping[str, Mark] = {
-    Severity.CRITICAL: Mark.BAD,
-    Severity.HIGH: Mark.BAD,
-    Severity.MEDIUM: Mark.ATTENTION,
-    Severity.LOW: Mark.ATTRIBUTES,
-}
-"""The mark of a failed rule."""
-_LEVELS: Mapping[str, Level] = {
-    Severity.CRITICAL: Level.CRITICAL,
-    Severity.HIGH: Level.CRITICAL,
-    Severity.MEDIUM: Level.WARNING,
-    Severity.LOW: Level.OK,
-}
 _NAMED = 10
 """Maximum number of observations listed for one rule; `-o wide` lists all."""
 
@@ -144,21 +131,13 @@ def _evidence(row: PostureRuleRow) -> str:
 
 
 def _mark(row: PostureRuleRow) -> Mark:
-    match row.outcome:
-        case PostureOutcome.BROKEN:
-            return MARKS[row.severity]
-        case PostureOutcome.UNKNOWN:
-            return Mark.UNREADABLE
-        case PostureOutcome.KEPT:
-            return Mark.REPORTED
-        case _:
-            return Mark.UNPROVEN
+    return PostureOutcome(row.outcome).mark_for(Severity(row.severity))
 
 
 def level(row: PostureRuleRow) -> Level:
     """The level of a rule's result for monitoring."""
     if row.outcome == PostureOutcome.BROKEN:
-        return _LEVELS[row.severity]
+        return Severity(row.severity).level
     return Level.UNKNOWN if row.outcome == PostureOutcome.UNKNOWN else Level.OK
 
 

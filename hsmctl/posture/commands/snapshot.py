@@ -25,13 +25,12 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Origin, Page, View
 from hsmctl.posture.authors import ChangeAuthors
-from hsmctl.posture.commands.check import MARKS, posture_checks, posture_timeout
+from hsmctl.posture.commands.check import posture_checks, posture_timeout
 from hsmctl.posture.io.snapshot_files import read_snapshot
 from hsmctl.posture.posture import PostureOptions
 from hsmctl.posture.rules.snapshot import PostureSnapshot, SnapshotObject
 from hsmctl.posture.rules.snapshot_change import SnapshotChange, differences, not_compared, values_text, with_authors
 
-_LEVELS = {Severity.CRITICAL: Level.CRITICAL, Severity.HIGH: Level.CRITICAL}
 _FILE = FileKind(earlier=rb'\{\s*"schema": ?"hsmctl/posture\.snapshot@', mode=0o644, failure=UsageError)
 
 
@@ -152,11 +151,11 @@ def _snapshot_lines(found: PostureSnapshot, page: Page) -> Iterator[str]:
 
 def _diff_lines(shown: PostureDiff, page: Page) -> Iterator[str]:
     what = counted(len(shown.changes), "change") if shown.changes else "nothing has changed"
-    mark = MARKS[shown.changes[0].severity] if shown.changes else Mark.REPORTED
+    mark = shown.changes[0].severity.mark if shown.changes else Mark.REPORTED
     yield f"{mark.glyph} {what} since {shown.since:%Y-%m-%d %H:%M} UTC ({age(shown.until, shown.since)})"
     if shown.changes:
         columns: tuple[Column[SnapshotChange], ...] = (
-            Column(title="", cell=lambda each: MARKS[each.severity].glyph),
+            Column(title="", cell=lambda change: change.severity.mark.glyph),
             Column(title="CHANGE", cell=lambda each: each.word),
             Column(title="WHAT", cell=lambda each: f"{each.kind} {each.name}"),
             Column(title="BY", cell=lambda each: each.who or "unknown"),
@@ -171,14 +170,19 @@ def _diff_lines(shown: PostureDiff, page: Page) -> Iterator[str]:
         yield from (f"could not read {Mark.UNREADABLE.glyph}: {says}" for says in shown.unread)
 
 
+def _level(change: SnapshotChange) -> Level:
+    """Every change is at least a warning, however mild it is."""
+    return max(change.severity.level, Level.WARNING)
+
+
 def _diff_check(shown: PostureDiff) -> Check:
-    levels = [_LEVELS.get(each.severity, Level.WARNING) for each in shown.changes]
+    levels = [_level(change) for change in shown.changes]
     level = max(levels, default=Level.UNKNOWN if shown.not_compared else Level.OK)
     says = "; ".join(f"{each.kind} {each.name} {each.word}" for each in shown.changes[:5]) or "nothing has changed"
     cases = [
         Case(
             labels={"kind": each.kind, "name": each.name, "scope": each.scope},
-            level=_LEVELS.get(each.severity, Level.WARNING),
+            level=_level(each),
             says=f"{each.word}: {each.says}",
         )
         for each in shown.changes

@@ -9,6 +9,8 @@ from enum import StrEnum
 from fnmatch import fnmatchcase
 
 from hsmctl.base.evidence import Grade
+from hsmctl.base.findings import Severity
+from hsmctl.base.marks import Mark
 from hsmctl.base.waiver import Waiver
 
 
@@ -25,6 +27,18 @@ class PostureOutcome(StrEnum):
     def word(self) -> str:
         """What it is called in texts for people."""
         return {"broken": "failed", "kept": "passed"}.get(self.value, self.value.replace("-", " "))
+
+    def mark_for(self, severity: Severity) -> Mark:
+        """Its sign; that of a failed rule says how severe the rule is."""
+        match self:
+            case PostureOutcome.BROKEN:
+                return severity.mark
+            case PostureOutcome.UNKNOWN:
+                return Mark.UNREADABLE
+            case PostureOutcome.KEPT:
+                return Mark.REPORTED
+            case _:
+                return Mark.UNPROVEN
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

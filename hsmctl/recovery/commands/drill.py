@@ -11,7 +11,6 @@ import click
 
 from hsmctl.aws.cluster import Backup
 from hsmctl.base.errors import Conflict
-from hsmctl.base.marks import CELLS, Mark
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
@@ -23,9 +22,8 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.cluster.backups import Backups
 from hsmctl.recovery.commands.cluster_choice import lasting_cluster
-from hsmctl.recovery.rules.drill import DrillNotPassed, DrillResult, DrillVerdict, origin
+from hsmctl.recovery.rules.drill import DrillNotPassed, DrillResult, origin
 
-_MARKS = {DrillVerdict.PASSED: Mark.REPORTED, DrillVerdict.FAILED: Mark.BAD, DrillVerdict.UNKNOWN: Mark.UNREADABLE}
 _SHOWN = 20
 _FILE = click.Path(path_type=Path)
 
@@ -112,10 +110,10 @@ def _finish(session: Session, plan: Plan, events: Iterator[Event]) -> int:
 
 
 def _lines(result: DrillResult, page: Page) -> Iterator[str]:
-    yield f"{_MARKS[result.verdict].glyph} {result}"
+    yield f"{result.verdict.mark.glyph} {result}"
     if result.differences[1:]:
         shown = result.differences if page.wide else result.differences[:_SHOWN]
-        yield from (f"  {CELLS[each.mismatch].glyph} {each}" for each in shown)
+        yield from (f"  {difference.mismatch.mark.glyph} {difference}" for difference in shown)
     more = "hsmctl recovery report -o wide" if result.differences[_SHOWN:] and not page.wide else ""
     facts = [
         ("more", more),

@@ -6,11 +6,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
-from enum import StrEnum
 from typing import Any
 
 from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.marks import Mark
+from hsmctl.base.scale import Level, Scale
 from hsmctl.base.text_format import age, counted
 from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.cluster.rules.past_drills import RECORD
@@ -19,17 +20,12 @@ from hsmctl.recovery.rules.manifest import BackupDifference, Manifest, ManifestE
 _MOST_DIFFERENCES = 1_000
 
 
-class DrillVerdict(StrEnum):
+class DrillVerdict(Scale):
     """Whether keys and users came back."""
 
-    PASSED = "passed"
-    FAILED = "failed"
-    UNKNOWN = "unknown"
-
-    @property
-    def exit_code(self) -> ExitCode:
-        """The verdict as an exit code."""
-        return {"passed": ExitCode.OK, "failed": ExitCode.NO}.get(self, ExitCode.UNKNOWN)
+    PASSED = "passed", Mark.REPORTED
+    FAILED = "failed", Mark.BAD, Level.CRITICAL, ExitCode.NO
+    UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.UNKNOWN
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

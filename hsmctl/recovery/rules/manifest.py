@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from enum import StrEnum
 from hashlib import sha256
 
+from hsmctl.base.marks import Mark
+from hsmctl.base.scale import Scale
 from hsmctl.base.text_format import brief, printable
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
@@ -49,12 +50,12 @@ class Manifest:
     keys: tuple[ManifestEntry, ...]
 
 
-class Mismatch(StrEnum):
+class Mismatch(Scale):
     """How an entry differs in a backup, worst first."""
 
-    MISSING = "missing"
-    DIFFERENT = "different"
-    ATTRIBUTES = "attributes"
+    MISSING = "missing", Mark.BAD
+    DIFFERENT = "different", Mark.DIFFERENT
+    ATTRIBUTES = "attributes", Mark.ATTRIBUTES
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

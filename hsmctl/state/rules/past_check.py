@@ -4,25 +4,26 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import datetime
-from enum import StrEnum
 
+from hsmctl.base.marks import Mark
+from hsmctl.base.scale import Scale
 from hsmctl.token.rules.key import Identity
 
 
-class Cell(StrEnum):
+class Cell(Scale):
     """One key on one replica, worst first."""
 
-    MISSING = "missing"
-    DIFFERENT = "different"
-    ATTRIBUTES = "attributes"
-    CHANGING = "changing"
+    MISSING = "missing", Mark.BAD
+    DIFFERENT = "different", Mark.DIFFERENT
+    ATTRIBUTES = "attributes", Mark.ATTRIBUTES
+    CHANGING = "changing", Mark.PENDING
     """It differed in one of two readings only: it was created, deleted or changed in between."""
-    HEALING = "healing"
+    HEALING = "healing", Mark.PARTIAL
     """It is missing, but so new that the service may still be copying it."""
-    UNREADABLE = "unreadable"
-    UNPROVEN = "unproven"
-    REPORTED = "reported"
-    PROVED = "proved"
+    UNREADABLE = "unreadable", Mark.UNREADABLE
+    UNPROVEN = "unproven", Mark.UNPROVEN
+    REPORTED = "reported", Mark.REPORTED
+    PROVED = "proved", Mark.PROVED
 
 
 WELL = ("no difference seen", "in sync")

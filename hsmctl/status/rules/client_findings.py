@@ -30,6 +30,7 @@ def of_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
             says=says,
             about=client,
             client=client,
+            cut_off_hsms=tuple(reach.blocked.get(client, ())),
             grade=Grade.INFERRED,
         )
         if cause := reach.causes.get(client):

@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Backup, Cluster
-from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
+from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore, KeyStoreState
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fix import NO_FIX, Fix
@@ -26,13 +26,6 @@ NEARLY = 80
 """Percent of a limit that causes a warning (user guide, hsm-metrics-cw)."""
 FULL = 95
 """Percent of a limit that is critical."""
-_STORE_SEVERITIES = {
-    "connected": StatusSeverity.OK,
-    "connecting": StatusSeverity.PENDING,
-    "disconnecting": StatusSeverity.PENDING,
-    "disconnected": StatusSeverity.WARNING,
-    "failed": StatusSeverity.CRITICAL,
-}
 
 
 def of_health(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
@@ -109,7 +102,7 @@ def _of_key_store(store: KeyStore) -> Problem:
         says += f", {store.error}"
     if known_error := KEY_STORE_ERRORS.get(store.error):
         says += f": {known_error.means}"
-    severity = _STORE_SEVERITIES.get(store.state, StatusSeverity.UNKNOWN)
+    severity = StatusSeverity.of(KeyStoreState(store.state))
     finding = Problem(topic=StatusTopic.KMS, severity=severity, brief=store.state, says=says, about=store.name)
     if severity is StatusSeverity.OK:
         return finding
@@ -230,7 +223,9 @@ def _of_hsm_limit(count: int) -> Problem:
     finding = _of_limit("HSMs", count, HSMS)
     if count > HSMS:  # the limit does not hold here, as in the lab
         says = f"{count} HSMs; AWS allows {HSMS}"
-        return replace(finding, severity=StatusSeverity.OK, cause=Cause.NONE, says=says, suggestion=NO_FIX)
+        return replace(
+            finding, severity=StatusSeverity.OK, cause=Cause.NONE, says=says, usage=f"{count} HSMs", suggestion=NO_FIX
+        )
     if count == HSMS:
         return replace(finding, says=f"{finding.says}: no more can be added")
     return finding
@@ -238,13 +233,15 @@ def _of_hsm_limit(count: int) -> Problem:
 
 def _of_limit(what: str, used: int, limit: int, where: str = "") -> Problem:
     percent = 100 * used // limit
+    usage = f"{used:,} of {limit:,} {what}"
     finding = Problem(
         topic=StatusTopic.CAPACITY,
         severity=StatusSeverity.OK,
         brief=f"{percent} % {what}",
-        says=f"{used:,} of {limit:,} {what}{where} ({percent} %)",
+        says=f"{usage}{where} ({percent} %)",
         about=what,
         figure=used / limit,
+        usage=usage,
     )
     if percent < NEARLY:
         return finding

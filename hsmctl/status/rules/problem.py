@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.evidence import Grade
 from hsmctl.base.fix import NO_FIX, Fix
-from hsmctl.base.marks import GRADES, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Level, Scale
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ class StatusSeverity(Scale):
     def graded_mark(self, grade: Grade | None) -> Mark:
         """Its mark; that of OK says how well this is known."""
         if self is StatusSeverity.OK and grade is not None:
-            return GRADES[grade]
+            return grade.mark
         return self.mark
 
 
@@ -136,6 +136,8 @@ class Problem:
     """The HSMs or tokens on which it is wrong."""
     client: str = ""
     """The client that it affects."""
+    cut_off_hsms: tuple[str, ...] = ()
+    """The HSMs to which the client's path is blocked. They are in order themselves."""
     grade: Grade | None = Grade.REPORTED
     """How it is known; None if the problem is that something is unknown."""
     at: datetime | None = None
@@ -150,6 +152,8 @@ class Problem:
     """The time behind it: of the newest backup, or when a certificate expires."""
     figure: float | None = None
     """The number behind it: seconds of age or until expiry, a count, or the used part of a limit."""
+    usage: str = ""
+    """For a limit, how much of it is used, such as `3 of 28 HSMs`."""
     details: CoverageFinding | None = None
     """For what a sync check finds: the HSM, since when, the effect, the evidence and the next steps."""
     error: HsmctlError | None = None

@@ -8,7 +8,7 @@ from datetime import datetime
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
-from hsmctl.base.marks import CELLS, Mark, Tone
+from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import brief, counted, counted_of, instant, user_names
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, Check, Level, Page, View
@@ -393,7 +393,7 @@ def _replica_mark(row: ReplicaRow) -> Mark:
 
 def _difference_table(differences: Sequence[DifferenceRow], page: Page) -> list[str]:
     columns: tuple[Column[DifferenceRow], ...] = (
-        Column(title="", cell=lambda row: CELLS[Cell(row.worst)].glyph),
+        Column(title="", cell=lambda row: Cell(row.worst).mark.glyph),
         Column(title="KEY", cell=_name, shrinks=True),
         Column(title="TYPE", cell=lambda row: row.algorithm or "–"),
         Column(title="CLASS", cell=lambda row: row.object_class),
@@ -426,7 +426,7 @@ def _baseline_lines(baseline: BaselineRow) -> Iterator[str]:
 
 def _unproven_table(unproven: Sequence[UnprovenRow], page: Page) -> list[str]:
     columns: tuple[Column[UnprovenRow], ...] = (
-        Column(title="", cell=lambda _: CELLS[Cell.UNPROVEN].glyph),
+        Column(title="", cell=lambda _: Cell.UNPROVEN.mark.glyph),
         Column(title="KEY", cell=_name, shrinks=True),
         Column(title="TYPE", cell=lambda row: row.algorithm or "–"),
         Column(title="CLASS", cell=lambda row: row.object_class),

@@ -134,6 +134,8 @@ class CoverageFinding:
     """What is wrong and where, as a sentence; empty if the name and `says` are enough."""
     cause: str = ""
     """For a key: missing, lost, half deleted, different, attributes or sharing."""
+    troubles: tuple[str, ...] = ()
+    """For a user: the words of `Trouble` that apply."""
     hsms: tuple[str, ...] = ()
     """The HSMs on which it is wrong."""
     candidates: tuple[str, ...] = ()
@@ -168,13 +170,6 @@ class CoverageFinding:
         if self.references:
             return self.kind, self.name, self.references[0]
         return self.kind, self.name, self.listed_by
-
-    @property
-    def troubles(self) -> tuple[str, ...]:
-        """For a user, the words of `Trouble` that apply."""
-        if self.kind is EvidenceKind.USER:
-            return tuple(self.says.split(", "))
-        return ()
 
     @property
     def fix(self) -> Fix:

@@ -37,6 +37,7 @@ def to_details(finding: CoverageFinding) -> object:
             "repair": finding.repair,
             "headline": finding.headline,
             "cause": finding.cause,
+            "troubles": finding.troubles,
             "hsms": finding.hsms,
             "candidates": finding.candidates,
             "certainty": finding.certainty,
@@ -65,6 +66,7 @@ def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
             repair=details["repair"],
             headline=details["headline"],
             cause=details["cause"],
+            troubles=_troubles(details),
             hsms=tuple(details["hsms"]),
             candidates=tuple(details["candidates"]),
             certainty=Certainty(details["certainty"]),
@@ -79,6 +81,14 @@ def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
         )
     except (KeyError, TypeError, ValueError):
         return None
+
+
+def _troubles(details: Mapping[str, Any]) -> tuple[str, ...]:
+    if "troubles" in details:
+        return tuple(details["troubles"])
+    if details["kind"] == EvidenceKind.USER:  # 3b44661d stored the words only as `says`
+        return tuple(str(details["says"]).split(", "))
+    return ()
 
 
 def _time(text: str | None) -> datetime | None:

@@ -81,6 +81,7 @@ def _finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[MissedC
         EvidenceLevel.HOST,
         headline=f"User {user.name} {says}",
         cause=troubles[0],
+        troubles=troubles,
         hsms=hsms,
         certainty=certainty,
         since=since,
