@@ -16,7 +16,7 @@ from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.loopback import check_endpoint
 from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind
-from hsmctl.base.settings import Context, ContextKind, Settings, check_may_write
+from hsmctl.base.settings import Context, Settings, check_may_write
 from hsmctl.base.settings_clusters import (
     ID_PREFIX,
     PLACEHOLDER,
@@ -305,7 +305,7 @@ class Connection:
         context = self.context
         gate = self.breaker.gate
         has_client_host = any(entry.remote or entry.name == "local" for entry in context.clients)
-        if context.kind is ContextKind.AWS and has_client_host:
+        if has_client_host and not context.conveniences.hsms_are_tokens:  # a single HSM says so itself
             from hsmctl.host.login_check import LockedUserCheck
 
             gate = LockedUserCheck(lambda: self.console, gate, self.clock).gate
@@ -328,11 +328,6 @@ class Connection:
         from hsmctl.token.token_opener import TokenOpener
 
         return TokenOpener(clock=self.clock, tokens=self.tokens, login=self.login)
-
-    @property
-    def in_lab(self) -> bool:
-        """Whether the context is the lab's."""
-        return self.context.kind is ContextKind.LAB
 
     @property
     def poll_interval(self) -> float:

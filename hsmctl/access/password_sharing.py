@@ -89,7 +89,7 @@ class PasswordSharing(Service):
         return [other for other in clusters if other.cluster_id != cluster.cluster_id and _has_users(other)]
 
     def _other_contexts(self) -> list[Context]:
-        if self.connection.in_lab:
+        if self.context.conveniences.own_secrets:
             return []
         return [context for name, context in read(config_path()).items() if name != self.context.name]
 

@@ -65,7 +65,7 @@ class SigningKeyOpener(Service):
     def _tokens(self) -> Mapping[str, Replica]:
         """The context's tokens; in the lab, each HSM is one too."""
         tokens: dict[str, Replica] = {}
-        if self.connection.in_lab:
+        if self.context.conveniences.hsms_are_tokens:
             for cluster in self.plane.clusters():
                 tokens |= {hsm.name: hsm for hsm in self.connection.replicas(cluster)}
         return tokens | self.connection.tokens_by_name()

@@ -281,7 +281,8 @@ class Assumptions:
 
     def _mechanisms(self) -> Tested:
         connection = self._connection
-        replicas = connection.replicas(self._cluster) if connection.in_lab or connection.context.tokens else ()
+        has_tokens = connection.context.tokens or connection.context.conveniences.hsms_are_tokens
+        replicas = connection.replicas(self._cluster) if has_tokens else ()
         ours = (found for found in replicas if found.cluster_id in ("", self._cluster.cluster_id))
         replica = next((found for found in ours if found.cluster_id or is_cloudhsm(found)), None)
         if replica is None:

@@ -21,7 +21,6 @@ from click.shell_completion import CompletionItem
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import within
 from hsmctl.base.private_files import write_private
-from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings_loader import LAB, config_path, folders, read
 from hsmctl.base.text_format import brief, printable
 from hsmctl.change.rules.operation import OperationState
@@ -96,7 +95,7 @@ def _replicas(session: Session) -> Names:
 def _keys(session: Session) -> Names:
     """The keys of the lab; elsewhere those that the last `sync check` saw, because listing them needs a password."""
     connection = session.connection
-    if connection.context.kind is ContextKind.LAB:
+    if connection.context.conveniences.free_reads:
         found = [
             key.identity for key in connection.use(Keys).list(session.replicas(None), seconds=_LAB_LIMIT).inventory.keys
         ]
@@ -161,14 +160,14 @@ def _known_clusters(connection: Connection) -> Sequence[_Cluster]:
     now = connection.clock.now()
     path = connection.settings.state_folder / "completion.json"
     place = " ".join(each or "-" for each in (context.name, context.profile, context.region, context.endpoint_url))
-    kept = {} if context.kind is ContextKind.LAB else _kept(path)
+    kept = {} if context.conveniences.free_reads else _kept(path)
     if place in kept and now - datetime.fromisoformat(kept[place]["at"]) < _FRESH:
         return [_Cluster(*each) for each in kept[place]["clusters"]]
     found = [
         _Cluster(cluster.cluster_id, cluster.name, [hsm.hsm_id for hsm in cluster.hsms])
         for cluster in connection.account.clusters()
     ]
-    if context.kind is not ContextKind.LAB:
+    if not context.conveniences.free_reads:
         kept[place] = {"at": now.isoformat(), "clusters": found}
         with suppress(OSError):
             write_private(path, json.dumps({"format": _FORMAT, "places": kept}).encode())

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.settings import Context, ContextKind
+from hsmctl.base.settings import Context
 from hsmctl.token.rules.cloudhsm import CloudHsm
 from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec
 from hsmctl.token.rules.key_purpose import purposes_of
@@ -77,12 +77,12 @@ def with_context(form: Form, context: Context) -> Form:
     """The form of `cluster up` with those fields folded that the context supplies; any other form as it is."""
     if form.path != ("cluster", "up"):
         return form
-    lab = context.kind is ContextKind.LAB
+    own_secrets = context.conveniences.own_secrets
     supplied = {
         "subnets": bool(context.subnets),
-        "sink": lab or "admin" in context.passwords,
+        "sink": own_secrets or "admin" in context.passwords,
         **dict.fromkeys(("aws_root", "manufacturer_root"), bool(context.hardware_roots)),
-        **dict.fromkeys(("ca_key", "ca_cert", "ca_key_out", "signed_cert", "trust_anchor"), lab),
+        **dict.fromkeys(("ca_key", "ca_cert", "ca_key_out", "signed_cert", "trust_anchor"), own_secrets),
     }
     usual = {"subnets": "subnet IDs, one in each AZ", "mode": "FIPS for a new cluster"}
     fields = (

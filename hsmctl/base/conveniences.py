@@ -29,6 +29,8 @@ class Conveniences:
     """Whether all keys are samples, so that proofs, canaries and benchmarks need no permission."""
     own_secrets: bool = False
     """Whether the context has a CA of its own, and a place for the first admin's password."""
+    one_machine: bool = False
+    """Whether all client hosts are this machine, so that its web servers are listed only once."""
     joins_groups: bool = False
     """Whether the security group of a new cluster admits the client hosts from the start."""
 
@@ -43,5 +45,6 @@ OF_THE_LAB = Conveniences(
     hsms_are_tokens=True,
     sample_keys=True,
     own_secrets=True,
+    one_machine=True,
     joins_groups=True,
 )

@@ -35,10 +35,6 @@ _ALWAYS = (SafetyCheck.SETTLED, SafetyCheck.KEY_STORE, SafetyCheck.SIZE, SafetyC
 _WITH_KEYS = (SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS)
 _BEFORE_LAST_HSM = (SafetyCheck.CUSTOMER_CA, SafetyCheck.BACKUP)
 
-_COUNTS_SPAN = timedelta(minutes=15)
-LAB_COUNTS_SPAN = timedelta(seconds=150)
-"""The lab replicates within seconds, so its last value is enough; that one is up to two minutes old."""
-
 
 class SafetyChecks(Service):
     """The safety checks of one region."""
@@ -46,7 +42,7 @@ class SafetyChecks(Service):
     @property
     def span(self) -> timedelta:
         """How long the counts of keys must have been equal."""
-        return LAB_COUNTS_SPAN if self.connection.in_lab else _COUNTS_SPAN
+        return self.context.conveniences.counts_span
 
     def before_removal(self, cluster: Cluster, leaving: Removal, waivers: Waivers) -> tuple[Precondition, ...]:
         """Run the checks for deleting HSMs."""

@@ -291,7 +291,7 @@ class ClusterUp(Service):
         """The place of the first admin's password; it can be empty only for a cluster that is activated."""
         passwords = self.use(Passwords)
         sink = passwords.place(FIRST_ADMIN, request.sink, cluster)
-        if not sink and self.connection.in_lab:
+        if not sink and self.context.conveniences.own_secrets:
             lab_file = Source(SourceKind.FILE, (str(self.connection.settings.lab_home / "secrets" / FIRST_ADMIN),))
             sink = passwords.place_of(lab_file, FIRST_ADMIN)
         if not sink and needs_activation(cluster):
@@ -310,16 +310,13 @@ class ClusterUp(Service):
         return f"save a new password of {user} in {passwords.says(sink, user)}"
 
     def _peers(self, cluster: Cluster, request: UpRequest, host: str) -> tuple[str, ...]:
-        """Whom the security group is to allow: those named, else the client host if the plan creates the cluster.
-
-        The lab puts its client host into the group of every cluster.
-        """
+        """Whom the security group is to allow: those named, else the client host if the plan creates the cluster."""
         if request.peers:
             return self.use(AwsClusterGroups).not_admitted(cluster, request.peers)
         source = ""
         if self.context.clients:
             source = next(entry.source for entry in self.context.clients if entry.name == host)
-        if cluster.cluster_id or self.connection.in_lab or not source:
+        if cluster.cluster_id or self.context.conveniences.joins_groups or not source:
             return ()
         return self.use(AwsClusterGroups).prefixes(source, self.account.region)
 
@@ -348,8 +345,7 @@ class ClusterUp(Service):
             if verifier is None:
                 fix = SET_HARDWARE_ROOTS
                 raise UsageError("the hardware cannot be verified", "no root certificates", fix)
-            if request.identity or not self.connection.in_lab:  # the lab makes its roots with its first HSM
-                verifier.check_roots()
+            verifier.check_roots()
 
     def _context_checks(self, cluster: Cluster) -> Iterator[Precondition]:
         if self.context.clusters and cluster.cluster_id not in self.context.clusters:
@@ -373,7 +369,7 @@ class ClusterUp(Service):
             if "skip" in request.identity:
                 yield "the hardware is not verified: the cluster stays marked UNVERIFIED"
         if needs_activation(cluster):
-            if not target.peers and not self.connection.in_lab:
+            if not target.peers and not self.context.conveniences.joins_groups:
                 yield f"the cluster's security group must allow {target.client.host}; --admit adds a rule"
             if all(user.role is not Role.ADMIN for user in target.users):
                 yield "AWS cannot recover a lost admin password; --second-sink WHERE adds a second admin"

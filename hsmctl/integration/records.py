@@ -57,7 +57,7 @@ class IntegrationRecords(Service):
         if not names:
             hint = ADD_CLIENT
             raise Conflict("no client host", "integrations run on client hosts", hint)
-        if self.connection.in_lab:
+        if self.context.conveniences.one_machine:
             return names[:1]
         return names
 

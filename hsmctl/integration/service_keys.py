@@ -45,7 +45,7 @@ SECONDS = 60.0
 
 def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Replica, ...]:
     """The HSMs of a cluster of the lab, or one token of the context."""
-    if connection.in_lab and not token:
+    if connection.context.conveniences.hsms_are_tokens and not token:
         if hsms := connection.replicas(connection.account.only(cluster or None)):
             return hsms
         raise Conflict("no HSM available", "the cluster has no HSM", "hsmctl hsm add")

@@ -179,7 +179,7 @@ class KeyReplication(Service):
             "replicated": f"{counted(len(keys), 'key')} on {hsms} of {route.clone} (reported)",
             "compared": f"references, attributes and sharing of all keys; check values of {checked:,}",
         }
-        readable = self.connection.in_lab or {route.source, route.clone} <= {
+        readable = self.context.conveniences.hsms_are_tokens or {route.source, route.clone} <= {
             entry.cluster for entry in self.context.tokens
         }
         if readable:

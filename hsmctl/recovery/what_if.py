@@ -75,7 +75,7 @@ class WhatIfs(Service):
     def key_reader(self, login: Login | None, *, by_host: bool = False) -> Callable[[Cluster, float], KeyFacts]:
         """Reads where keys are, within some seconds: on each HSM of the lab, else through a client host."""
         connection = self.connection
-        if login and not by_host and connection.in_lab:
+        if login and not by_host and connection.context.conveniences.hsms_are_tokens:
             return lambda cluster, seconds: tuple(
                 connection.use(ReplicaChecks).readings(connection.replicas(cluster), seconds=seconds)
             )

@@ -89,7 +89,7 @@ class Canaries(Service):
 
     def _check_user(self, replica: Replica) -> None:
         """Refuse a user who has other keys, because a mistake could destroy them. Every user sees all public keys."""
-        if self.connection.in_lab:
+        if self.context.conveniences.sample_keys:
             return
         with self.connection.tokens.open(replica, self.connection.login(replica), self.clock.monotonic() + 30) as token:
             inventory = token.inventory()

@@ -24,7 +24,6 @@ from hsmctl.sync.key_coverage import KeyCoverage
 from hsmctl.sync.rules.history import past, scope
 from hsmctl.sync.rules.replicas.comparison import Report, compare
 from hsmctl.sync.rules.replicas.confirmation import (
-    GRACE,
     KeyOnReplica,
     accusations,
     differing_replicas,
@@ -54,14 +53,12 @@ class ReplicaChecks(Service):
     @cached_property
     def permission(self) -> ProofPermission:
         """The keys that may be used for a proof: all of the lab's."""
-        return ProofPermission(everything=self.connection.in_lab, patterns=self.context.deep_allow)
+        return ProofPermission(everything=self.context.conveniences.sample_keys, patterns=self.context.deep_allow)
 
     @cached_property
     def grace(self) -> timedelta:
         """How long a new key may take to reach every HSM; in the lab none is late."""
-        if self.connection.in_lab:
-            return timedelta(0)
-        return GRACE
+        return self.context.conveniences.replication_grace
 
     def nonce(self) -> bytes:
         """The random number that the keys of one run use.

@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.errors import Unreachable, UsageError
-from hsmctl.base.settings import Context, ContextKind
+from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.base.settings_hints import toml_hint
 from hsmctl.token.rules.replica import Replica
@@ -78,8 +78,6 @@ def is_cloudhsm_library(module: str) -> bool:
 
 def names_aws(context: Context) -> bool:
     """Whether the context says where its clusters are. One that has only tokens works without AWS."""
-    if context.kind is ContextKind.LAB:
-        return True
     return bool(context.clusters or context.account_id or context.region or context.profile)
 
 

@@ -29,7 +29,7 @@ def check_options(line: str, connection: Connection) -> tuple[str, CheckOptions]
         raise UsageError("--via each-hsm", "it only compares key listings", "leave out --deep")
     if client and client not in (names := [each.name for each in connection.context.clients]):
         raise UsageError(f"--client {client}", "no such client host", f"the context has {', '.join(names) or 'none'}")
-    if deep and not (connection.in_lab or connection.context.tokens):
+    if deep and not (connection.context.conveniences.hsms_are_tokens or connection.context.tokens):
         raise UsageError("--deep", "the HSMs of a real cluster cannot be read one by one", ":check --via login")
     typed = given.get_parameter_source("deadline") is click.core.ParameterSource.COMMANDLINE
     wanted = EvidenceOptions(via=via, replicas=deep)

@@ -20,6 +20,7 @@ from hsmctl.screens.state.background_threads import call, stream
 from hsmctl.screens.state.fleet_state import FleetState
 
 from hsmctl.app.plans import playbook_of
+from hsmctl.base.conveniences import Conveniences
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.settings import ContextKind
 from hsmctl.connection import Connection
@@ -77,8 +78,13 @@ class ContextSession:
 
     @property
     def lab(self) -> bool:
-        """Whether this is the lab."""
+        """Whether this is the lab's own context, which can also control the lab."""
         return self.connection.context.kind is ContextKind.LAB
+
+    @property
+    def conveniences(self) -> Conveniences:
+        """Those of the context."""
+        return self.connection.context.conveniences
 
     async def look(self) -> None:
         """Read the clusters from AWS and the holds from this machine."""
@@ -101,7 +107,7 @@ class ContextSession:
 
     def interval(self, seconds: float) -> timedelta:
         """Return the time between two automatic readings; shorter in the lab, where they cost nothing."""
-        return timedelta(seconds=seconds / LAB_PACE if self.lab else seconds)
+        return timedelta(seconds=seconds / LAB_PACE if self.conveniences.free_reads else seconds)
 
     async def _notice_changes(self) -> None:
         from hsmctl.screens.state.outside_changes import read_circumstances
@@ -121,7 +127,7 @@ class ContextSession:
         self._reading_status, self._read_in["status"] = True, self.epoch
         try:
             stored_before = dict(self._facts.stored)
-            statuses = await call(partial(_read_status, self.connection, lab=self.lab), seconds=STATUS_SECONDS + 10.0)
+            statuses = await call(partial(_read_status, self.connection), seconds=STATUS_SECONDS + 10.0)
             self._facts.take(statuses, stored_before)
             self._know(self.fleet._replace(status_error=None))
         except HsmctlError as error:
@@ -207,7 +213,7 @@ class ContextSession:
             return
         async with self._checking[cluster.cluster_id]:
             await self._check(cluster, options)
-        if self.lab and self._outdated(cluster.cluster_id):
+        if self.conveniences.free_reads and self._outdated(cluster.cluster_id):
             await self.check(self.fleet.cluster(cluster.cluster_id) or cluster)
 
     async def _check(self, cluster: Cluster, options: CheckOptions | None) -> None:
@@ -293,7 +299,9 @@ class ContextSession:
 
     def due_checks(self) -> tuple[Cluster, ...]:
         """Return the clusters to check automatically: only in the lab, and only those with an old check."""
-        return tuple(cluster for cluster in self.fleet.clusters or () if self.lab and self._is_due(cluster))
+        if not self.conveniences.free_reads:
+            return ()
+        return tuple(cluster for cluster in self.fleet.clusters or () if self._is_due(cluster))
 
     async def backups(self, cluster: Cluster) -> tuple[Backup, ...]:
         """Read the cluster's backups, newest first.
@@ -322,7 +330,7 @@ class ContextSession:
         """
         from hsmctl.sync.check_sources import compares_tokens
 
-        if not self.lab and compares_tokens(self.connection.context, cluster.cluster_id):
+        if not self.conveniences.hsms_are_tokens and compares_tokens(self.connection.context, cluster.cluster_id):
             return self.connection.token_replicas()
         replicas = self.connection.replicas(cluster)
         if not replicas:
@@ -349,13 +357,13 @@ class ContextSession:
         self._know(self.fleet._replace(checks={**self.fleet.checks, cluster.cluster_id: check}))
 
 
-def _read_status(connection: Connection, *, lab: bool) -> tuple[ClusterStatus, ...]:
+def _read_status(connection: Connection) -> tuple[ClusterStatus, ...]:
     """Read the status of all clusters, on a thread. In the lab it includes users, whichever way keys are checked."""
     from hsmctl.status.status import StatusChecks, StatusOptions
 
-    return connection.use(StatusChecks).look(
-        StatusOptions(seconds=STATUS_SECONDS, host=lab and bool(connection.context.clients))
-    )
+    context = connection.context
+    asks_host = context.conveniences.free_reads and bool(context.clients)
+    return connection.use(StatusChecks).look(StatusOptions(seconds=STATUS_SECONDS, host=asks_host))
 
 
 def _read_stored(connection: Connection, cluster: Cluster) -> StoredFacts:

@@ -59,7 +59,7 @@ def argument_values(screen: DataScreen, takes: ArgumentKind) -> Sequence[str]:
             return [client.name for client in screen.session.connection.context.clients]
         case ArgumentKind.CHECK:
             ways = ["login", "each-hsm", "host", "control"]
-            if screen.session.lab:
+            if screen.session.conveniences.hsms_are_tokens:
                 ways.insert(1, "lab-node")
             return (*(f"--via {way}" for way in ways), "--deep")
         case ArgumentKind.BUNDLE:

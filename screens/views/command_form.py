@@ -258,7 +258,7 @@ class _FormRun:
         cluster = None
         if name:
             cluster = self.session.fleet.cluster(name)
-        return narrowed(form, values, cluster, lab=self.session.lab)
+        return narrowed(form, values, cluster, lab=self.session.conveniences.hsms_are_tokens)
 
     def _remark(self) -> Callable[[Field, str], Spans]:
         """Return a function that says whether a listed key has the label that a new one is to get."""

@@ -13,7 +13,7 @@ from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings import Context, ContextKind
+from hsmctl.base.settings import Context
 from hsmctl.base.settings_clusters import every_variant
 from hsmctl.base.settings_hints import ADD_CLIENT, ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted, lasting
@@ -204,7 +204,7 @@ def _sections(
 
 def _context_lines(context: Context, width: int) -> Iterator[Spans]:
     """Show what the context supplies, what the form asks for, and what must be added to the configuration first."""
-    lab = context.kind is ContextKind.LAB
+    lab = context.conveniences.own_secrets
     user = ", ".join(
         dict.fromkeys(variant.user for variant in every_variant(context) if variant.user and variant.password)
     )
@@ -290,7 +290,7 @@ def _fingerprint(digest: str) -> Iterator[Spans]:
 
 
 def _passwords_text(context: Context) -> str:
-    if context.kind is ContextKind.LAB:
+    if context.conveniences.own_secrets:
         return "in the lab's folder"
     if "admin" in context.passwords:
         return "as in the context"

@@ -201,7 +201,7 @@ class SessionApp(BaseApp[None]):
 
     @property
     def _default_interval(self) -> float:
-        if all(session.lab for session in self.sessions.members):
+        if all(session.conveniences.free_reads for session in self.sessions.members):
             return LAB_EVERY
         return AWS_EVERY
 

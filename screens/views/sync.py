@@ -143,7 +143,9 @@ class SyncScreen(ClusterBaseScreen):
             return "cloudhsm-cli" if check.coverage else "from an earlier check"
         if check.through_host:
             return "each HSM through a client host (experimental)"
-        return "read from each HSM, which only the lab allows" if self.session.lab else "PKCS#11"
+        if self.session.conveniences.hsms_are_tokens:
+            return "read from each HSM, which only the lab allows"
+        return "PKCS#11"
 
     def show(self) -> None:
         """Show the check, complete or not."""
@@ -167,7 +169,7 @@ class SyncScreen(ClusterBaseScreen):
     def reload(self) -> None:
         """Check again after a change, which may have been the repair. The lab is checked anyway."""
         check = self.check
-        if check.at and self._finding(first=True) and not (self.session.lab or check.login_refused):
+        if check.at and self._finding(first=True) and not (self.session.conveniences.free_reads or check.login_refused):
             self.hsmctl_app.check(self.cluster)
 
     async def action_filter(self) -> None:
@@ -310,7 +312,8 @@ class SyncScreen(ClusterBaseScreen):
             self._steps.draw(partial(sync_evidence.option_lines, self._ways_to_check()))
 
     def _ways_to_check(self) -> Sequence[tuple[str, str]]:
-        lab, cluster = self.session.lab, self.session.by_coverage
+        lab = self.session.conveniences.hsms_are_tokens
+        cluster = self.session.by_coverage
         has_tokens = bool(self.session.connection.context.tokens)
         ways = (
             (":check --via login", "Asks the cluster, as a crypto user. Uses no key.", cluster),

@@ -61,6 +61,8 @@ class Operator:
     passwords: Mapping[str, str]
     """The passwords, by the end of the question."""
     confirms: bool = False
+    quits_at: str = ""
+    """Leaves the terminal UI when it shows this text."""
 
     def answer(self, line: str, *, hidden: bool) -> str | None:
         if hidden:
@@ -159,9 +161,15 @@ def _leave_pytest() -> None:
 def _watch(child: int, terminal: int, operator: Operator | None, deadline: float) -> str:
     """Answer questions until the child has ended; returns what the terminal showed."""
     shown, process = b"", os.pidfd_open(child)
+    has_quit = False
     try:
         while terminal in (ready := select.select([terminal, process], [], [], max(0, deadline - time.monotonic()))[0]):
             shown += os.read(terminal, 65536)
+            if operator and operator.quits_at and b"\x1b[?1049h" in shown:  # the terminal UI has the screen
+                if not has_quit and operator.quits_at.encode() in shown:
+                    os.write(terminal, b"q")
+                    has_quit = True
+                continue
             line = shown.rpartition(b"\n")[2].decode(errors="replace")
             hidden = not termios.tcgetattr(terminal)[3] & termios.ECHO
             if operator and (typed := operator.answer(line, hidden=hidden)) is not None:

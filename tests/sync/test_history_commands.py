@@ -11,11 +11,13 @@ from pathlib import Path
 from support.command_run import hsmctl
 from support.world import ACCOUNT, CLUSTER, HSMS, World, aes, seed_keys
 
+from hsmctl.base.conveniences import ORDINARY
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.replicas.comparison import Report
-from hsmctl.sync.rules.replicas.confirmation import GRACE
 from hsmctl.sync.rules.verdict import SyncVerdict
+
+GRACE = ORDINARY.replication_grace
 
 
 def test_checks_are_listed_and_summed_up() -> None:

@@ -22,6 +22,7 @@ from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.extras import install_command, packages, system_install_command
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings_hints import hint_lines
 from hsmctl.base.settings_loader import config_path, read
 from hsmctl.base.text_format import counted, shell_word
@@ -108,10 +109,11 @@ def noun(session: Session, cluster: str | None, out: Path | None, *, repair: boo
 
 
 def _is_real(session: Session, local: Iterable[CheckResult]) -> bool:
-    """Whether a context in AWS is chosen, and its credentials work."""
+    """Whether an ordinary context is chosen, and its credentials work."""
     if any(each.what == "context" and each.level is not FindingLevel.OK for each in local):
         return False
-    return bool(session.connection.context.name) and not session.connection.in_lab
+    context = session.connection.context
+    return bool(context.name) and context.kind is ContextKind.AWS
 
 
 def _tested(session: Session, name: str | None) -> tuple[Cluster | None, Mapping[str, Tested]]:

@@ -225,6 +225,6 @@ def _read(path: str, read: Callable[[Path], str] = read_certificates) -> str:
 def lab_authority(connection: Connection) -> Authority | None:
     """The lab's own customer CA; for an AWS cluster the operator names one when it is initialized."""
     certificate = connection.context.customer_ca
-    if connection.in_lab and certificate:
+    if connection.context.conveniences.own_secrets and certificate:
         return SoftwareAuthority.in_lab(certificate.parent)
     return None

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 
 import click
 
-from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import counted
 from hsmctl.cli.change import confirm
 from hsmctl.cli.session import Session
@@ -103,7 +102,7 @@ def bench_token(
     service = session.connection.use(KeyBenchmark)
     replicas = choice.single_token()
     facts = service.facts(replicas, choice.seconds)
-    if session.connection.context.kind is not ContextKind.LAB and not is_software(facts):
+    if not session.connection.context.conveniences.sample_keys and not is_software(facts):
         confirmation = replicas[0].cluster_id[-6:] or replicas[0].name
         confirm(
             f"run benchmarks on {replicas[0].cluster_id or replicas[0].name}",

@@ -13,6 +13,7 @@ from hsmctl.aws.cluster import called, is_id
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.row_filter import Filter
+from hsmctl.base.settings import ContextKind
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
@@ -529,7 +530,9 @@ def _copy_end(session: Session, name: str, cluster: str | None) -> CopyEnd:
         replicas = named(connection.replicas(owner), [name])
     if not replicas:
         raise no_hsm_error()
-    return CopyEnd(replica=replicas[0], cluster_id=owner.cluster_id, lab=connection.in_lab)
+    return CopyEnd(
+        replica=replicas[0], cluster_id=owner.cluster_id, lab=connection.context.environment is ContextKind.LAB
+    )
 
 
 verbs = (

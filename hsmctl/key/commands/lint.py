@@ -12,7 +12,6 @@ import click
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.findings import Severity
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import brief, counted, counted_of, shell_word, user_names
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
@@ -359,7 +358,7 @@ def lint_keys(
         verdict = session.connection.use(KeyLinter).judge(listing, replicas, wanted)
     context = session.connection.context
     token_count = len(context.tokens)
-    if context.kind is ContextKind.LAB:
+    if context.conveniences.hsms_are_tokens:
         token_count += 1
     on = ""
     if token_count > 1 and not listing.replica.cluster_id:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 import click
 
 from hsmctl.base.errors import Conflict, DeviceError, UsageError
-from hsmctl.base.settings import Context, ContextKind
+from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import Session, named
@@ -96,7 +96,7 @@ class TokenChoice:
         if wanted is None:
             return self.session.replicas(self.cluster)
         name = token_name(context, wanted)
-        if context.kind is ContextKind.LAB and "=" not in name:
+        if context.conveniences.hsms_are_tokens and "=" not in name:
             # A lab's context may have tokens in addition to its HSMs; both can be named.
             return self.session.replicas(self.cluster, [name])
         return named(self.session.replicas(self.cluster), [name])
@@ -104,7 +104,7 @@ class TokenChoice:
     def all(self) -> tuple[Replica, ...]:
         """Like `replicas`; in a lab without a selection, also the context's tokens."""
         context = self.session.connection.context
-        if self.name is None and context.kind is ContextKind.LAB and context.tokens:
+        if self.name is None and context.conveniences.hsms_are_tokens and context.tokens:
             return (*self.session.connection.token_replicas(), *self.replicas())
         return self.replicas()
 
@@ -119,7 +119,7 @@ class TokenChoice:
         if self.name is None or not first[0].cluster_id:
             return first
         cluster_id = first[0].cluster_id
-        cluster = cluster_id if self.session.connection.in_lab else self.cluster
+        cluster = cluster_id if self.session.connection.context.conveniences.hsms_are_tokens else self.cluster
         others = [
             replica
             for replica in self.session.replicas(cluster)
@@ -168,7 +168,7 @@ def token_name(context: Context, text: str) -> str:
         )
     if entries:
         return entries[0].name
-    if context.kind is ContextKind.LAB and uri.token is not None:
+    if context.conveniences.hsms_are_tokens and uri.token is not None:
         return uri.token.decode(errors="surrogateescape")  # the labels of a lab's HSMs are their ids
     labels = ", ".join(entry.label or entry.name for entry in context.tokens) or "none"
     raise Conflict(f"unknown token {uri}", f"the context has {labels}", "hsmctl token list")

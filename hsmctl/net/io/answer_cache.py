@@ -67,7 +67,7 @@ def _read(entry: Mapping[str, Any]) -> NetworkAnswer:
 
 def network_cache(connection: Connection) -> NetworkCache | None:
     """Network configurations read lately; none for the lab, whose network changes on command."""
-    if connection.in_lab:
+    if connection.context.conveniences.free_reads:
         return None
     name = f"network-{connection.context.account_id or 'default'}.json"
     return NetworkCache(connection.settings.state_folder / name, connection.clock)

@@ -9,7 +9,6 @@ import click
 
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, timeout_option
@@ -48,7 +47,7 @@ def canary_sync(session: Session, cluster: str | None, count: int, deadline: flo
     connection = session.connection
     connection.break_glass = break_glass
     connection.check_may_write()
-    if connection.context.kind is not ContextKind.LAB and not connection.context.canary:
+    if not (connection.context.canary or connection.context.conveniences.sample_keys):
         raise Denied("sync canary", "the context does not allow test keys", toml_hint("allow them", "canary"))
     session.check_account(cluster)
     replicas = session.replicas(cluster)

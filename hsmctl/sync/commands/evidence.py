@@ -12,7 +12,6 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import within
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath, timeout_option
 from hsmctl.cli.session import Session
@@ -103,7 +102,7 @@ def _facts(session: Session, clusters: Sequence[Cluster]) -> EvidenceFacts:
 
 def _clusters(session: Session, seconds: float) -> Sequence[Cluster]:
     """The clusters as AWS describes them; none if AWS cannot be asked."""
-    if session.connection.context.kind is not ContextKind.LAB and session.connection.context.account_id is None:
+    if session.connection.context.account_id is None:
         return ()
     clock = session.connection.clock
     try:

@@ -10,7 +10,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.fix import Fix
-from hsmctl.base.settings import Context, ContextKind
+from hsmctl.base.settings import Context
 from hsmctl.base.text_format import counted
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -128,7 +128,7 @@ def levels(context: Context, options: EvidenceOptions, cluster: str | None) -> f
     Raises:
         UsageError: the options do not fit together.
     """
-    if options.via == LAB_NODE and context.kind is not ContextKind.LAB:
+    if options.via == LAB_NODE and not context.conveniences.hsms_are_tokens:
         raise UsageError("--via lab-node", "only the lab's HSMs can be read individually", "--via login")
     if options.via in tuple(EvidenceLevel):
         if options.replicas:

@@ -7,7 +7,6 @@ from datetime import datetime
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.fanout import within
-from hsmctl.base.settings import ContextKind
 from hsmctl.cli.session import Session
 from hsmctl.connection import Connection
 from hsmctl.state.io.history_file import History
@@ -37,7 +36,9 @@ def checked(
 
     def find() -> tuple[Replica, ...]:
         session.check_account(cluster)
-        if not (names or connection.in_lab) and compares_tokens(connection.context, cluster):
+        if not (names or connection.context.conveniences.hsms_are_tokens) and compares_tokens(
+            connection.context, cluster
+        ):
             return connection.token_replicas()
         return session.replicas(cluster, names)
 
@@ -51,7 +52,7 @@ def checked(
     report = connection.use(ReplicaChecks).check(
         replicas, seconds=seconds_left, nonce=nonce(), on_reading=show_progress
     )
-    if connection.in_lab and not names:
+    if connection.context.conveniences.hsms_are_tokens and not names:
         cluster_id = replicas[0].cluster_id if replicas else cluster
         user = connection.context_of(cluster_id).user
         remember_comparison(connection.history, report, user, connection.clock.now())
@@ -78,7 +79,7 @@ def deep_nonce(connection: Connection, command: str, *, yes: bool) -> bytes:
     """
     context = connection.context
     nonce = connection.use(ReplicaChecks).nonce()
-    if context.kind is not ContextKind.LAB and not yes:
+    if not (yes or context.conveniences.sample_keys):
         patterns = ", ".join(context.deep_allow)
         raise UsageError(
             f"{command} --deep",

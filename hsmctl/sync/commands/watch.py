@@ -13,7 +13,6 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.fanout import within
 from hsmctl.base.marks import CELLS, Mark
-from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import instant
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
@@ -203,7 +202,7 @@ def watch_sync(
     rounds: Iterator[tuple[Report | CoverageReport | TokenRound | HsmctlError, tuple[SyncChange, ...]]]
     options = EvidenceOptions(via=via, replicas=bool(names))
     adds_evidence = bool(context.tokens) and wants_evidence(context, options)
-    if via is None and context.kind is ContextKind.LAB:
+    if via is None and context.conveniences.hsms_are_tokens:
         options = replace(options, via=LAB_NODE)
     if evidence_levels := levels(context, options, cluster):
         checks = cluster_checks(session, cluster, evidence_levels, deadline)

@@ -4,7 +4,7 @@ from datetime import UTC
 
 import pytest
 
-from hsmctl.cluster.safety_checks import LAB_COUNTS_SPAN
+from hsmctl.base.conveniences import OF_THE_LAB
 from hsmctl.lab.aws.cloudwatch import _minute
 
 MINUTE = 1_800_000_000
@@ -15,4 +15,4 @@ SLOW = 20
 @pytest.mark.parametrize("second", [0, 1, 29, 30, 31, 59])
 def test_the_newest_counts_are_read_at_every_second(second: int) -> None:
     at = _minute(MINUTE + second).replace(tzinfo=UTC).timestamp()
-    assert MINUTE + second + SLOW - at < LAB_COUNTS_SPAN.total_seconds()
+    assert MINUTE + second + SLOW - at < OF_THE_LAB.counts_span.total_seconds()

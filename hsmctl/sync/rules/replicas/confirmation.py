@@ -17,9 +17,6 @@ from hsmctl.sync.rules.replicas.comparison import Report, judged
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.replica import Inventory
 
-GRACE = timedelta(minutes=15)
-"""How long a new key may be missing on some HSMs; AWS does not document a time."""
-
 KeyOnReplica = tuple[Identity, int]
 """A key, and the index of the replica on which it differs."""
 
