@@ -134,6 +134,7 @@ class Account:
     def ahead(self, question: Hashable, read: Callable[[], object]) -> None:
         """Start a read whose answer `once` will need; does nothing unless answers are kept."""
         if self._kept is not None:
+            self._aws.ask_now()
             self._answer(question, read, background=True)
 
     def clusters_ahead(self, ids: Sequence[str] = ()) -> None:

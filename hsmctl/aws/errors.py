@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from traceback import walk_tb
 from typing import TYPE_CHECKING
 
+from hsmctl.aws.connection_errors import proxy_error
 from hsmctl.aws.foreign_answers import not_from_aws
 from hsmctl.base.aws_profiles import invalid_aws_file
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
@@ -21,11 +22,11 @@ NOT_ENABLED = "the region is not enabled for this account"
 UNKNOWN_CREDENTIALS = "AWS does not recognize these credentials"
 """A region that is not enabled says this too, although other regions accept the credentials."""
 
-_DENIED = frozenset({"AccessDenied", "AccessDeniedException", "CloudHsmAccessDeniedException", "UnauthorizedOperation"})
-_EXPIRED = frozenset({"ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired"})
+DENIED = frozenset({"AccessDenied", "AccessDeniedException", "CloudHsmAccessDeniedException", "UnauthorizedOperation"})
+EXPIRED = frozenset({"ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired"})
 _SKEWED = frozenset({"RequestExpired", "RequestInTheFuture", "RequestTimeTooSkewed"})
 _SKEWED_TEXTS = ("Signature expired", "Signature not yet current")
-_FOREIGN = frozenset(
+UNKNOWN_KEY = frozenset(
     {
         "AuthFailure",
         "IncompleteSignature",
@@ -72,7 +73,11 @@ _S3_TRANSIENT = frozenset(
 """Codes of S3 that are no refusal, whatever their HTTP status."""
 _PROFILE = "correct the profile in ~/.aws/config"
 _REGIONS = "enable the region in the AWS console (Account, AWS Regions), or leave it out"
-_CREDENTIALS = "check the profile, or log in again: aws sso login"
+_CREDENTIALS = "check the context's access key; for a profile: aws sso login, or aws configure"
+FIX = "hsmctl:fix"
+"""Where the sign-in adds to an answer of AWS how to replace the credentials that it refuses."""
+_TRANSIENT = ("Throttl", "TooManyRequests", "LimitExceeded", "Timeout", "Internal", "Unavailable", "Busy", "Concurrent")
+"""Parts of the error codes that can go away by themselves although their HTTP status is below 500."""
 
 
 class CloudHsmRefusal(Conflict):
@@ -99,74 +104,61 @@ def translated(action: str) -> Iterator[None]:
     try:
         yield
     except boto.ClientError as error:
-        raise _refusal(action, error) from error
-    except (boto.NoCredentialsError, boto.PartialCredentialsError, boto.CredentialRetrievalError) as error:
-        raise Denied("no AWS credentials", _why(error), _CREDENTIALS) from error
-    except (boto.SSOError, boto.TokenRetrievalError, boto.LoginError) as error:
-        raise Denied("not logged in to AWS", _why(error), "aws sso login --profile NAME, or aws login") from error
+        raise refusal(action, error, str(error.response.get(FIX, _CREDENTIALS))) from error
+    except boto.PartialCredentialsError as error:
+        raise Denied("no AWS credentials", one_line(error), "add what is missing") from error
     except boto.ConfigParseError as error:
         raise invalid_aws_file(error.kwargs["path"], dict(error.kwargs)["error"]) from error
     except boto.ProfileNotFound as error:
-        raise UsageError("AWS configuration", _why(error), "aws configure list-profiles") from error
-    except (boto.InvalidConfigError, boto.UnknownCredentialError, boto.RefreshWithMFAUnsupportedError) as error:
-        raise UsageError("AWS configuration", _why(error), _PROFILE) from error
+        raise UsageError("AWS configuration", one_line(error), "aws configure list-profiles") from error
+    except (boto.InvalidConfigError, boto.UnknownCredentialError) as error:
+        raise UsageError("AWS configuration", one_line(error), _PROFILE) from error
     except boto.MissingDependencyException as error:
-        raise UsageError("AWS configuration", _why(error), "install the dependency, or use another profile") from error
-    except (boto.NoRegionError, boto.InvalidRegionError) as error:
-        raise UsageError("no AWS region", _why(error), "set --region, AWS_REGION or the context's region") from error
+        raise UsageError(
+            "AWS configuration", one_line(error), "install the dependency, or use another profile"
+        ) from error
+    except boto.InvalidRegionError as error:
+        raise UsageError("no AWS region", one_line(error), "write the region like eu-central-1") from error
+    except boto.NoRegionError as error:
+        raise UsageError(
+            "no AWS region", one_line(error), "set --region, AWS_REGION or the context's region"
+        ) from error
     except boto.ParamValidationError as error:
-        raise UsageError(action, _why(error), "correct the value") from error
+        raise UsageError(action, one_line(error), "correct the value") from error
+    except boto.ProxyConnectionError as error:
+        raise proxy_error(action, error) from error
     except boto.BotoCoreError as error:
-        raise Unreachable(action, _why(error), "check the network and the endpoint, then try again") from error
+        raise Unreachable(action, one_line(error), "check the network and the endpoint, then try again") from error
     except ResponseParserError:
         raise not_from_aws(action) from None
     except _UNTRANSLATED as error:
         modules = {frame.f_globals.get("__name__") for frame, _ in walk_tb(error.__traceback__)}
         if "botocore.parsers" in modules:
             raise not_from_aws(action) from None
-        if "botocore.credentials" in modules:
-            raise Denied("no AWS credentials", *_credential_problem(error)) from error
         if "botocore.endpoint" in modules and str(error).startswith("Invalid endpoint"):
             raise UsageError("AWS configuration", str(error), "correct endpoint_url, or AWS_ENDPOINT_URL") from error
         raise
 
 
-_UNTRANSLATED = (AttributeError, EOFError, LookupError, OSError, RuntimeError, TypeError, ValueError)
-"""What botocore raises for wrong files, programs and values of a profile, and for answers that it cannot parse."""
+_UNTRANSLATED = (AttributeError, LookupError, OSError, RuntimeError, TypeError, ValueError)
+"""What botocore raises for wrong values of a profile, and for answers that it cannot parse."""
 
 
-def _credential_problem(error: Exception) -> tuple[str, str]:
-    """Why the credentials of a profile cannot be loaded, and what to do."""
-    match error:
-        case OSError():
-            return f"the profile names {error.filename}: {error.strerror}", _PROFILE
-        case EOFError():
-            return "the profile needs an MFA code, and there is no terminal", "run the command in a terminal"
-        case KeyError():
-            return "the saved login is damaged", "aws sso login --profile NAME, or aws login"
-        case RuntimeError():
-            return str(error), _CREDENTIALS
-        case ValueError() if "quotation" in str(error):
-            return f"the profile's credential_process is not a command: {error}", _PROFILE
-        case _:
-            return "the profile's credential_process did not print the JSON that AWS documents", _PROFILE
-
-
-def _refusal(action: str, error: ClientError) -> HsmctlError:
-    """Translate an AWS error code."""
+def refusal(action: str, error: ClientError, renewal: str) -> HsmctlError:
+    """Translate an AWS error code; `renewal` says how to get other credentials."""
     code = error.response["Error"]["Code"]
     why = error.response["Error"].get("Message", "").rstrip(".")
     metadata = error.response["ResponseMetadata"]
-    if code in _DENIED:
+    if code in DENIED:
         return Denied(f"{action} denied", why, f"allow {action} in IAM; hsmctl iam policy ROLE prints a policy")
     if code in _SKEWED or why.startswith(_SKEWED_TEXTS):
         return Denied("the clock of this machine is wrong", why, "set the clock, then try again: timedatectl status")
-    if code in _EXPIRED:
-        return Denied("AWS session expired", why, _CREDENTIALS)
+    if code in EXPIRED:
+        return Denied("AWS session expired", why, renewal)
     if code == "OptInRequired":
         return Denied(NOT_ENABLED, why, _REGIONS)
-    if code in _FOREIGN:
-        return Denied(UNKNOWN_CREDENTIALS, why, _CREDENTIALS)
+    if code in UNKNOWN_KEY:
+        return Denied(UNKNOWN_CREDENTIALS, why, renewal)
     service = action.partition(":")[0]
     if service == "kms" and code in _KMS_HINTS:
         kind = KmsStateRefusal if code in _KMS_MAY_LAG else Conflict
@@ -177,13 +169,24 @@ def _refusal(action: str, error: ClientError) -> HsmctlError:
         )
     status = metadata["HTTPStatusCode"]
     if service == "s3" and status < 500 and status != 429 and code not in _S3_TRANSIENT:
-        refusal = Denied if status == 403 else Conflict
-        return refusal(f"{action} refused", ": ".join(filter(None, (code, why))), _s3_hint(code))
+        s3_kind = Denied if status == 403 else Conflict
+        return s3_kind(f"{action} refused", ": ".join(filter(None, (code, why))), _s3_hint(code))
     if status == 501:
         return UsageError(action, why or code, "do this on AWS")
     retries = metadata.get("RetryAttempts", 0)
     tries = f"{retries + 1} tries" if retries else "1 try"
-    return Unreachable(f"{action} failed", f"{code} after {tries}: {why}", "try again in a minute")
+    hint = "try again in a minute"
+    if not _may_pass(code, status):
+        hint = f"AWS refuses this request as it is; look up {code} in the API reference of {action}"
+    return Unreachable(f"{action} failed", f"{code} after {tries}: {why}", hint)
+
+
+def _may_pass(code: str, status: int) -> bool:
+    """Whether the same request can succeed later."""
+    if status >= 500 or status in (408, 409, 429) or code in _S3_TRANSIENT:
+        return True
+    is_quota = code.endswith("LimitExceeded") and code != "RequestLimitExceeded"
+    return not is_quota and any(part in code for part in _TRANSIENT)
 
 
 def _s3_hint(code: str) -> str:
@@ -194,6 +197,6 @@ def _s3_hint(code: str) -> str:
     return "check the settings of the bucket and its account: hsmctl help team"
 
 
-def _why(error: Exception) -> str:
+def one_line(error: Exception) -> str:
     """An error's text on one line, without its full stop."""
     return " ".join(str(error).split()).rstrip(".")

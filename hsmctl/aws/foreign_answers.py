@@ -28,8 +28,13 @@ def refuse_foreign(http_response: AWSResponse, parsed: Mapping[str, Any], model:
     """Botocore's event `after-call`; raises Unreachable unless the answer can be AWS's."""
     received = http_response.raw is not None  # not so if another handler of botocore has answered
     if received and model.http.get("method") != "HEAD" and _is_foreign(http_response, parsed, model):
-        service = model.service_model.signing_name.replace("monitoring", "cloudwatch")  # as IAM calls it
-        raise not_from_aws(f"{service}:{model.name}", http_response.status_code)
+        raise not_from_aws(iam_action(model), http_response.status_code)
+
+
+def iam_action(model: OperationModel) -> str:
+    """An operation as IAM calls it."""
+    service = model.service_model.signing_name.replace("monitoring", "cloudwatch")
+    return f"{service}:{model.name}"
 
 
 def _is_foreign(response: AWSResponse, parsed: Mapping[str, Any], model: OperationModel) -> bool:

@@ -7,31 +7,36 @@ Other changes are sent once: cloudhsmv2 has no client token, and a change withou
 
 from __future__ import annotations
 
+import os
 import time
-import warnings
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property, partial
 from threading import Lock, RLock
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from hsmctl import __version__
+from hsmctl.aws.connection_errors import tls_error
 from hsmctl.aws.control_plane import ControlPlane as ControlPlane
 from hsmctl.aws.errors import translated
-from hsmctl.aws.foreign_answers import refuse_foreign
+from hsmctl.aws.foreign_answers import iam_action, refuse_foreign
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.loopback import NAME_EMULATOR, is_loopback
 from hsmctl.base.progress import PROGRESS
-from hsmctl.base.secret import Secret
+from hsmctl.base.secret import Prompt, Secret
 
 if TYPE_CHECKING:
     from boto3.session import Session as Boto3Session
     from botocore.client import BaseClient
     from botocore.config import Config
+    from botocore.model import OperationModel
     from botocore.session import Session
     from mypy_boto3_cloudhsmv2 import CloudHSMV2Client
     from mypy_boto3_sts import STSClient
     from mypy_boto3_sts.type_defs import GetCallerIdentityResponseTypeDef
+
+    from hsmctl.aws.sign_in import SignIn
 
 TRIES = 5
 _FIRST_PAUSE = 0.5
@@ -100,6 +105,10 @@ _VARIABLES_OF_THE_LAB = {**_VARIABLES, "profile": (None, None, None, None)}
 """With a given access key, profiles are ignored, also AWS_PROFILE."""
 
 
+def _nobody_to_ask(prompt: Prompt) -> Secret:
+    raise Denied("no AWS credentials", f"nobody can be asked for the {prompt}", "use a profile without mfa_serial")
+
+
 class Aws:
     """One account in one region, with boto3's credential chain or a given access key."""
 
@@ -114,6 +123,7 @@ class Aws:
         emulator: bool = False,
         tries: int = _TRIES,
         time_limit: float | None = None,
+        ask: Callable[[Prompt], Secret] = _nobody_to_ask,
     ) -> None:
         """Nothing is read or imported yet. A read request is sent at most `tries` times.
 
@@ -131,6 +141,8 @@ class Aws:
         self._tries = tries
         self._time_limit = time_limit
         self._began = time.monotonic()
+        self._ask = ask
+        self._sign_in: SignIn | None = None
         self._local = emulator or (endpoint_url is not None and is_loopback(endpoint_url))
         self._making = RLock()  # boto3 can create clients in only one thread at a time
         self._clients: dict[tuple[str, str, bool], object] = {}
@@ -144,6 +156,21 @@ class Aws:
     def plane(self) -> ControlPlane:
         """The cloudhsmv2 service."""
         return ControlPlane(self._named_region, partial(self._cloudhsm, self._tries), self._changing, self._in_time)
+
+    def ask_now(self) -> None:
+        """Ask for an MFA code now if one is needed, before a time limit runs or threads send requests.
+
+        A failure is left to the first request, which raises it without asking again.
+        """
+        if self._access_key_id is not None:
+            return
+        with suppress(HsmctlError), translated("AWS configuration"):
+            from hsmctl.aws.sign_in import chain_of
+
+            with self._making:
+                needs_mfa = chain_of(self._session).needs_mfa
+            if needs_mfa and self._sign_in:
+                self._sign_in.get_frozen_credentials()
 
     def regions(self) -> list[str]:
         """The regions of the session's partition with CloudHSM; without those that the account has not enabled."""
@@ -210,10 +237,47 @@ class Aws:
                 aws_secret_access_key=None if secret is None else secret.reveal(),
                 config=self._config(tries, seconds),
             )
-        self._check_endpoint(service, client.meta.endpoint_url)
         client.meta.events.register("before-send.*.*", self._count)
+        if self._sign_in:
+            client.meta.events.register_first("needs-retry.*.*", self._sign_in.after_answer)  # type: ignore[arg-type]
+        return self._checked(service, client)
+
+    def _checked(self, service: str, client: BaseClient) -> BaseClient:
+        """The client, if its endpoint fits the context; it refuses what does not come from AWS."""
+        self._check_endpoint(service, client.meta.endpoint_url)
+        client.meta.events.register_first("needs-retry.*.*", self._refuse_bad_tls)
         client.meta.events.register_first("after-call.*.*", refuse_foreign)
         return client
+
+    def _refuse_bad_tls(self, caught_exception: Exception | None, operation: OperationModel, **_: object) -> None:
+        """Botocore's event `needs-retry`; raises Unreachable for what every retry would find again."""
+        from botocore.exceptions import SSLError
+
+        if not isinstance(caught_exception, SSLError):
+            return
+        ca_bundle = self._session.get_config_variable("ca_bundle") or os.environ.get("REQUESTS_CA_BUNDLE")
+        if error := tls_error(iam_action(operation), caught_exception, ca_bundle):
+            raise error from caught_exception
+
+    def _credential_client(self, create: Callable[..., BaseClient], service: str, **options: Any) -> BaseClient:  # noqa: ANN401 - botocore's
+        """A client that gets credentials from STS or IAM Identity Center, by the same rules as all others."""
+        config = self._config(self._tries, _READ_SECONDS)
+        if own_config := options.get("config"):
+            config = config.merge(own_config)
+        options["config"] = config
+        options["region_name"] = options.get("region_name") or self._region
+        client = create(service, **options)
+        if self._local and self._endpoint_url and not is_loopback(client.meta.endpoint_url):
+            client = create(service, **options, endpoint_url=self._endpoint_url)
+        return self._checked(service, client)
+
+    def _ask_outside_limit(self, prompt: Prompt) -> Secret:
+        """The time in which somebody types a code does not count."""
+        asked_at = time.monotonic()
+        try:
+            return self._ask(prompt)
+        finally:
+            self._began += time.monotonic() - asked_at
 
     def _count(self, event_name: str, **_: object) -> None:
         """Count one request; returning None lets botocore send it."""
@@ -243,15 +307,26 @@ class Aws:
     @cached_property
     def _session(self) -> Session:
         """The botocore session; it finds the region as the AWS CLI does."""
-        from getpass import GetPassWarning
+        _shorten_log()
+        session = self._new_session()
+        if self._access_key_id is None:
+            from hsmctl.aws.sign_in import SignIn
 
+            self._sign_in = self._sign_in or SignIn(self._credential_session, self._ask_outside_limit)
+            session.register_component("credential_provider", self._sign_in)
+        return session
+
+    def _credential_session(self) -> Session:
+        """A session that only gets credentials; botocore makes the clients for that with its `create_client`."""
+        session = self._new_session()
+        session.create_client = partial(self._credential_client, session.create_client)  # type: ignore[method-assign]
+        return session
+
+    def _new_session(self) -> Session:
         from botocore.session import Session
 
         from hsmctl.aws.sdk_caches import with_shared_caches
 
-        _shorten_log()
-        # botocore asks for the MFA code of a profile; without a terminal it reads the code from the input.
-        warnings.simplefilter("ignore", GetPassWarning)
         session = Session(_VARIABLES if self._access_key_id is None else _VARIABLES_OF_THE_LAB, profile=self._profile)
         return with_shared_caches(session)
 
@@ -285,6 +360,8 @@ class Aws:
         Raises:
             Unreachable: it is over.
         """
+        if self._time_limit is not None:
+            self.ask_now()
         left = self._left()
         if left is None:
             return read()

@@ -82,6 +82,8 @@ class PromptKind(StrEnum):
     NEW_PASSWORD = "new password"  # noqa: S105
     PASSPHRASE = "passphrase"  # noqa: S105
     """That of a key file."""
+    MFA_CODE = "MFA code"
+    """That of a device, with which a profile of AWS assumes its role."""
 
 
 class Prompt(str):
@@ -90,7 +92,7 @@ class Prompt(str):
     __slots__ = ("again", "cluster", "kind", "owner")
     kind: PromptKind
     owner: str
-    """The user or the file."""
+    """The user, the file or the MFA device."""
     again: bool
     """Whether it asks for the same a second time, against typing errors."""
     cluster: str

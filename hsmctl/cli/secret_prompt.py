@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import atexit
 import sys
+import termios
+import threading
+import warnings
 
 from hsmctl.base.alarm import alarm_paused
-from hsmctl.base.errors import Interrupted, UsageError
+from hsmctl.base.errors import Denied, Interrupted, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.cli.progress_line import LINE
 
@@ -22,17 +26,41 @@ def ask(prompt: str, hint: str = AT_TERMINAL) -> Secret:
     """
     if not sys.stdin.isatty():
         raise UsageError(prompt, "cannot prompt without a terminal", hint)
-    from getpass import getpass
-
-    try:
-        with alarm_paused(), LINE.hidden():
-            typed = getpass(f"{prompt}: ", sys.stderr)
-    except EOFError:
-        typed = ""
-    except KeyboardInterrupt:
-        raise Interrupted(prompt, "interrupted") from None
+    typed = _typed(prompt)
     if not typed:
         raise UsageError(prompt, "nothing was typed", "try again")
     if not typed.isprintable():
         raise UsageError(prompt, "a control character was typed, so it was not used", "try again")
     return Secret(typed)
+
+
+def ask_mfa_code(prompt: str) -> Secret:
+    """Ask for an MFA code as the AWS CLI does: at the terminal if there is one, else from standard input.
+
+    Raises:
+        Denied: no code was given.
+        Interrupted: Ctrl-C was pressed.
+    """
+    from getpass import GetPassWarning
+
+    warnings.simplefilter("ignore", GetPassWarning)
+    if sys.stdin.isatty() and threading.current_thread() is not threading.main_thread():
+        # Ctrl-C or a time limit would end the program while this thread has switched the echo off.
+        atexit.register(termios.tcsetattr, sys.stdin, termios.TCSANOW, termios.tcgetattr(sys.stdin))
+    typed = _typed(prompt)
+    if not typed:
+        hint = "type it in a terminal, for hsmctl or aws; unattended runs need a profile without mfa_serial"
+        raise Denied("no AWS credentials", "the profile needs an MFA code, and none was given", hint)
+    return Secret(typed)
+
+
+def _typed(prompt: str) -> str:
+    from getpass import getpass
+
+    try:
+        with alarm_paused(), LINE.hidden():
+            return getpass(f"{prompt}: ", sys.stderr)
+    except EOFError:
+        return ""
+    except KeyboardInterrupt:
+        raise Interrupted(prompt, "interrupted") from None

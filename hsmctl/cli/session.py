@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, TextIO, TypeVar
@@ -17,7 +18,7 @@ from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.settings_loader import LAB, chosen, folders, load
 from hsmctl.cli.logs import configure
 from hsmctl.cli.output import Format, Output
-from hsmctl.cli.secret_prompt import AT_TERMINAL, ask
+from hsmctl.cli.secret_prompt import AT_TERMINAL, ask, ask_mfa_code
 from hsmctl.cli.view import Origin, View
 from hsmctl.connection import Connection
 
@@ -205,6 +206,16 @@ class Session:
             account.clusters_ahead(())
         self._account = account.caller().account
 
+    def ask_for_mfa(self, context_names: Sequence[str]) -> None:
+        """Ask now for the MFA codes that these contexts need, or the current one; errors are left to the command."""
+        with suppress(HsmctlError):
+            connections = [self.elsewhere(name) for name in context_names] or [self.connection]
+            for connection in connections:
+                context = connection.context
+                has_only_tokens = context.tokens and not (context.profile or context.account_id)
+                if context.access_key_id is None and not has_only_tokens:
+                    connection.aws.ask_now()
+
     def account(self) -> Account:
         """The context's account; a command that reads once keeps its answers until it changes something."""
         if self.reads_once:
@@ -322,10 +333,21 @@ class Session:
             UsageError: there is no terminal, or nothing was typed, or Ctrl-C was pressed.
             Denied: other users can read the passphrase file.
         """
+        if prompt.kind is PromptKind.MFA_CODE:
+            return self._mfa_code(prompt)
         file = self._text("passphrase_file")
         if file and prompt.kind is PromptKind.PASSPHRASE:
             return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
         return ask(prompt, self._without_terminal(prompt))
+
+    def _mfa_code(self, prompt: Prompt) -> Secret:
+        """Ask for it; the time that this takes does not count towards the time limit."""
+        age = self.age
+        asked_at = age()
+        code = ask_mfa_code(prompt)
+        waited = age() - asked_at
+        self.age = lambda: age() - waited
+        return code
 
     def _without_terminal(self, prompt: Prompt) -> str:
         """How to give this secret without a terminal."""

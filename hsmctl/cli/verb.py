@@ -33,7 +33,7 @@ from hsmctl.cli.parameters import (
     other_way,
     overrides_check,
 )
-from hsmctl.cli.session import Session
+from hsmctl.cli.session import Session, split_names
 from hsmctl.cli.time_options import Seconds
 
 if TYPE_CHECKING:
@@ -227,6 +227,8 @@ def verb(
             progress: AbstractContextManager[None] = nullcontext()
             if not is_quiet:
                 progress = session.out.progress(context.command_path.partition(" ")[2])
+            if repeats or session.time_limit is not None:
+                _ask_for_mfa(session, command.params, named)
             with _whole_limit(session, usual_limit), checked_files(context, session), progress:
                 _name_clusters(session, command.params, named)
                 return function(session, *values, **named)
@@ -257,6 +259,13 @@ def _whole_limit(session: Session, usual_limit: str) -> AbstractContextManager[N
         return nullcontext()
     seconds = Seconds().convert(session.typed.get("timeout", usual_limit), None, None)
     return stopped_after(seconds - session.age())
+
+
+def _ask_for_mfa(session: Session, parameters: Sequence[click.Parameter], named: dict[str, Any]) -> None:
+    """A command about clusters reads AWS on threads and against a deadline, so an MFA code is asked for first."""
+    is_about_clusters = "regions" in named or any(parameter.type is CLUSTER_NAME for parameter in parameters)
+    if is_about_clusters and not named.get("from_snapshot") and os.isatty(0):
+        session.ask_for_mfa(split_names(named.get("contexts")))
 
 
 def _name_clusters(session: Session, parameters: Sequence[click.Parameter], named: dict[str, Any]) -> None:

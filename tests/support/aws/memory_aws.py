@@ -154,6 +154,9 @@ class FakeAws:
         """The control plane of every region is the same."""
         return self.plane
 
+    def ask_now(self) -> None:
+        """No MFA code is needed."""
+
     def regions(self) -> list[str]:
         """All regions."""
         return [REGION]

@@ -1,0 +1,63 @@
+"""Explains failures of TLS and of a proxy, for which trying again does not help."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Iterator
+
+from hsmctl.base.errors import Unreachable
+
+_CHECK_ADDRESSES = "check the endpoint URL and the proxy (HTTPS_PROXY, NO_PROXY)"
+_UNKNOWN_CA = frozenset({2, 18, 19, 20, 21})
+"""OpenSSL's X509_V_ERR codes for a chain that ends at no trusted certificate."""
+_OUT_OF_DATE = frozenset({9, 10})
+"""Its codes for a certificate that is not valid yet, or has expired."""
+
+
+def tls_error(action: str, error: BaseException, ca_bundle: str | None) -> Unreachable | None:
+    """The lasting cause of botocore's SSLError; None if the connection only broke. `ca_bundle` is the file in use."""
+    for cause in _causes(error):
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            why = f"the server's certificate is not trusted: {cause.verify_message.rstrip('.')}"
+            return Unreachable(action, why, _certificate_hint(cause.verify_code, ca_bundle))
+        if isinstance(cause, ValueError):  # urllib3 compares the host name itself
+            return Unreachable(action, f"the server's certificate is for another name: {cause}", _CHECK_ADDRESSES)
+        if isinstance(cause, FileNotFoundError | PermissionError | IsADirectoryError) and ca_bundle:
+            return _unusable_bundle(ca_bundle, str(cause.strerror))
+        if isinstance(cause, ssl.SSLError) and getattr(cause, "library", None) in ("X509", "PEM") and ca_bundle:
+            return _unusable_bundle(ca_bundle, "it holds no PEM certificate")
+        if isinstance(cause, ssl.SSLError) and getattr(cause, "reason", None) == "WRONG_VERSION_NUMBER":
+            hint = "check the endpoint URL; the URL in HTTPS_PROXY usually begins with http://"
+            return Unreachable(action, "the server does not speak TLS", hint)
+    return None
+
+
+def proxy_error(action: str, error: BaseException) -> Unreachable:
+    """Botocore's ProxyConnectionError with what the proxy answered; botocore has masked the password in its URL."""
+    why = str(error)
+    *_, first_cause = _causes(error)
+    if isinstance(first_cause, OSError):
+        why += f" ({first_cause.strerror or first_cause})"
+    return Unreachable(action, why, "check the address and login in HTTPS_PROXY, and that the proxy allows AWS")
+
+
+def _certificate_hint(code: int, ca_bundle: str | None) -> str:
+    if code in _OUT_OF_DATE:
+        return "check the clock of this machine, and the certificate of a proxy that inspects TLS"
+    if code not in _UNKNOWN_CA:
+        return _CHECK_ADDRESSES
+    if ca_bundle:
+        return f"the CA bundle in use, {ca_bundle}, lacks the CA of this server or proxy: add its certificate there"
+    return "if a proxy inspects TLS, set AWS_CA_BUNDLE, or ca_bundle in the profile, to the file with its CA"
+
+
+def _unusable_bundle(path: str, why: str) -> Unreachable:
+    return Unreachable(f"cannot read the CA bundle {path}", why, "correct AWS_CA_BUNDLE, or ca_bundle in the profile")
+
+
+def _causes(error: BaseException) -> Iterator[BaseException]:
+    """An error and those that led to it."""
+    cause: BaseException | None = error
+    while cause is not None:
+        yield cause
+        cause = cause.__cause__ or cause.__context__

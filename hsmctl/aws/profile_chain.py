@@ -1,0 +1,66 @@
+"""The profiles that one sign-in goes through, and how to renew it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Self
+
+from hsmctl.aws.role_cache import FOLDER
+from hsmctl.base.text_format import shell_word
+
+
+@dataclass(frozen=True, slots=True)
+class ProfileChain:
+    """A profile, then those from which it assumes its role."""
+
+    profiles: Mapping[str, Mapping[str, Any]]
+    """The settings by name; the last profile is the source of the credentials."""
+
+    @classmethod
+    def of(cls, name: str, all_profiles: Mapping[str, Mapping[str, Any]]) -> Self:
+        """The chain that begins with this profile."""
+        profiles = {name: all_profiles.get(name, {})}
+        while "role_arn" in profiles[name]:
+            source = profiles[name].get("source_profile", "")
+            if source in profiles or source not in all_profiles:
+                break
+            name = source
+            profiles[name] = all_profiles[name]
+        return cls(profiles)
+
+    @property
+    def needs_mfa(self) -> bool:
+        """Whether a role asks for an MFA code."""
+        return any("role_arn" in settings and "mfa_serial" in settings for settings in self.profiles.values())
+
+    @property
+    def source(self) -> str:
+        """The name of the last profile, as a word of a command."""
+        return shell_word(list(self.profiles)[-1])
+
+    @property
+    def renewal(self) -> str:
+        """How to get new credentials for the source."""
+        settings = list(self.profiles.values())[-1]
+        if "sso_session" in settings or "sso_start_url" in settings:
+            return f"aws sso login --profile {self.source}"
+        if "login_session" in settings:
+            return f"aws login --profile {self.source}"
+        if "credential_process" in settings:
+            return f"run the credential_process of profile {self.source} in a shell, and correct what it reports"
+        if "aws_access_key_id" in settings:
+            return f"renew the access key of profile {self.source} in ~/.aws/credentials"
+        if "role_arn" in settings:
+            return f"check the source of the credentials of profile {self.source} in ~/.aws/config"
+        return "choose a profile that has credentials, or make one: aws configure sso, or aws configure"
+
+    def after_refusal(self, method: str) -> str:
+        """What to do when AWS refuses the credentials that botocore got by this method."""
+        if method == "env":
+            return "renew AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, or unset them"
+        if method == "assume-role":
+            return f"delete the saved credentials of the role in {FOLDER}"
+        if method in ("iam-role", "container-role"):
+            return "check the IAM role of this instance or container"
+        return self.renewal

@@ -1,0 +1,61 @@
+"""The credentials of assumed roles, shared with the AWS CLI so that one MFA code serves both until they expire."""
+
+from __future__ import annotations
+
+import json
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+from hsmctl.base.private_files import write_atomically
+from hsmctl.base.progress import PROGRESS
+
+FOLDER = "~/.aws/cli/cache"
+_SECRETS = ("AccessKeyId", "SecretAccessKey", "SessionToken")
+
+_unsaved: dict[Path, dict[str, Any]] = {}
+"""What could not be written; it serves the other sessions of this process."""
+
+
+class RoleCache:
+    """A cache for botocore. Unlike botocore's own, it survives a damaged file and a folder that cannot be written."""
+
+    def __init__(self) -> None:
+        self._folder = Path(FOLDER).expanduser()
+
+    def __contains__(self, key: str) -> bool:
+        return self._entry(key) is not None
+
+    def __getitem__(self, key: str) -> dict[str, Any]:
+        entry = self._entry(key)
+        if entry is None:
+            raise KeyError(key)
+        return entry
+
+    def __setitem__(self, key: str, answer: dict[str, Any]) -> None:
+        path = self._folder / f"{key}.json"
+        text = json.dumps(answer, default=datetime.isoformat)
+        try:
+            self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            write_atomically(path, text.encode(), 0o600)
+        except OSError as error:
+            PROGRESS.debug("the role's credentials are not saved in %s: %s", self._folder, error.strerror)
+            _unsaved[path] = json.loads(text)
+        else:
+            _unsaved.pop(path, None)
+
+    def _entry(self, key: str) -> dict[str, Any] | None:
+        """The saved answer of STS; None if there is none that can be used."""
+        from botocore.utils import parse_timestamp
+
+        path = self._folder / f"{key}.json"
+        try:
+            entry: dict[str, Any] = _unsaved.get(path) or json.loads(path.read_bytes())
+            credentials = entry["Credentials"]
+            has_secrets = all(isinstance(credentials[name], str) for name in _SECRETS)
+            has_time_zone = parse_timestamp(credentials["Expiration"]).tzinfo is not None
+        except (OSError, ValueError, LookupError, TypeError):
+            return None
+        if has_secrets and has_time_zone:
+            return entry
+        return None

@@ -1,0 +1,187 @@
+"""Gets credentials as the AWS CLI does, and gets them again when they have expired or were renewed.
+
+botocore alone loads credentials once. It would ask for an MFA code in every command and never a second time in a long
+one, and it would not notice a renewed ~/.aws/credentials.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from threading import RLock, local
+from typing import Any
+
+from botocore import exceptions as boto
+from botocore.credentials import Credentials, ReadOnlyCredentials
+from botocore.session import Session
+
+from hsmctl.aws.errors import DENIED, EXPIRED, FIX, UNKNOWN_KEY, one_line, refusal, translated
+from hsmctl.aws.mfa_codes import MFA_CODES
+from hsmctl.aws.profile_chain import ProfileChain
+from hsmctl.aws.role_cache import RoleCache
+from hsmctl.base.errors import Denied, HsmctlError, UsageError
+from hsmctl.base.secret import Prompt, Secret
+
+_FROM_FILES = ("shared-credentials-file", "config-file")
+_CORRECT_PROFILE = "correct the profile in ~/.aws/config"
+_UNTRANSLATED = (AttributeError, LookupError, OSError, RuntimeError, TypeError, ValueError)
+"""What botocore raises for wrong files, programs and values of a profile."""
+
+
+class SignIn(Credentials):
+    """The credentials of all clients of one session. Nothing is loaded before the first request."""
+
+    def __init__(self, new_session: Callable[[], Session], ask: Callable[[Prompt], Secret]) -> None:
+        """`new_session` makes a session that reads AWS's files anew."""
+        super().__init__("", "")
+        self._new_session = new_session
+        self._ask = ask
+        self._lock = RLock()
+        self._chain = ProfileChain({"default": {}})
+        self._loaded: Credentials | None = None
+        self._sent = local()
+        """The access key with which this thread signed its last request."""
+        self._typed_for = ""
+        """The MFA device whose code was typed in the current attempt."""
+        self._failure: tuple[float, HsmctlError] | None = None
+        """When the last attempt failed, and why."""
+
+    def load_credentials(self) -> Credentials:
+        """Serve as the credential provider of a botocore session."""
+        return self
+
+    def get_frozen_credentials(self) -> ReadOnlyCredentials:
+        """The credentials for one request.
+
+        Raises:
+            HsmctlError: there are none; threads that waited for the same attempt get the same error.
+        """
+        began = time.monotonic()
+        with self._lock:
+            if self._failure and self._failure[0] > began:
+                raise self._failure[1]
+            self._typed_for = ""
+            try:
+                credentials = self._current()
+            except HsmctlError as error:
+                self._loaded = None
+                self._failure = (time.monotonic(), error)
+                raise
+            self._sent.access_key = credentials.access_key
+            return credentials
+
+    def after_answer(self, response: tuple[Any, dict[str, Any]] | None, attempts: int, **_: object) -> int | None:
+        """Botocore's event `needs-retry`: if AWS refused the credentials and there are newer ones, repeat the request.
+
+        That is safe for changes too, because AWS has not accepted the request. Returns the seconds to wait.
+        """
+        if response is None:
+            return None
+        answer = response[1]
+        code = answer.get("Error", {}).get("Code")
+        if code not in EXPIRED | UNKNOWN_KEY:
+            return None
+        with self._lock:
+            answer[FIX] = self._chain.after_refusal(self.method)
+            # A region that is not enabled knows no key either; that must not run a credential_process each time.
+            if attempts > 1 or not (code in EXPIRED or self.method in _FROM_FILES):
+                return None
+            refused_key = self._sent.access_key
+            self._loaded = None
+            if self.get_frozen_credentials().access_key == refused_key:
+                return None
+        return 0
+
+    def _current(self) -> ReadOnlyCredentials:
+        if self._loaded is None:
+            with self._explained():
+                self._loaded = self._load()
+        if not self._chain.needs_mfa:
+            with self._explained():
+                return self._loaded.get_frozen_credentials()
+        with MFA_CODES.turn:
+            try:
+                return self._with_mfa(self._loaded)
+            except HsmctlError as error:
+                if self._typed_for:
+                    MFA_CODES.failed(self._typed_for, error)
+                raise
+
+    def _with_mfa(self, loaded: Credentials) -> ReadOnlyCredentials:
+        with self._explained():
+            try:
+                return loaded.get_frozen_credentials()
+            except boto.RefreshWithMFAUnsupportedError:
+                self._loaded = self._load()
+                return self._loaded.get_frozen_credentials()
+
+    def _load(self) -> Credentials:
+        session = self._new_session()
+        self._chain = chain_of(session)
+        roles = session.get_component("credential_provider").get_provider("assume-role")
+        roles.cache = RoleCache()
+        roles._prompter = self._mfa_code
+        credentials = session.get_credentials()
+        if credentials is None:
+            raise boto.NoCredentialsError
+        self.method = credentials.method
+        return credentials
+
+    def _mfa_code(self, question: str) -> str:
+        """The code for botocore's question, which names the device."""
+        device = question.removeprefix("Enter MFA code for ").removesuffix(": ")
+        code = MFA_CODES.code(device, self._ask)
+        self._typed_for = device
+        return code
+
+    @contextmanager
+    def _explained(self) -> Iterator[None]:
+        """Translate the errors of getting credentials, with the command that helps this profile."""
+        with translated("AWS sign-in"):
+            try:
+                yield
+            except boto.ClientError as error:
+                raise self._refusal(error) from error
+            except (boto.NoCredentialsError, boto.CredentialRetrievalError) as error:
+                raise Denied("no AWS credentials", one_line(error), self._chain.renewal) from error
+            except (boto.SSOError, boto.TokenRetrievalError, boto.LoginError) as error:
+                raise Denied("not logged in to AWS", one_line(error), self._chain.renewal) from error
+            except _UNTRANSLATED as error:
+                raise Denied("no AWS credentials", *self._problem(error)) from error
+
+    def _refusal(self, error: boto.ClientError) -> HsmctlError:
+        """Why STS or IAM Identity Center gave no credentials."""
+        code = error.response["Error"]["Code"]
+        why = error.response["Error"].get("Message", code).rstrip(". ")
+        if code == "ForbiddenException":
+            hint = f"check sso_account_id and sso_role_name of profile {self._chain.source}"
+            return Denied("IAM Identity Center denied the role", why, hint)
+        if code in DENIED and self._typed_for:
+            hint = "wait for the next code, as each works once; else check mfa_serial and the role's trust policy"
+            return Denied("sts:AssumeRole denied", why, hint)
+        if code in DENIED:
+            hint = "check role_arn, external_id and mfa_serial of the profile against the role's trust policy"
+            return Denied("sts:AssumeRole denied", why, hint)
+        if code == "ValidationError":
+            return UsageError("sts:AssumeRole refused", why, _CORRECT_PROFILE)
+        return refusal("sts:AssumeRole", error, self._chain.renewal)
+
+    def _problem(self, error: Exception) -> tuple[str, str]:
+        """Why the credentials of a profile cannot be loaded, and what to do."""
+        match error:
+            case OSError():
+                return f"the profile names {error.filename}: {error.strerror}", _CORRECT_PROFILE
+            case KeyError():
+                return "the saved login is damaged", self._chain.renewal
+            case RuntimeError():
+                return str(error), self._chain.renewal
+            case ValueError() if "quotation" in str(error):
+                return f"the profile's credential_process is not a command: {error}", _CORRECT_PROFILE
+            case _:
+                return "the profile's credential_process did not print the JSON that AWS documents", self._chain.renewal
+
+
+def chain_of(session: Session) -> ProfileChain:
+    """The profiles that a session signs in with."""
+    return ProfileChain.of(session.get_config_variable("profile") or "default", session.full_config["profiles"])
