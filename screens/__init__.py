@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.screens.state.other_contexts import OtherContexts
 
-from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.errors import Denied, ExitCode, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 
 if TYPE_CHECKING:
@@ -178,6 +178,10 @@ def password_asker(app: HsmctlApp) -> Callable[[Prompt], Secret]:
         answer: Future[Secret | None] = Future()
         app.call_from_thread(app.push_screen, PasswordWindow(prompt), answer.set_result)
         password = answer.result()
+        if prompt.kind is PromptKind.MFA_CODE:
+            if password is None:
+                raise Denied("not signed in to AWS", "the profile needs an MFA code", "press r to enter it")
+            app.call_from_thread(app.look_anew)  # readings may have timed out while the window was open
         if password is None:
             raise UsageError(prompt, "no password was entered", "try again")
         if prompt.kind is PromptKind.NEW_PASSWORD:

@@ -16,6 +16,7 @@ from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.other_contexts import OtherContexts
 from hsmctl.screens.state.session_group import (
     ALL,
+    OpenedContexts,
     UnopenedContext,
     open_contexts,
     open_sessions,
@@ -37,6 +38,8 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
+    from hsmctl.screens.views.context_form import ContextCompleted
+
     from hsmctl.aws.cluster import Cluster
 
 _THREAD_TURN = 0.001
@@ -208,14 +211,25 @@ class HsmctlApp(SessionApp):
         if self.other_contexts is None:
             self.notify("no other context or region is available here", severity="error")
             return
-        ask_password = self.session.connection.ask
         try:
             opened = await call(partial(open_contexts, self.other_contexts, contexts, regions))
         except HsmctlError as error:
             self.notify(f"{error}: {error.hint}", severity="error", markup=False)
             return
+        await self._show_contexts(opened)
+
+    def on_context_completed(self, event: ContextCompleted) -> None:
+        """Switch to the context, and open the wizard for a new cluster there."""
+
+        async def switch_and_begin() -> None:
+            await self._show_contexts(OpenedContexts((event.connection,)))
+            self.action_new()
+
+        self.run_worker(switch_and_begin(), group="move", exclusive=True)
+
+    async def _show_contexts(self, opened: OpenedContexts) -> None:
         for connection in opened.connections:
-            connection.ask = ask_password
+            connection.ask = self.session.connection.ask
         while len(self.screen_stack) > 1:
             await self.pop_screen()
         while self._screens_by_key:

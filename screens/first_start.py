@@ -35,7 +35,7 @@ _LOGO = (
 )
 _HELP = (
     "A context is an AWS profile and a region under a name. The first one becomes the default.",
-    "Read-only refuses every change. To allow changes later, set read_only = false in the file.",
+    "Read-only refuses every change. New cluster offers a second context that allows changes.",
     "Keys and users need a client host and a crypto user: see hsmctl help configuration.",
     "",
     "The lab emulates AWS and HSMs on this machine, and keeps running when you quit.",

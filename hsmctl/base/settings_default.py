@@ -30,10 +30,7 @@ def save_first_context(path: Path, context: Context) -> None:
         Conflict: the file exists.
         HsmctlError: it cannot be written.
     """
-    if context.name == LAB:
-        raise UsageError("The name lab is reserved for the lab", "", "choose another name")
-    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}", context.name):
-        raise UsageError("A context's name has letters, digits, - and _", "", "choose a name such as prod")
+    check_context_name(context.name)
     values = {key: getattr(context, key) for key in ("profile", "region", "account_id", "read_only")}
     lines = (
         "# The contexts of hsmctl. `hsmctl help configuration` lists all settings.",
@@ -50,6 +47,14 @@ def save_first_context(path: Path, context: Context) -> None:
                 file.write("\n".join(lines).encode())
         except FileExistsError as error:
             raise Conflict(f"{path} exists", "a configuration is never overwritten", "hsmctl config check") from error
+
+
+def check_context_name(name: str) -> None:
+    """Raise UsageError unless a new context can have this name."""
+    if name == LAB:
+        raise UsageError("The name lab is reserved for the lab", "", "choose another name")
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}", name):
+        raise UsageError("A context's name has letters, digits, - and _", "", "choose a name such as prod")
 
 
 def set_default_context(path: Path, name: str) -> None:

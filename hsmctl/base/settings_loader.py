@@ -113,7 +113,7 @@ def _contexts(path: Path) -> dict[str, Context]:
     document = _document(path)
     refuse_unknown(document, _TOP, f"{path}: ")
     tables = table(document.get("context", {}), f"{path}: context", path)
-    found = {name: _context(name, raw, path) for name, raw in tables.items()}
+    found = {name: context_from(name, raw, path) for name, raw in tables.items()}
     _ui(document, path)
     default = document.get("default_context")
     if default == LAB:
@@ -216,7 +216,7 @@ def _piped(path: Path) -> str:
     return read_text(path)
 
 
-def _context(name: str, raw: object, path: Path) -> Context:
+def context_from(name: str, raw: object, path: Path) -> Context:
     """One context; its keys are the fields of Context, and the lab has a file with its secret access key."""
     what = f"{path}: context.{name}"
     found = table(raw, what, path)

@@ -7,10 +7,13 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.screens.state.command import UiCommand
+from hsmctl.screens.state.command_list import REFRESH
 from hsmctl.screens.state.session_group import context_name
 from hsmctl.screens.views.data_screen import DataScreen
 from hsmctl.screens.views.unavailable_command import screen_of
 from textual.message import Message
+
+from hsmctl.aws.mfa_codes import MFA_CODES
 
 if TYPE_CHECKING:
     from hsmctl.screens.widgets.wait_window import WaitWindow
@@ -45,6 +48,8 @@ class CommandRunner:
     async def perform(self, command: UiCommand, argument: str = "") -> None:
         """Run a command; a change asks to allow changes first. One of another screen opens it, unless it is a form."""
         screen = self._screen
+        if command.name == REFRESH.name and MFA_CODES.ask_again():
+            screen.hsmctl_app.look_anew()
         if command.changes and not screen.session.arming.armed:
             self.when_allowed(partial(self.perform, command, argument))
         elif command.form:

@@ -54,7 +54,8 @@ def aws_error_lines(error: HsmctlError, session: ContextSession) -> Iterator[Spa
     yield ()
     yield ("► ", TextRole.ACCENT), (error.hint or "press r to try again", TextRole.PLAIN)
     yield ()
-    steps = [("r", "try again now"), ("hsmctl config show", "show the account, region and profile in use")]
+    when = "now" if isinstance(error, Unreachable) else "when that is fixed"
+    steps = [("r", f"try again {when}"), ("hsmctl config show", "show the account, region and profile in use")]
     if not session.connection.context.name:
         steps += [("hsmctl config init", "create a configuration file"), _LAB]
     elif session.lab and isinstance(error, Unreachable):

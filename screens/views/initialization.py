@@ -16,12 +16,14 @@ from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_progress import ClusterProgress, Stage, read_progress
 from hsmctl.screens.state.command import UiCommand, form_command
 from hsmctl.screens.state.command_list import BACK, DESCRIBE, KEY, NEW, OPERATION, OVERVIEW
+from hsmctl.screens.state.context_completion import is_incomplete
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.screens.views.context_form import ask_for_context
 from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.initialization_steps import TEXTS, TO_DO, exposure_lines, step_lines, summary
 from hsmctl.screens.views.plan_change import confirm_and_resume
@@ -189,6 +191,14 @@ class InitializationScreen(BaseScreen):
                 self._put_aside = operation.operation_id
                 self._last_progress = None
                 self.reload()
+            await self._open_up_form()
+
+    async def _open_up_form(self) -> None:
+        """Open the form of `cluster up`; first ask for what the context lacks."""
+        other_contexts = self.hsmctl_app.other_contexts
+        if other_contexts and is_incomplete(self.session.connection.context):
+            ask_for_context(self, other_contexts)
+        else:
             await self.perform(UP)
 
     async def action_proceed(self) -> None:
@@ -197,8 +207,10 @@ class InitializationScreen(BaseScreen):
             self.warn("It is running; x shows every step")
         elif operation := self._progress.open_operation:
             confirm_and_resume(self, operation)
-        else:
+        elif self.cluster:
             await self.perform(UP)
+        else:
+            await self._open_up_form()
 
     def action_open(self) -> None:
         """Do the current step alone if it can be, else all that is left. After the last one, open the cluster."""

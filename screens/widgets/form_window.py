@@ -63,12 +63,13 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
         at_once: bool = False,
         refused: HsmctlError | None = None,
         allowed: Callable[[], Awaitable[bool]] | None = None,
+        note: str = "",
     ) -> None:
         """`filled` are known values that are not asked for; `fields` makes the inputs for the others.
 
         `run` is called on a thread, if `allowed` agrees. `begin` are options before the noun in the shell command;
         `about` is shown above the fields. `at_once` runs the command without waiting for a key; `refused` is the error
-        of an earlier try.
+        of an earlier try. A form that is no shell command shows a `note` in the place of that command.
         """
         super().__init__()
         self._form = form
@@ -78,6 +79,7 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
         self._about = tuple(about)
         self._refused = refused
         self._allowed = allowed
+        self._note = note
         self._pending_answer: Future[FormAnswer] | None = None
         self._warned_of_discarding = False
         self._at_once = at_once
@@ -195,6 +197,9 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
     def _draw(self) -> None:
         """Show the help of the current field, and the same command for a shell, without secrets."""
         self._help.update(content([((self._fields.help, TextRole.MUTED),)]), layout=False)
+        if self._note:
+            self._line.update(content([((self._note, TextRole.MUTED),)]))
+            return
         secret = {field.name for field in self._form.fields if field.secret}
         fields = tuple(self._fields.form.field(field.name) or field for field in self._form.fields)
         try:

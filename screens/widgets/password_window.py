@@ -40,6 +40,8 @@ class PasswordWindow(ModalScreen[Secret | None]):
         self._typed = Input(password=True, compact=True)
         if prompt.kind is PromptKind.NEW_PASSWORD:
             note = "8 to 32 characters. You will type it twice."
+        elif prompt.kind is PromptKind.MFA_CODE:
+            note = "6 digits. The role's credentials are shared with the AWS CLI."
         else:
             note = "It is not shown and not saved."
         self._note = Static(content([((note, TextRole.MUTED),)]))

@@ -1,0 +1,137 @@
+"""What a context lacks for a new cluster, and the context that has it.
+
+A read-only context is never made writable: what is typed goes into a second context beside it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form
+from hsmctl.base.errors import UsageError
+from hsmctl.base.secret import SourceKind
+from hsmctl.base.settings import Context
+from hsmctl.base.settings_additions import add_context, add_settings
+from hsmctl.base.settings_clusters import every_variant
+from hsmctl.base.settings_default import check_context_name
+from hsmctl.base.settings_loader import context_from, read
+from hsmctl.host.rules.user import check_name
+
+_LOCAL = "local"
+_PLACES = (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER, SourceKind.FILE)
+_PLACES_TEXT = "secretsmanager:NAME, ssm:NAME or file:PATH"
+_SESSION_ONLY = "only until I quit"
+
+
+def is_incomplete(context: Context) -> bool:
+    """Return whether `cluster up` would lack a client host or a crypto user."""
+    return not (context.clients and _has_crypto_user(context))
+
+
+def completion_form(context: Context) -> Form:
+    """Return the form that asks for what the context lacks."""
+    if not context.name:
+        about = "A new cluster needs a context with these settings."
+    elif context.read_only:
+        about = f"{context.name} stays read-only. A copy of it that allows changes gets these settings."
+    else:
+        about = f"A new cluster needs these settings, which {context.name} lacks."
+    fields = tuple(_fields(context))
+    return Form(path=("prepare",), title="Prepare a context", help=about, fields=fields, changes=False, plans=False)
+
+
+def completed(context: Context, values: FieldValues, path: Path) -> Context:
+    """Return the context with the values of the form, which are saved in the file if that is wanted.
+
+    Raises:
+        HsmctlError: a value is missing or invalid, or the file cannot be written.
+    """
+    typed: dict[str, str] = {}
+    for field in _fields(context):
+        typed[field.name] = next(iter(values.get(field.name, ())), "").strip()
+        if field.required and not typed[field.name]:
+            raise UsageError(field.label, "a value is required", field.help)
+    name = typed.get("name", context.name)
+    known_contexts = read(path)
+    if _needs_copy(context):
+        check_context_name(name)
+        if name in known_contexts:
+            raise UsageError(f"context {name}", "it exists", f"choose another name, or use it: :context {name}")
+    added = _added_settings(typed)
+    checked = context_from(name, {"user": context.user, **added} if context.user else added, path)
+    if typed["save"] != _SESSION_ONLY:
+        if _needs_copy(context):
+            add_context(path, name, {**_account_settings(context), "read_only": False, **added}, like=context.name)
+        else:
+            add_settings(path, name, added)
+    return replace(context, name=name, read_only=False, **{key: getattr(checked, key) for key in added})
+
+
+def _has_crypto_user(context: Context) -> bool:
+    return any(variant.user and variant.password for variant in every_variant(context))
+
+
+def _needs_copy(context: Context) -> bool:
+    return context.read_only or not context.name
+
+
+def _fields(context: Context) -> Iterator[Field]:
+    if _needs_copy(context):
+        proposed = f"{context.name}-admin" if context.name else "admin"
+        yield _text("name", "Context", "The name of the context that allows changes.", proposed)
+    if not context.clients:
+        yield _text("host", "Client host", f"A host with cloudhsm-cli in the VPC, as for ssh; or {_LOCAL}.")
+        says = "The host's instance or address; the cluster's security group then allows it."
+        yield replace(_text("source", "Its instance", says), required=False)
+        says = "Use sudo to configure the CloudHSM client. That is root on the host."
+        yield Field(name="sudo", option="", kind=FieldKind.FLAG, label="Use sudo", help=says)
+    if not _has_crypto_user(context):
+        if not context.user:
+            yield _text("user", "Crypto user", "The user that is created for applications and key checks.", "app")
+        says = f"Where its generated password is kept: {_PLACES_TEXT}."
+        yield _text("password", "Password in", says, f"secretsmanager:hsm/{{cluster}}/{context.user or 'app'}")
+    choices = ("in the configuration", _SESSION_ONLY)
+    says = "An interrupted cluster can be resumed only with the same settings."
+    yield replace(_text("save", "Keep this", says, choices[0]), kind=FieldKind.CHOICE, choices=choices)
+
+
+def _text(name: str, label: str, says: str, default: str = "") -> Field:
+    return Field(name=name, option="", kind=FieldKind.TEXT, label=label, help=says, required=True, default=default)
+
+
+def _added_settings(typed: dict[str, str]) -> dict[str, Any]:
+    """Return the typed values as the configuration file has them."""
+    added: dict[str, Any] = {}
+    if "user" in typed:
+        added["user"] = check_name(typed["user"])
+    if "password" in typed:
+        kind, _, place = typed["password"].partition(":")
+        if kind not in _PLACES or not place:
+            raise UsageError("Password in", "it names a place, and is not the password", f"write {_PLACES_TEXT}")
+        added["password"] = {kind: place}
+    if "host" in typed:
+        added["clients"] = [_client_entry(typed)]
+    return added
+
+
+def _client_entry(typed: dict[str, str]) -> dict[str, Any]:
+    entry: dict[str, Any] = {"name": _LOCAL}
+    if typed["host"] != _LOCAL:
+        user, _, host = typed["host"].rpartition("@")
+        entry = {"name": host, "host": host}
+        if user:
+            entry["user"] = user
+    if typed["source"]:
+        entry["source"] = typed["source"]
+    if typed["sudo"]:
+        entry["sudo"] = True
+    return entry
+
+
+def _account_settings(context: Context) -> dict[str, str]:
+    """Return the profile, region and account in use, which options may have chosen."""
+    settings = {"profile": context.profile, "region": context.region, "account_id": context.account_id}
+    return {key: value for key, value in settings.items() if value}
