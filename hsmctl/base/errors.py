@@ -9,7 +9,8 @@
     │   ├── PinRefused     the HSM refused a PIN: it is not tried again
     │   └── LoginBlocked   hsmctl did not try a PIN that was refused before
     ├── Conflict       5   not found, exists already, wrong state
-    │   └── OtherCa        not the CA of the cluster
+    │   ├── OtherCa        not the CA of the cluster
+    │   └── NoCustomerCa   neither an option nor the context names the CA's file
     ├── Partial        6   some targets succeeded and some failed
     └── DeviceError    7   the HSM or its PKCS#11 library returned an error; keeps the CKR name
 
@@ -100,6 +101,10 @@ class Conflict(HsmctlError):
 
 class OtherCa(Conflict):
     """A CA did not issue the certificate of the cluster."""
+
+
+class NoCustomerCa(Conflict):
+    """Neither an option nor the context names the file of the customer CA."""
 
 
 class Partial(HsmctlError):

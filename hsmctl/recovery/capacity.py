@@ -11,7 +11,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Ok, Outcome
-from hsmctl.base.settings_hints import ADD_CRYPTO_USER
+from hsmctl.base.setting_repairs import stored_login_hint
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS, DOCUMENTED_HSMS, Quota
 from hsmctl.cluster.rules.safety_checks import existing_hsms
@@ -86,7 +86,8 @@ class Capacities(Service):
         if bound.level is OK:
             return bound
         if (login := self.connection.stored_login(cluster)) is None:
-            return replace(base, note="only a crypto user can count them", fix=ADD_CRYPTO_USER)
+            fix = stored_login_hint(has_user=bool(self.connection.context_of(cluster).user))
+            return replace(base, note="only a crypto user can count them", fix=fix)
         with (
             self.connection.console.open(cluster.cluster_id) as console,
             console.login(login, Role.CRYPTO_USER) as session,

@@ -21,7 +21,7 @@ T = TypeVar("T")
 PAUSE_SECONDS = 10.0
 """A bucket that did not answer is not asked for this long, so that a command waits for it only once."""
 _OFFLINE_UNTIL = "offline until"
-_OFFLINE_HINT = "try again; in an emergency tell your team, then: hsmctl team offline --reason TEXT"
+_OFFLINE_HINT = "in an emergency tell your team, then: hsmctl team offline --reason TEXT"
 _BATCH = 200
 _BATCH_SECONDS = 120.0
 
@@ -33,7 +33,10 @@ class BucketFailed(HsmctlError):
 
     def __init__(self, url: str, cause: HsmctlError) -> None:
         why = re.sub(r'(https?://[^/"]+)[^"\s]*', r"\1", str(cause))  # the SDK names the whole request
-        super().__init__(f"shared state {url}", why, _OFFLINE_HINT if _silent(cause) else cause.hint)
+        hint = cause.hint
+        if _silent(cause):
+            hint = f"{cause.hint or 'try again'}; {_OFFLINE_HINT}"
+        super().__init__(f"shared state {url}", why, hint)
         self.exit_code = cause.exit_code
 
 

@@ -73,3 +73,18 @@ def test_a_message_nobody_knows_keeps_its_words_and_loses_its_orders_to_the_term
 def test_numbers_and_names_are_one_to_one() -> None:
     assert len(set(NAMES.values())) == len(NAMES)
     assert all(meaning(name).means for name in NAMES.values())
+
+
+@pytest.mark.parametrize(
+    ("text", "word"),
+    [
+        ("UnrecoverableKeyException: KeyStore should return only one key for the provided alias orders", "label"),
+        ("InternalException: Key does not meet the availability requirements.", "two HSMs"),
+        ("at the same time: Reached max number of sessions in session pool: 1000", "sessions"),
+        ("private java.security.KeyStoreSpi java.security.KeyStore.keyStoreSpi accessible: module", "Java 17"),
+        ("NoSuchAlgorithmException: no such algorithm: ECDH for provider CloudHSM", "algorithm"),
+    ],
+)
+def test_the_commonest_errors_of_the_java_provider_are_known(text: str, word: str) -> None:
+    (explained,) = (explanation for explanation in explain(text) if explanation.source == "java")
+    assert word in explained.means

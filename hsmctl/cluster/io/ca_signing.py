@@ -104,7 +104,7 @@ def _decrypted_key(key: bytes, passphrase: Secret) -> _Key:
     try:
         private_key = serialization.load_pem_private_key(key, passphrase.reveal().encode())
     except ValueError as error:
-        raise Denied("cannot decrypt the CA's key", "wrong passphrase", "try again") from error
+        raise Denied("cannot decrypt the CA's key", "wrong passphrase", "type it again, or correct its file") from error
     except TypeError as error:
         why = "it is not encrypted: anyone who can read the file could sign cluster certificates"
         raise Conflict("the CA's key is refused", why, "encrypt it: openssl pkcs8 -topk8") from error

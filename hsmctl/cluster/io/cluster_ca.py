@@ -11,7 +11,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.hashes import SHA256
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import Conflict, OtherCa
+from hsmctl.base.errors import Conflict, NoCustomerCa, OtherCa
 from hsmctl.base.pem import read_certificates
 from hsmctl.base.settings_hints import SET_CUSTOMER_CA
 from hsmctl.cluster.io.certificate_rules import in_issuing_order
@@ -52,7 +52,7 @@ class CustomerCas:
         if path:
             ca_file = Path(path)
         if ca_file is None:
-            raise Conflict(
+            raise NoCustomerCa(
                 "no customer CA",
                 "customer_ca is not set in the context",
                 f"give --ca FILE, or {SET_CUSTOMER_CA}",

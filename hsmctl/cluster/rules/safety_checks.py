@@ -15,7 +15,7 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, 
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.evidence import Failed, Grade, Outcome
-from hsmctl.base.settings_hints import SET_CUSTOMER_CA
+from hsmctl.base.setting_repairs import customer_ca_hint
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
@@ -208,9 +208,9 @@ def ca_located(location: Outcome[str]) -> Precondition:
         problem="the customer CA's certificate is not available",
         holds=False,
         grade=Grade.PROVED,
-        fix=f"clients of a restored cluster need it, so {SET_CUSTOMER_CA}",
     )
     if isinstance(location, Failed):
+        base = replace(base, fix=f"clients of a restored cluster need it, so {customer_ca_hint(location.error)}")
         return unreadable(base, location)
     return replace(base, holds=True, why=location.value)
 

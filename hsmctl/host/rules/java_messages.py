@@ -51,6 +51,43 @@ JAVA_MESSAGES = (
         "check that HSM_USER and HSM_PASSWORD are set, then: hsmctl net probe",
     ),
     JavaMessage(
+        ("should return only one key for the provided alias",),
+        "several keys have this label, and the provider's key store takes the label as the alias",
+        "find them with hsmctl key list, and give all but one another label: hsmctl key rename",
+    ),
+    JavaMessage(
+        ("Could not find the given key label",),
+        "the user sees no key with this label; a key without the attribute TOKEN vanishes when its program ends",
+        "hsmctl key list, as the same user; set KeyAttribute.TOKEN when the program creates a key",
+    ),
+    JavaMessage(
+        ("InternalException: Key does not meet the availability requirements",),
+        "the provider sees the key on fewer than two HSMs: it reaches only one, or the key is not synchronized yet",
+        "hsmctl client check; in code, KEY_AVAILABILITY_CHECK set to true switches the check off",
+    ),
+    JavaMessage(
+        ("max number of sessions in session pool",),
+        "operations that the program began and never finished have used up the sessions; 5.9.0 fixed that",
+        "restart the program, and upgrade cloudhsm-jce; until then end every operation, for example with doFinal()",
+        "ki-jce-sdk",
+    ),
+    JavaMessage(
+        ("Illegal reflective access by com.amazonaws.cloudhsm", "java.security.KeyStore.keyStoreSpi accessible"),
+        "providers before 5.8 read a private field of Java's KeyStore: Java 11 warns of that, and Java 17 refuses it",
+        "upgrade cloudhsm-jce, or start Java with --add-opens java.base/java.security=ALL-UNNAMED",
+        "ki-jce-sdk",
+    ),
+    JavaMessage(
+        ("for provider CloudHSM",),
+        "this version of the provider does not offer the algorithm under that name",
+        "look it up in the provider's supported mechanisms; upgrade cloudhsm-jce, or do not name the provider for it",
+    ),
+    JavaMessage(
+        ("has unsigned entries - com/amazonaws/cloudhsm",),
+        "Oracle's JDK accepts only signed providers, and this jar mixes AWS's classes with others",
+        "put /opt/cloudhsm/java/* on the class path instead of packing it into the program's jar",
+    ),
+    JavaMessage(
         ("could not queue the request",),
         "the HSM is busy and has throttled the request",
         "retry after a pause, spread the load, or add an HSM",

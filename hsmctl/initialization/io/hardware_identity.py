@@ -13,7 +13,6 @@ from zipfile import BadZipFile, ZipFile, is_zipfile
 from hsmctl.aws.cluster import Certificates
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import UsageError
-from hsmctl.base.settings_hints import SET_HARDWARE_ROOTS
 from hsmctl.base.text_file import LARGEST, read_bytes
 from hsmctl.connection import Service
 from hsmctl.state.rules.initialization import Statement
@@ -67,7 +66,8 @@ def _read(path: Path) -> list[bytes]:
             return [archive.read(member) for member in archive.infolist() if not member.is_dir()]
     except (OSError, BadZipFile) as error:
         why = f"cannot be read: {getattr(error, 'strerror', None) or error}"
-        raise UsageError(f"root certificate {path}", why, SET_HARDWARE_ROOTS) from error
+        hint = "correct this path in --aws-root, --manufacturer-root or hardware_roots"
+        raise UsageError(f"root certificate {path}", why, hint) from error
 
 
 class HardwareRoots(Service):

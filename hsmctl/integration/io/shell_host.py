@@ -110,6 +110,8 @@ class ServiceHost:
         """Raise Denied unless commands run as root."""
         if self._ask("id", 'echo "uid $(id -u)"')["uid"] != ["0"]:
             hint = toml_hint("run a lab as root; for a client host, allow sudo in its entry", "sudo", table="clients")
+            if self.shell.sudo:
+                hint = "let sudo run this login's commands as root: see sudoers on the host"
             raise Denied(f"not root on {self.shell.host.name}", "service files are owned by root", hint)
 
     def sockets(self) -> Sequence[tuple[str, int]]:

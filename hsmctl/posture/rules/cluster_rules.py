@@ -14,6 +14,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import OtherCa
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import FindingLevel
+from hsmctl.base.setting_repairs import customer_ca_hint
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.host.rules.user import Trouble
 from hsmctl.posture.rules.facts import ClusterFacts
@@ -146,7 +147,7 @@ def customer_ca(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
     elif isinstance(found.error, OtherCa):
         yield broken(str(found.error), fix=found.error.hint)
     else:
-        yield unknown(str(found.error), fix="set customer_ca in the context: hsmctl help configuration")
+        yield unknown(str(found.error), fix=customer_ca_hint(found.error))
 
 
 def zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:

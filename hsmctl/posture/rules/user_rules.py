@@ -177,7 +177,12 @@ def client_certificates(report: CoverageReport, facts: ClusterFacts) -> Iterator
         yield broken("clients can connect without a certificate")
     else:
         why = evidence.failures.get(EvidenceLevel.LOGIN) or evidence.failures.get(EvidenceLevel.HOST) or "not read"
-        yield unknown(f"only a crypto user can read it: {why}", fix=ADD_CRYPTO_USER)
+        fix = ADD_CRYPTO_USER
+        if evidence.as_user or evidence.failed_logins:
+            fix = "correct what keeps the crypto user from reading it: hsmctl help troubleshooting"
+        elif EvidenceLevel.HOST in evidence.failures:
+            fix = "a client host must reach the cluster first: hsmctl help client-hosts"
+        yield unknown(f"only a crypto user can read it: {why}", fix=fix)
 
 
 def _has_key_store(facts: ClusterFacts) -> bool:

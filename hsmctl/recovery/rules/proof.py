@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.settings_hints import SET_CUSTOMER_CA
+from hsmctl.base.setting_repairs import customer_ca_hint
 from hsmctl.base.text_format import age, counted
 from hsmctl.cluster.rules.backup import Freshness, checked
 from hsmctl.cluster.rules.past_drills import PastDrill
@@ -55,7 +55,7 @@ def of_leftovers(found: Iterable[DrillLeftover], running: Collection[str]) -> It
 def of_customer_ca(located: Outcome[str]) -> RecoveryFinding:
     """Without the customer CA's certificate no client connects to a restored cluster."""
     if isinstance(located, Failed):
-        return RecoveryFinding("customer CA", BAD, str(located.error), SET_CUSTOMER_CA)
+        return RecoveryFinding("customer CA", BAD, str(located.error), customer_ca_hint(located.error))
     return RecoveryFinding("customer CA", OK, located.value)
 
 
