@@ -21,7 +21,6 @@ from hsmctl.base.fanout import each, within
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.polling import Wait
-from hsmctl.base.settings_hints import ALLOW_SUDO
 from hsmctl.base.text_format import shell_word, some
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
@@ -49,7 +48,7 @@ if TYPE_CHECKING:
 
 OTHER_CLUSTER = "cluster"
 """The finding about a host or a component that is configured for another cluster."""
-FIXED_BY_ADDRESSES = ("addresses", "configuration", OTHER_CLUSTER)
+FIXED_BY_ADDRESSES = ("addresses", "port", "configuration", OTHER_CLUSTER)
 """The findings that writing the addresses fixes."""
 _ADD_CLUSTER = "run the configure tool on that host, with remove-cluster and add-cluster"
 _PLAN_SECONDS = 120.0
@@ -303,7 +302,7 @@ class ClientSetups(Service):
             accepts_clients = bool(cluster.active_hsms) and cluster.state not in _BEFORE_TLS
             if connect and has_cli and accepts_clients:
                 # It ends early, so that the other findings are not lost with a connection that hangs.
-                return *findings, self._connection_finding(cluster, host, deadline - seconds / 10)
+                return *findings, self._connection_finding(cluster, host, findings, deadline - seconds / 10)
             return findings
 
         return each(host_names, look, clock=self.clock, deadline=deadline)
@@ -543,8 +542,10 @@ class ClientSetups(Service):
             fix=f"list it under clients in {table}, and check it with: {check}",
         )
 
-    def _connection_finding(self, cluster: Cluster, host: str, deadline: float) -> ClientFinding:
-        """Whether cloudhsm-cli starts on the host and connects to the ACTIVE HSMs."""
+    def _connection_finding(
+        self, cluster: Cluster, host: str, findings: Sequence[ClientFinding], deadline: float
+    ) -> ClientFinding:
+        """Whether cloudhsm-cli starts on the host and connects to the ACTIVE HSMs; `findings` may explain why not."""
 
         def connect() -> int:
             with self.connection.console.open(cluster.cluster_id, host) as console:
@@ -557,7 +558,9 @@ class ClientSetups(Service):
             connected = within(connect, "cloudhsm-cli", clock=self.clock, deadline=deadline)
         except HsmctlError as error:
             fix = error.hint
-            if isinstance(error, Unreachable) or "client check" in error.hint:  # that is the command that is running
+            if any(other.component == "cli" and other.level is FindingLevel.BAD for other in findings):
+                fix = "fix the other errors of cli first"
+            elif isinstance(error, Unreachable):
                 fix = probe
             return finding(level=FindingLevel.BAD, says=f"cloudhsm-cli cannot connect: {error.why or error}", fix=fix)
         says = f"connected to {connected_hsms(connected, len(cluster.active_hsms))}"
@@ -644,7 +647,7 @@ class ClientSetups(Service):
 
 def _check_changeable(state: ClientState) -> None:
     if state.locked:
-        raise Denied(f"the CloudHSM client of {state.host}", state.locked, ALLOW_SUDO)
+        raise Denied(f"the CloudHSM client of {state.host}", state.locked, state.unlock)
 
 
 def _obstacle(host: str, error: HsmctlError) -> Precondition:

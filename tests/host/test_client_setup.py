@@ -150,3 +150,44 @@ def test_a_missing_client_key_is_named(folder: Path) -> None:
     document["clusters"][0]["cluster"] |= paths
     (folder / "cloudhsm-pkcs11.cfg").write_text(json.dumps(document))
     assert findings(folder)["client certificate"] == f"no such file: {folder}/gone.key"
+
+
+def test_a_wrong_port_is_named(folder: Path) -> None:
+    document = json.loads(configuration("10.0.0.1", "10.0.0.2"))
+    first, second = document["clusters"][0]["cluster"]["servers"]
+    first["port"] = 2233
+    second |= {"port": 1, "enable": False}
+    (folder / "cloudhsm-cli.cfg").write_text(json.dumps(document))
+    assert findings(folder)["port"] == "port 2233 is configured, but clients use 2223"
+
+
+def test_a_key_in_a_folder_that_the_login_cannot_enter_is_named(folder: Path) -> None:
+    program(folder / "ls", 'echo "ls: Permission denied" >&2; exit 2')  # root can enter every folder
+    document = json.loads(configuration("10.0.0.1"))
+    document["clusters"][0]["cluster"]["client_key_hsm_tls_path"] = "/closed/key"
+    (folder / "cloudhsm-cli.cfg").write_text(json.dumps(document))
+    assert findings(folder)["client certificate"] == "the login cannot read /closed/key"
+
+
+@pytest.mark.parametrize(
+    ("message", "fix"),
+    [
+        ("sudo: sorry, you must have a tty to run sudo", "!requiretty"),
+        ("sudo: a password is required", "NOPASSWD"),
+        ("sh: 5: sudo: not found", "install sudo"),
+        ("sudo: account validation failure", "sudo -n true"),
+    ],
+)
+def test_the_fix_for_sudo_is_not_what_is_set(folder: Path, message: str, fix: str) -> None:
+    program(folder / "sudo", f'echo "sudo: unable to resolve host" >&2; echo "{message}" >&2; exit 1')
+    assert fix in clients(folder, sudo=True).look("local").unlock
+
+
+def test_two_files_with_one_name_are_two_components(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    other = folder / "elsewhere" / "cloudhsm-cli.cfg"
+    other.parent.mkdir()
+    other.write_text(configuration("10.0.0.1"))
+    for file, expected in ((other, [("cli", True), (str(other), False)]), (folder / other.name, [("cli", True)])):
+        monkeypatch.setenv("CLOUDHSM_CONFIG_FILENAME", str(file))
+        components = clients(folder).look("local").components
+        assert [(component.name, component.own_tool) for component in components] == expected

@@ -10,7 +10,7 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import PurePosixPath
@@ -26,6 +26,7 @@ from hsmctl.host.io.context_clients import ContextClients
 from hsmctl.host.io.host_files import HostFiles, parse_configuration
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientState, Component, ConfiguredCluster
 from hsmctl.host.rules.probe import PORTS
+from hsmctl.host.rules.sudo import sudo_fix
 
 _LOOK = (
     "sh",
@@ -34,7 +35,7 @@ _LOOK = (
 for f in "$etc"/cloudhsm-*.cfg "$CLOUDHSM_CONFIG_FILENAME"; do
   [ -e "$f" ] && echo "file $(stat -L -c %a "$f") $(base64 -w0 < "$f" 2>/dev/null || echo -) $f"
 done
-if [ "$sudo" ]; then said=$(sudo -n true 2>&1) || echo "locked $said"
+if [ "$sudo" ]; then why=$(LC_ALL=C sudo -n true 2>&1) || echo "locked $why" | paste -s -d ' ' -
 else [ -w "$etc" ] || echo "locked this user cannot write to $etc"; fi
 for c in cli pkcs11 dyn openssl-provider jce; do
   v=$(dpkg-query -W -f '${Version}' cloudhsm-$c 2>/dev/null || rpm -q --qf '%{VERSION}' cloudhsm-$c 2>/dev/null) \\
@@ -44,9 +45,9 @@ case "$installed" in *cli*) ;; *) v=$("$cli" --version 2>/dev/null) && echo "ver
 exit 0""",
 )
 """Prints the lines `time SECONDS`, `file MODE BASE64 PATH`, `locked WHY` and `version COMPONENT VERSION`."""
-_CONFIGURE = ("sh", "-c", 'set -f; IFS= read -r tool && IFS= read -r words && exec "$tool" $words')
+_CONFIGURE = ("sh", "-c", 'set -f; umask 022; IFS= read -r tool && IFS= read -r words && exec "$tool" $words')
 _PROTECT = ("sh", "-c", 'IFS= read -r path && chmod go-w -- "$path"')
-_FIND = ("sh", "-c", 'IFS= read -r path; LC_ALL=C ls -dL -- "$path"')
+_FIND = ("sh", "-c", 'IFS= read -r path; LC_ALL=C ls -dL -- "$path" && test -r "$path"')
 _KEY = ("sh", "-c", 'IFS= read -r path; test -r "$path" || exit 3; ! grep -q ENCRYPTED -- "$path"')
 _KEY_UNREADABLE = 3
 """The exit status of `_KEY` for a file that cannot be read."""
@@ -89,22 +90,27 @@ class HostClients:
             sudo = "sudo" if entry.sudo else ""
             run = files.run(_LOOK, f"{folder}\n{entry.cli or CLI}\n{sudo}\n".encode())
             if run.status:
-                raise Unreachable(host, run.stderr.decode(errors="replace").strip(), "run hsmctl client check again")
+                fix = "check that the host has a POSIX sh and coreutils"
+                raise Unreachable(host, printable(run.stderr.decode(errors="replace").strip()), fix)
             lines = [line.split(" ", 3) for line in run.stdout.decode(errors="replace").splitlines()]
-            components = tuple(_components(lines))
+            components = tuple(_components(lines, folder))
             if not components:
                 raise Conflict(
                     f"no CloudHSM client on {host}",
                     f"no configuration in {folder}",
-                    "set config_folder for this client",
+                    "install cloudhsm-cli there (hsmctl help client-hosts), or check config_folder of this client",
                 )
+            locked = _value(lines, "locked")
+            missing, unreadable = _faulty_files(files, _certificate_files(components))
             return ClientState(
                 host=host,
                 components=components,
                 ca_files={path: _read_or_empty(files, path) for path in _ca_files(components)},
                 time=_host_time(lines),
-                locked=next((" ".join(line[1:]) for line in lines if line[0] == "locked"), ""),
-                missing=frozenset(path for path in _certificate_files(components) if _is_missing(files, path)),
+                locked=locked,
+                unlock=sudo_fix(locked) if entry.sudo else ALLOW_SUDO,
+                missing=missing,
+                unreadable=unreadable,
             )
 
     def read(self, host: str, path: str) -> str:
@@ -127,7 +133,7 @@ class HostClients:
             tool = PurePosixPath(entry.cli or CLI).parent / f"configure-{component}"
             run = files.run(_as_root(entry, _CONFIGURE), f"{tool}\n{' '.join(options)}\n".encode())
             if run.status:
-                raise _refused(host, str(tool), run.stderr.decode(errors="replace"))
+                raise _refused(entry, str(tool), run.stderr.decode(errors="replace"))
 
     def edit_addresses(self, host: str, path: str, cluster_id: str, addresses: Sequence[str]) -> None:
         """Replace the servers of one cluster in a configuration, and keep all else.
@@ -142,7 +148,7 @@ class HostClients:
             edited = _with_addresses(text, cluster_id, addresses)
             run = files.run(_as_root(entry, _REWRITE), f"{path}\n{edited}\n".encode())
             if run.status:
-                raise _refused(host, path, run.stderr.decode(errors="replace"))
+                raise _refused(entry, path, run.stderr.decode(errors="replace"))
 
     def check_key(self, host: str, path: str) -> None:
         """Check that a private key on the host is readable and has no passphrase. The key is not copied.
@@ -163,14 +169,14 @@ class HostClients:
         with self._clients.connected(host) as (_, files, entry):
             run = files.run(_as_root(entry, _PROTECT), f"{path}\n".encode())
         if run.status:
-            raise _refused(host, path, run.stderr.decode(errors="replace"))
+            raise _refused(entry, path, run.stderr.decode(errors="replace"))
 
     def install_ca(self, host: str, path: str, certificate: str) -> None:
         """Write a CA certificate, in PEM, to the path that the configurations name, readable by all users."""
         with self._clients.connected(host) as (_, files, entry):
             run = files.run(_as_root(entry, _INSTALL), f"{path}\n{certificate}".encode())
             if run.status:
-                raise _refused(host, path, run.stderr.decode(errors="replace"))
+                raise _refused(entry, path, run.stderr.decode(errors="replace"))
 
 
 def _with_addresses(text: str, cluster_id: str, addresses: Sequence[str]) -> str:
@@ -191,23 +197,40 @@ def _as_root(entry: ClientEntry, command: tuple[str, ...]) -> tuple[str, ...]:
     return command
 
 
-def _components(lines: Sequence[Sequence[str]]) -> Iterator[Component]:
-    """Every component with a configuration file, with the version of its package if that is installed."""
-    versions = {line[1]: line[2] for line in lines if line[0] == "version" and len(line) > 2}
+def _value(lines: Sequence[Sequence[str]], keyword: str) -> str:
+    """The rest of the line with this keyword; empty if there is none."""
     for line in lines:
-        if line[0] != "file" or len(line) != 4:
+        if line[0] == keyword:
+            return printable(" ".join(line[1:]).strip()) or "it failed without an error message"
+    return ""
+
+
+def _components(lines: Sequence[Sequence[str]], folder: str) -> Iterator[Component]:
+    """Every configuration file once, with the version of its package if that is installed.
+
+    A file outside the folder is named by its path if one inside has its name.
+    """
+    versions = {line[1]: line[2] for line in lines if line[0] == "version" and len(line) > 2}
+    files = {PurePosixPath(line[3]): line for line in lines if line[0] == "file" and len(line) == 4}
+    names: set[str] = set()
+    for file, (_, mode, encoded, path) in files.items():
+        if not re.fullmatch("[0-7]{1,4}", mode):
             continue
-        _, mode, encoded, path = line
-        if re.fullmatch("[0-7]{1,4}", mode):
-            name = PurePosixPath(path).stem.removeprefix("cloudhsm-")
-            yield _component(name, path, int(mode, 8), encoded, versions.get(name, ""))
+        name = file.stem.removeprefix("cloudhsm-")
+        if name in names:
+            name = path
+        names.add(name)
+        own_tool = name in _COMPONENTS and file.parent == PurePosixPath(folder)
+        component = Component(
+            name=name, path=path, version=versions.get(name, ""), mode=int(mode, 8), own_tool=own_tool
+        )
+        yield _with_configuration(component, encoded)
 
 
-def _component(name: str, path: str, mode: int, encoded: str, version: str) -> Component:
-    component = Component(name=name, path=path, version=version, mode=mode, own_tool=name in _COMPONENTS)
+def _with_configuration(component: Component, encoded: str) -> Component:
     try:
         text = base64.b64decode(encoded, validate=True).decode(errors="replace")
-        return replace(component, configuration=parse_configuration(path, text))
+        return replace(component, configuration=parse_configuration(component.path, text))
     except ValueError:
         return replace(component, problem="this user cannot read it")
     except Conflict as error:
@@ -230,9 +253,11 @@ def _certificate_files(components: Sequence[Component]) -> set[str]:
     return {path for cluster in clusters for path in (cluster.client_certificate, cluster.client_key) if path}
 
 
-def _is_missing(files: HostFiles, path: str) -> bool:
-    """Whether there is no such file. One in a folder that only the application's user can enter may exist."""
-    return b"No such file" in files.run(_FIND, f"{path}\n".encode()).stderr
+def _faulty_files(files: HostFiles, paths: Iterable[str]) -> tuple[frozenset[str], frozenset[str]]:
+    """The files that are missing, and those that the login cannot read. One in a closed folder may exist."""
+    runs = {path: files.run(_FIND, f"{path}\n".encode()) for path in paths}
+    missing = frozenset(path for path, run in runs.items() if b"No such file" in run.stderr)
+    return missing, frozenset(path for path, run in runs.items() if run.status) - missing
 
 
 def _read_or_empty(files: HostFiles, path: str) -> str:
@@ -244,15 +269,17 @@ def _read_or_empty(files: HostFiles, path: str) -> str:
 
 
 def _host_time(lines: Sequence[Sequence[str]]) -> datetime:
-    """The host's time. A login script can print lines of its own before it."""
+    """The host's time."""
     seconds = next((int(line[1]) for line in lines if re.fullmatch("time [0-9]{1,11}", " ".join(line))), 0)
     return datetime.fromtimestamp(seconds, UTC)
 
 
-def _refused(host: str, what: str, stderr: str) -> HsmctlError:
+def _refused(entry: ClientEntry, what: str, stderr: str) -> HsmctlError:
+    host = entry.name
     reason = " ".join(stderr.split())[:300] or "it failed without an error message"
-    if "ermission denied" in stderr:
-        return Denied(f"{host}: {what}", reason, ALLOW_SUDO)
     if stderr.startswith("sudo:"):
-        return Denied(f"{host}: {what}", reason, "allow this in sudoers without a password")
+        return Denied(f"{host}: {what}", reason, sudo_fix(stderr))
+    if "ermission denied" in stderr:
+        fix = "root is refused too: check noexec, read-only mounts and SELinux there" if entry.sudo else ALLOW_SUDO
+        return Denied(f"{host}: {what}", reason, fix)
     return Conflict(f"{host}: {what}", reason, "run it on that host to see more")

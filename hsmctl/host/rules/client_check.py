@@ -108,8 +108,6 @@ class ClientState:
     """Why hsmctl cannot change the client's files; empty if it can."""
     unlock: str = ALLOW_SUDO
     """The fix for `locked`."""
-    unfit: str = ""
-    """Why cloudhsm-cli cannot run on the host; empty if nothing shows that."""
     missing: frozenset[str] = frozenset()
     """The client certificates and keys that a configuration names and that do not exist."""
     unreadable: frozenset[str] = frozenset()
