@@ -13,7 +13,7 @@ from hsmctl.sync.commands.evidence_report import EvidenceOptions, levels
 from hsmctl.sync.commands.replica_run import deep_nonce
 from hsmctl.sync.commands.sync import check_sync
 
-_TAKEN = ("cluster", "via", "client", "deadline", "deep", "yes")
+_ACCEPTED_OPTIONS = ("cluster", "via", "client", "deadline", "deep", "yes")
 """The other options set the exit code, or concern files and tokens that the screen does not show."""
 
 
@@ -23,34 +23,43 @@ def check_options(line: str, connection: Connection) -> tuple[str, CheckOptions]
     Raises:
         HsmctlError: the arguments are wrong, or do not fit the context.
     """
-    given = _parsed(line)
-    via, client, deep = given.params["via"], given.params["client"], given.params["deep"]
+    parsed = _parsed(line)
+    via = parsed.params["via"]
+    client = parsed.params["client"]
+    deep = parsed.params["deep"]
     if via == "each-hsm" and deep:
         raise UsageError("--via each-hsm", "it only compares key listings", "leave out --deep")
-    if client and client not in (names := [each.name for each in connection.context.clients]):
+    names = [entry.name for entry in connection.context.clients]
+    if client and client not in names:
         raise UsageError(f"--client {client}", "no such client host", f"the context has {', '.join(names) or 'none'}")
     if deep and not (connection.context.conveniences.hsms_are_tokens or connection.context.tokens):
         raise UsageError("--deep", "the HSMs of a real cluster cannot be read one by one", ":check --via login")
-    typed = given.get_parameter_source("deadline") is click.core.ParameterSource.COMMANDLINE
-    wanted = EvidenceOptions(via=via, replicas=deep)
-    return given.params["cluster"] or "", CheckOptions(
-        levels=levels(connection.context, wanted, None),
+    deadline_typed = parsed.get_parameter_source("deadline") is click.core.ParameterSource.COMMANDLINE
+    evidence_levels = levels(connection.context, EvidenceOptions(via=via, replicas=deep), None)
+    seconds = None
+    if deadline_typed:
+        seconds = parsed.params["deadline"]
+    nonce = None
+    if deep:
+        nonce = deep_nonce(connection, "sync check", yes=parsed.params["yes"])
+    return parsed.params["cluster"] or "", CheckOptions(
+        levels=evidence_levels,
         plain=via is None and not deep,
         each_hsm=via == "each-hsm",
         client=client,
-        seconds=given.params["deadline"] if typed else None,
-        nonce=deep_nonce(connection, "sync check", yes=given.params["yes"]) if deep else None,
+        seconds=seconds,
+        nonce=nonce,
     )
 
 
 def _parsed(line: str) -> click.Context:
-    parser = click.Command("check", params=[each for each in check_sync.params if each.name in _TAKEN])
+    parser = click.Command("check", params=[option for option in check_sync.params if option.name in _ACCEPTED_OPTIONS])
     try:
         return parser.make_context("check", shlex.split(line), help_option_names=[])
     except click.NoSuchOption as error:
-        known = any(error.option_name in each.opts for each in check_sync.params)
-        fix = f"hsmctl sync check {line}" if known else "use --via, --client, --timeout or --deep"
-        raise UsageError(error.option_name, "it works only in a shell" if known else "no such option", fix) from error
+        if any(error.option_name in option.opts for option in check_sync.params):
+            raise UsageError(error.option_name, "it works only in a shell", f"hsmctl sync check {line}") from error
+        raise UsageError(error.option_name, "no such option", "use --via, --client, --timeout or --deep") from error
     except click.UsageError as error:
         raise UsageError("check", error.format_message().rstrip("."), "for example :check --via login") from error
     except ValueError as error:

@@ -42,8 +42,9 @@ if TYPE_CHECKING:
 
 STATUS_SECONDS = 20.0
 """Time limit for the status sources; those that have not answered count as unknown."""
-SLOW_SECONDS, _PAGE = 1.5, 25
-"""From how many seconds AWS counts as slow, and the clusters that one of its answers holds."""
+SLOW_SECONDS = 1.5
+"""From how many seconds AWS counts as slow."""
+_CLUSTERS_PER_PAGE = 25
 LAB_PACE = 5
 STATUS_EVERY = 300.0
 """Age in seconds from which the status is read again automatically."""
@@ -65,10 +66,11 @@ class ContextSession:
         self._read_in: dict[str, int] = {}
         """The epoch in which the last reading began: of the status, and of each cluster's keys."""
         self._checking: defaultdict[str, Lock] = defaultdict(Lock)
-        self._took = 0.0
+        self._last_answer_seconds = 0.0
         """Seconds of the last answer of AWS."""
         self._circumstances: Circumstances | None = None
-        self._reading_status = self._reading_unfinished = False
+        self._reading_status = False
+        self._reading_unfinished = False
 
     @cached_property
     def _facts(self) -> KnownFacts:
@@ -90,7 +92,7 @@ class ContextSession:
         """Read the clusters from AWS and the holds from this machine."""
         if self.fleet.reading:
             return
-        self._know(self.fleet._replace(reading=True))
+        self._set_fleet(self.fleet._replace(reading=True))
         try:
             epoch = None
             while epoch != self.epoch:
@@ -99,7 +101,7 @@ class ContextSession:
                 await self.read_holds()
                 await self._notice_changes()
         finally:
-            self._know(self.fleet._replace(reading=False))
+            self._set_fleet(self.fleet._replace(reading=False))
 
     def outdate(self) -> None:
         """Have everything read again, including what is being read now."""
@@ -107,41 +109,50 @@ class ContextSession:
 
     def interval(self, seconds: float) -> timedelta:
         """Return the time between two automatic readings; shorter in the lab, where they cost nothing."""
-        return timedelta(seconds=seconds / LAB_PACE if self.conveniences.free_reads else seconds)
+        if self.conveniences.free_reads:
+            seconds /= LAB_PACE
+        return timedelta(seconds=seconds)
 
     async def _notice_changes(self) -> None:
         from hsmctl.screens.state.outside_changes import read_circumstances
 
         with suppress(HsmctlError):  # then everything is still read again at its interval
-            now = await call(partial(read_circumstances, self.connection, self.fleet.clusters or (), lab=self.lab))
-            if self._circumstances and now.outdate(self._circumstances):
+            circumstances = await call(
+                partial(read_circumstances, self.connection, self.fleet.clusters or (), lab=self.lab)
+            )
+            if self._circumstances and circumstances.outdate(self._circumstances):
                 self.outdate()
-            self._circumstances = now
+            self._circumstances = circumstances
 
     async def refresh_status(self, *, afresh: bool = False) -> None:
         """Read the status from all other sources, but only every few minutes: CloudWatch requests cost money."""
-        now, then = self.connection.clock.now(), self.fleet.status_read_at
-        old = then is None or now - then >= self.interval(STATUS_EVERY) or self.fleet.statuses.keys() != self._known()
-        if self._reading_status or not (old or afresh or self._outdated("status")) or not self.fleet.clusters:
+        if self._reading_status or not self.fleet.clusters:
             return
-        self._reading_status, self._read_in["status"] = True, self.epoch
+        now = self.connection.clock.now()
+        read_at = self.fleet.status_read_at
+        too_old = read_at is None or now - read_at >= self.interval(STATUS_EVERY)
+        clusters_changed = self.fleet.statuses.keys() != self._cluster_ids()
+        if not (afresh or too_old or clusters_changed or self._outdated("status")):
+            return
+        self._reading_status = True
+        self._read_in["status"] = self.epoch
         try:
             stored_before = dict(self._facts.stored)
             statuses = await call(partial(_read_status, self.connection), seconds=STATUS_SECONDS + 10.0)
             self._facts.take(statuses, stored_before)
-            self._know(self.fleet._replace(status_error=None))
+            self._set_fleet(self.fleet._replace(status_error=None))
         except HsmctlError as error:
-            self._know(self.fleet._replace(status_error=error))
+            self._set_fleet(self.fleet._replace(status_error=error))
         finally:
             self._reading_status = False
-            self._know(self.fleet._replace(status_read_at=now))
+            self._set_fleet(self.fleet._replace(status_read_at=now))
         if self._outdated("status"):
             await self.refresh_status()
 
     async def read_stored(self, cluster: Cluster) -> None:
         """Read what a check or a probe has just stored about the cluster."""
         await self._take_stored(cluster)
-        self._know(self.fleet)
+        self._set_fleet(self.fleet)
 
     async def _take_stored(self, cluster: Cluster) -> None:
         try:
@@ -155,44 +166,51 @@ class ContextSession:
 
         if self._reading_unfinished:
             return
-        self._reading_unfinished, epoch = True, None
+        self._reading_unfinished = True
+        epoch = None
         try:
             while epoch != self.epoch:
-                epoch, statuses = self.epoch, tuple(self.fleet.statuses.values())
+                epoch = self.epoch
+                statuses = tuple(self.fleet.statuses.values())
                 work = await call(lambda: _unfinished(self.connection), seconds=STATUS_SECONDS + 10.0)
-                if (found := work_problems(statuses, work)) != self.fleet.unfinished:
-                    self._know(self.fleet._replace(unfinished=found))
+                problems = work_problems(statuses, work)
+                if problems != self.fleet.unfinished:
+                    self._set_fleet(self.fleet._replace(unfinished=problems))
         except HsmctlError as error:
-            self._know(self.fleet._replace(status_error=error))
+            self._set_fleet(self.fleet._replace(status_error=error))
         finally:
             self._reading_unfinished = False
 
     def _outdated(self, what: str) -> bool:
         return self._read_in.get(what) != self.epoch
 
-    def _known(self) -> set[str]:
+    def _cluster_ids(self) -> set[str]:
         return {cluster.cluster_id for cluster in self.fleet.clusters or ()}
 
     async def _read_clusters(self) -> None:
         try:
-            before, (account, region, clusters, self._took) = self._took, await call(self._describe)
-            slow = self._took if min(before, self._took) >= SLOW_SECONDS else 0.0
-            known = self.fleet._replace(account=account, region=region, clusters=clusters, error=None)
-            self._know(known._replace(read_at=self.connection.clock.now(), slow_seconds=slow))
+            previous_seconds = self._last_answer_seconds
+            account, region, clusters, self._last_answer_seconds = await call(self._describe)
+            slow_twice = min(previous_seconds, self._last_answer_seconds) >= SLOW_SECONDS
+            slow_seconds = self._last_answer_seconds if slow_twice else 0.0
+            fleet = self.fleet._replace(account=account, region=region, clusters=clusters, error=None)
+            self._set_fleet(fleet._replace(read_at=self.connection.clock.now(), slow_seconds=slow_seconds))
         except HsmctlError as error:
-            self._know(self.fleet._replace(error=error))
+            self._set_fleet(self.fleet._replace(error=error))
 
     async def read_holds(self) -> None:
         """Read the holds on clusters; if that fails, the last known ones stay, with the error."""
         from hsmctl.change.storage import HoldsUnread
 
         try:
-            found = await call(lambda: self.connection.holds.all())
-            self._know(self.fleet._replace(holds={hold.cluster_id: hold for hold in found}, holds_error=None))
+            holds = await call(lambda: self.connection.holds.all())
+            self._set_fleet(self.fleet._replace(holds={hold.cluster_id: hold for hold in holds}, holds_error=None))
         except HoldsUnread as error:
-            self._know(self.fleet._replace(holds={hold.cluster_id: hold for hold in error.known}, holds_error=error))
+            self._set_fleet(
+                self.fleet._replace(holds={hold.cluster_id: hold for hold in error.known}, holds_error=error)
+            )
         except HsmctlError as error:
-            self._know(self.fleet._replace(holds_error=error))
+            self._set_fleet(self.fleet._replace(holds_error=error))
 
     @property
     def by_coverage(self) -> bool:
@@ -218,22 +236,24 @@ class ContextSession:
 
     async def _check(self, cluster: Cluster, options: CheckOptions | None) -> None:
         check = self.fleet.check(cluster)
-        check = replace(check, options=replace(options, nonce=None)) if options else check
-        check, self._read_in[cluster.cluster_id] = replace(check, running=True), self.epoch
-        self._keep(cluster, check)
+        if options:
+            check = replace(check, options=replace(options, nonce=None))  # later checks must not use the keys
+        check = replace(check, running=True)
+        self._read_in[cluster.cluster_id] = self.epoch
+        self._set_check(cluster, check)
         try:
-            async for grown in self._checked(cluster, check, options or check.options):
-                if grown.coverage or grown.through_host:
+            async for latest in self._checked(cluster, check, options or check.options):
+                if latest.coverage or latest.through_host:
                     await self._take_stored(cluster)
-                check = grown
-                self._keep(cluster, check)
+                check = latest
+                self._set_check(cluster, check)
             if check.judgement and not check.through_host:
                 await self._take_stored(cluster)  # a check of the evidence may have followed the comparison
             check = replace(check, error=None)
         except HsmctlError as error:
             check = replace(check, error=error)
         finally:
-            self._keep(
+            self._set_check(
                 cluster, replace(check, waiting_for=frozenset(), running=False, ended=self.connection.clock.now())
             )
 
@@ -252,11 +272,11 @@ class ContextSession:
         if options.levels or options.each_hsm or (wants_evidence and not compares):
             yield await check_cluster(self.connection, cluster, check)
             return
-        grown = check
-        async for grown in check_replicas(self.connection, self._replicas(cluster), check, options.nonce):
-            yield grown
+        latest = check
+        async for latest in check_replicas(self.connection, self._replicas(cluster), check, options.nonce):
+            yield latest
         if wants_evidence:
-            yield await with_evidence(self.connection, cluster, grown)
+            yield await with_evidence(self.connection, cluster, latest)
 
     async def apply(self, plan: Plan) -> RunningChange:
         """Apply a plan, publish its progress, and return the result."""
@@ -265,10 +285,11 @@ class ContextSession:
 
     async def resume(self, operation: Operation) -> RunningChange:
         """Resume an interrupted operation that was confirmed again, and return the result."""
-        connection, plan = self.connection, operation.plan
         from hsmctl.change.rules.operation import StepState
 
-        done = sum(each.state is StepState.DONE for each in operation.steps)
+        connection = self.connection
+        plan = operation.plan
+        done = sum(record.state is StepState.DONE for record in operation.steps)
         return await self._run(
             plan,
             lambda: connection.operations.resume(
@@ -283,17 +304,17 @@ class ContextSession:
         clock = self.connection.clock
         run = RunningChange(plan=plan, began=clock.now(), done=done)
         index = len(self.fleet.runs)
-        self._know(self.fleet._replace(runs=(*self.fleet.runs, run)))
+        self._set_fleet(self.fleet._replace(runs=(*self.fleet.runs, run)))
         try:
             async for batch in stream(events):
                 for event in batch:
                     run = with_event(run, event, clock.now())
-                self._know(self.fleet._replace(runs=_put(self.fleet.runs, index, run)))
+                self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
         except HsmctlError as error:
             run = with_error(run, error, clock.now())
-            self._know(self.fleet._replace(runs=_put(self.fleet.runs, index, run)))
+            self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
         finally:
-            if not any(each.running for each in self.fleet.runs):
+            if not any(other.running for other in self.fleet.runs):
                 self.connection.answers.forget()
         return run
 
@@ -316,10 +337,12 @@ class ContextSession:
 
         The account comes first: clusters of a wrong account must not be shown.
         """
-        account, clock = self.connection.account, self.connection.clock
-        number, began = account.caller().account, clock.monotonic()
+        account = self.connection.account
+        clock = self.connection.clock
+        number = account.caller().account
+        began = clock.monotonic()
         clusters = account.clusters()
-        return number, account.region, clusters, (clock.monotonic() - began) / (1 + len(clusters) // _PAGE)
+        return number, account.region, clusters, (clock.monotonic() - began) / (1 + len(clusters) // _CLUSTERS_PER_PAGE)
 
     def _replicas(self, cluster: Cluster) -> tuple[Replica, ...]:
         """Return the replicas of the cluster.
@@ -347,14 +370,14 @@ class ContextSession:
             return self._outdated(cluster.cluster_id)
         return check.ended is None or self.connection.clock.now() - check.ended >= CHECK_EVERY
 
-    def _know(self, fleet: FleetState) -> None:
+    def _set_fleet(self, fleet: FleetState) -> None:
         if fleet.clusters is not None:
             fleet = self._facts.judge(fleet, self.connection.clock.now())
         self.fleet = fleet
         self._publish(fleet)
 
-    def _keep(self, cluster: Cluster, check: SyncCheck) -> None:
-        self._know(self.fleet._replace(checks={**self.fleet.checks, cluster.cluster_id: check}))
+    def _set_check(self, cluster: Cluster, check: SyncCheck) -> None:
+        self._set_fleet(self.fleet._replace(checks={**self.fleet.checks, cluster.cluster_id: check}))
 
 
 def _read_status(connection: Connection) -> tuple[ClusterStatus, ...]:
@@ -372,7 +395,7 @@ def _read_stored(connection: Connection, cluster: Cluster) -> StoredFacts:
     return connection.use(StatusChecks).stored(cluster.cluster_id)
 
 
-def _put(runs: tuple[RunningChange, ...], index: int, run: RunningChange) -> tuple[RunningChange, ...]:
+def _with_run_at(runs: tuple[RunningChange, ...], index: int, run: RunningChange) -> tuple[RunningChange, ...]:
     return (*runs[:index], run, *runs[index + 1 :])
 
 

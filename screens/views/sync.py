@@ -62,9 +62,9 @@ if TYPE_CHECKING:
     from hsmctl.sync.support_evidence import EvidenceFile
 
 Row = Compared | sync_matrix.Line
-_AGAIN = NextStep(StepAction.CHECK, "Check again", "A passed check clears the problem.", "hsmctl sync check")
+_CHECK_AGAIN = NextStep(StepAction.CHECK, "Check again", "A passed check clears the problem.", "hsmctl sync check")
 _KEEP = "Do not delete any copy of the key, and do not recreate it."
-_NAMES = 600
+_MOST_NAMES = 600
 """More names than fit into the largest panel."""
 
 
@@ -74,12 +74,15 @@ class SyncScreen(ClusterBaseScreen):
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, CHECK, ALL_KEYS, HOLD, RELEASE, EVIDENCE)
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        self._unfolded = self._searching = False
-        self._shown: tuple[object, ...] = ()
+        self._unfolded = False
+        self._searching = False
+        self._rows_made_from: tuple[object, ...] = ()
         """What the rows were made from."""
         self._counts: Sequence[HsmCounts] = ()
         self._logs: Mapping[str, Sequence[tuple[str, AuditEntry]]] = {}
-        self._hsms, self._steps, self._past = Detail(), TintedDetail(), Detail()
+        self._hsms = Detail()
+        self._steps = TintedDetail()
+        self._past = Detail()
         self._hsms_panel = Panel("Per HSM", self._hsms, id="counts")
         self._steps_panel = Panel("Next steps", self._steps, id="steps")
         self._top = Area(id="compared", classes="row")
@@ -103,8 +106,14 @@ class SyncScreen(ClusterBaseScreen):
         """The name of the selected key or finding."""
         row: Row | None = self.rows.current
         if isinstance(row, Compared):
-            return row.finding.name if row.finding else row.name if row.reference else None
-        return str(row.identity) if isinstance(row, ComparedKey) else None
+            if row.finding:
+                return row.finding.name
+            if row.reference:
+                return row.name
+            return None
+        if isinstance(row, ComparedKey):
+            return str(row.identity)
+        return None
 
     @property
     def selected_fix(self) -> Fix:
@@ -116,9 +125,11 @@ class SyncScreen(ClusterBaseScreen):
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line; `f` is named after its step."""
         fix = fix_action(self.selected_fix)
-        first = (FIX._replace(label=fix.title),) if fix and fix.line != CHECK.name else ()
-        fold = ALL_KEYS._replace(label="fold keys" if self._unfolded else "all keys")
-        return (*first, CHECK, EVIDENCE, fold, FILTER)
+        fold_label = "fold keys" if self._unfolded else "all keys"
+        commands = (CHECK, EVIDENCE, ALL_KEYS._replace(label=fold_label), FILTER)
+        if fix and fix.line != CHECK.name:
+            return FIX._replace(label=fix.title), *commands
+        return commands
 
     @property
     def reloads_by_itself(self) -> bool:
@@ -152,15 +163,23 @@ class SyncScreen(ClusterBaseScreen):
         check = self.check
         self.verdict.draw(self._verdict)
         made_from = (check.coverage or check.judgement or self._stored(), check.waiting_for, check.running)
-        if made_from != self._shown:
-            self._shown, self._counts = made_from, check.coverage.hsms if check.coverage else ()
-            self._logs = sync_coverage.key_logs(check.coverage) if check.coverage else {}
-            before = self._finding(first=True)
+        if made_from != self._rows_made_from:
+            self._rows_made_from = made_from
+            if check.coverage:
+                self._counts = check.coverage.hsms
+                self._logs = sync_coverage.key_logs(check.coverage)
+            else:
+                self._counts = ()
+                self._logs = {}
+            finding_before = self._finding(first=True)
             self._fill()
-            if before is None and self._finding(first=True):
+            if finding_before is None and self._finding(first=True):
                 self.rows.cursor = 0
-        counted_at = max((each.at for each in self._counts if each.at), default=None)
-        self._hsms_panel.note(f"CloudWatch, {counted_at:%H:%M} UTC" if counted_at else "")
+        counted_at = max((hsm.at for hsm in self._counts if hsm.at), default=None)
+        note = ""
+        if counted_at:
+            note = f"CloudWatch, {counted_at:%H:%M} UTC"
+        self._hsms_panel.note(note)
         self._hsms.draw(self._hsm_lines)
         self._past.draw(partial(sync_evidence.past_lines, check.past))
         self.detail.update()
@@ -187,17 +206,30 @@ class SyncScreen(ClusterBaseScreen):
 
     def describe(self, width: int) -> Description | None:
         """All evidence for the selected row, its next steps, and each HSM."""
-        row, check, room = self.rows.current, self.check, Size(width, 100)
+        row = self.rows.current
+        check = self.check
+        room = Size(width, 100)
         if row is None:
             return None
         if isinstance(row, Compared):
-            evidence, hsms = self._coverage_lines(row, room, names=0), self._hsm_lines(room)
+            evidence = self._coverage_lines(row, room, names=0)
+            hsms = self._hsm_lines(room)
         else:
-            evidence = sync_matrix.key_holding_lines(row, check, width, whole=True) if self.selected_id else []
+            evidence = []
+            if self.selected_id:
+                evidence = sync_matrix.key_holding_lines(row, check, width, whole=True)
             hsms = sync_matrix.replica_lines(check, room)
         finding, steps = self._next_steps()
-        todo = sync_evidence.step_lines(steps, finding.caution if finding else "", room) if steps else ()
-        return self._title(), [line for part in (evidence, todo, hsms) if part for line in ((), *part)][1:]
+        next_steps: list[Spans] = []
+        if steps:
+            caution = finding.caution if finding else ""
+            next_steps = sync_evidence.step_lines(steps, caution, room)
+        lines: list[Spans] = []
+        for part in (evidence, next_steps, hsms):
+            if lines and part:
+                lines.append(())
+            lines += part
+        return self._title(), lines
 
     def action_open(self) -> None:
         """Show the keys that agree one by one, or the details of the selected row."""
@@ -216,18 +248,21 @@ class SyncScreen(ClusterBaseScreen):
 
     async def action_evidence(self, name: str = "") -> None:
         """Save the last check for AWS Support; without a file name, ask for one and suggest one."""
-        report, name = self.check.coverage or (self.check.report if self.check.complete else None), name.strip()
+        report: CoverageReport | Report | None = self.check.coverage
+        if report is None and self.check.complete:
+            report = self.check.report
+        name = name.strip()
         if report is None:
             self.warn("There is no check to save yet. Press c to check.")
         elif not name:
             await self.prompt.open(f"evidence {self.arguments(ArgumentKind.BUNDLE)[0]}")
         else:
             try:
-                found = await call(partial(_write, self.session.connection, name, self.cluster, report))
+                written = await call(partial(_write, self.session.connection, name, self.cluster, report))
             except HsmctlError as error:
                 self.warn(error_text(error))
             else:
-                self.notify(f"Wrote {name}: {counted(found.keys, 'differing key')}, names redacted", markup=False)
+                self.notify(f"Wrote {name}: {counted(written.keys, 'differing key')}, names redacted", markup=False)
 
     def on_resize(self) -> None:
         """Fit the list to the new size."""
@@ -235,31 +270,53 @@ class SyncScreen(ClusterBaseScreen):
 
     def _stored(self) -> tuple[CoverageFinding, ...]:
         """What earlier checks and the status found; it is shown until the cluster is checked here."""
-        return () if self.check.replicas else tuple(each.details for each in self.cluster_problems() if each.details)
+        if self.check.replicas:
+            return ()
+        return tuple(problem.details for problem in self.cluster_problems() if problem.details)
 
     def _fill(self) -> None:
-        check, unfolded, size = self.check, self._unfolded or self._searching, self.app.size
+        check = self.check
+        unfolded = self._unfolded or self._searching
+        size = self.app.size
         self.set_class(bool(check.replicas), "-matrix")
-        self.list_panel.entitle("Key matrix" if check.replicas else "Compared")
-        self.rows.set_empty_text([(("No keys found" if check.judgement else "Nothing yet", TextRole.MUTED),)])
+        title = "Key matrix" if check.replicas else "Compared"
+        self.list_panel.entitle(title)
+        empty_text = "No keys found" if check.judgement else "Nothing yet"
+        self.rows.set_empty_text([((empty_text, TextRole.MUTED),)])
         if check.replicas:
             columns = sync_matrix.matrix_columns(check, size.width - 3)
             self.rows.show(sync_matrix.matrix_rows(check, unfolded=unfolded), columns)
-            lines = self.rows.counts[1] + max(len(each.heading) for each in columns)
+            lines = self.rows.counts[1] + max(len(column.heading) for column in columns)
         else:
-            found = map(sync_coverage.finding_row, self._stored())
-            rows = sync_coverage.compared_rows(check.coverage, unfolded=unfolded) if check.coverage else found
-            self.rows.show(tuple(rows), sync_coverage.COLUMNS)
-            lines = 1 + max(self.rows.counts[1], 0 if self.has_class("-narrow") else len(self._counts))
-        most = size.height // 2 - 2 if unfolded or size.height >= 50 else size.height // 4 + 1
-        self._top.styles.height = min(max(lines, 2) + 2, most)
+            if check.coverage:
+                rows = tuple(sync_coverage.compared_rows(check.coverage, unfolded=unfolded))
+            else:
+                rows = tuple(map(sync_coverage.finding_row, self._stored()))
+            self.rows.show(rows, sync_coverage.COLUMNS)
+            lines = 1 + self.rows.counts[1]
+            if not self.has_class("-narrow"):  # the counts of the HSMs are beside the list
+                lines = max(lines, 1 + len(self._counts))
+        if unfolded or size.height >= 50:
+            max_height = size.height // 2 - 2
+        else:
+            max_height = size.height // 4 + 1
+        self._top.styles.height = min(max(lines, 2) + 2, max_height)
 
     def _verdict(self, room: Size) -> list[Spans]:
-        check, now = self.check, self.session.connection.clock.now()
+        check = self.check
+        now = self.session.connection.clock.now()
         mark, word, sentence = check_verdict(check)
-        if not (check.at or check.error) and (finding := self._finding(first=True)) and not check.replicas:
-            mark, word, sentence = finding.severity.mark, "unresolved", finding.sentence
-        note = "checking…" if check.running else f"checked {age(now, check.at)} ago" if check.at else ""
+        nothing_checked = not (check.at or check.error or check.replicas)
+        if nothing_checked and (finding := self._finding(first=True)):
+            mark = finding.severity.mark
+            word = "unresolved"
+            sentence = finding.sentence
+        if check.running:
+            note = "checking…"
+        elif check.at:
+            note = f"checked {age(now, check.at)} ago"
+        else:
+            note = ""
         lines = verdict_lines(mark, word, sentence, room.width, note, most=2)
         if check.not_read:
             why = f"Single HSMs were not read, so this is the whole cluster's evidence. {error_text(check.not_read)}"
@@ -268,56 +325,70 @@ class SyncScreen(ClusterBaseScreen):
             lines += note_lines(sign(Mark.ATTENTION), f"On hold by {hold.set_by}: {hold.reason}", room.width)
         elif error := self.fleet.holds_error:
             lines += note_lines(sign(Mark.UNREADABLE), f"Cannot tell whether it is on hold: {error}", room.width)
-        scope = check_scope(check)
-        scope += (
-            " :check --via login asks the whole cluster."
-            if scope and check.replicas and self.session.by_coverage
-            else ""
-        )
-        return [*lines, *(wrap_spans((SPACE, (scope, TextRole.MUTED)), room.width) if scope else ())]
+        if scope := check_scope(check):
+            if check.replicas and self.session.by_coverage:
+                scope += " :check --via login asks the whole cluster."
+            lines += wrap_spans((SPACE, (scope, TextRole.MUTED)), room.width)
+        return lines
 
     def _finding(self, *, first: bool = False) -> CoverageFinding | None:
         """The finding of the selected row, or of the first one."""
-        row, report = next(iter(self.rows.rows.items), None) if first else self.rows.current, self.check.report
+        if first:
+            row = next(iter(self.rows.rows.items), None)
+        else:
+            row = self.rows.current
+        report = self.check.report
         if isinstance(row, ComparedKey) and report:
-            found = comparison_findings(replace(report, rows=(row,)), self._cluster.cluster_id, "")
-            return next((replace(each, caution=_KEEP) for each in found), None)
+            findings = comparison_findings(replace(report, rows=(row,)), self._cluster.cluster_id, "")
+            return next((replace(finding, caution=_KEEP) for finding in findings), None)
         return row.finding if isinstance(row, Compared) else None
 
     def _next_steps(self) -> tuple[CoverageFinding | None, Sequence[NextStep]]:
         """The selected finding or else the worst, and its steps. A passed check leaves only a hold to release."""
-        held, check = self._cluster.cluster_id in self.fleet.holds, self.check
+        held = self._cluster.cluster_id in self.fleet.holds
+        check = self.check
         if finding := self._finding() or self._finding(first=True):
-            repair = (NextStep(StepAction.REPAIR, "Find the cause", "", finding.repair),) if finding.repair else ()
-            return finding, finding.with_hold(held=held).steps or (*repair, _AGAIN)
-        if check_verdict(check)[0] in (Mark.REPORTED, Mark.PROVED):
-            return None, (release_step(self._cluster.cluster_id),) if held else ()
-        return None, (_AGAIN,) if check.ended else ()
+            if steps := finding.with_hold(held=held).steps:
+                return finding, steps
+            if finding.repair:
+                return finding, (NextStep(StepAction.REPAIR, "Find the cause", "", finding.repair), _CHECK_AGAIN)
+            return finding, (_CHECK_AGAIN,)
+        mark, _, _ = check_verdict(check)
+        passed = mark in (Mark.REPORTED, Mark.PROVED)
+        if passed and held:
+            return None, (release_step(self._cluster.cluster_id),)
+        if not passed and check.ended:
+            return None, (_CHECK_AGAIN,)
+        return None, ()
 
     def _title(self) -> str:
         row = self.rows.current
         if isinstance(row, ComparedKey):
             return sync_matrix.key_title(row)
-        return f"Evidence for {row.name}" if isinstance(row, Compared) else "Evidence"
+        if isinstance(row, Compared):
+            return f"Evidence for {row.name}"
+        return "Evidence"
 
     @on(Table.Moved)
     def _explain(self) -> None:
         finding, steps = self._next_steps()
         self._evidence_panel.entitle(self._title())
-        self._steps_panel.entitle("Next steps" if steps else "Ways to check")
         self.set_class(not steps, "-quiet")
         if steps:
-            self._steps.draw(partial(sync_evidence.step_lines, steps, finding.caution if finding else ""))
+            caution = finding.caution if finding else ""
+            self._steps_panel.entitle("Next steps")
+            self._steps.draw(partial(sync_evidence.step_lines, steps, caution))
         else:
+            self._steps_panel.entitle("Ways to check")
             self._steps.draw(partial(sync_evidence.option_lines, self._ways_to_check()))
 
     def _ways_to_check(self) -> Sequence[tuple[str, str]]:
         lab = self.session.conveniences.hsms_are_tokens
-        cluster = self.session.by_coverage
+        by_coverage = self.session.by_coverage
         has_tokens = bool(self.session.connection.context.tokens)
         ways = (
-            (":check --via login", "Asks the cluster, as a crypto user. Uses no key.", cluster),
-            (":check --via each-hsm", "Key matrix through a client host; experimental.", cluster),
+            (":check --via login", "Asks the cluster, as a crypto user. Uses no key.", by_coverage),
+            (":check --via each-hsm", "Key matrix through a client host; experimental.", by_coverage),
             (":check --via lab-node", "Key matrix, which only the lab can read directly.", lab),
             (":check --deep", "Verifies each key by using it once.", lab or has_tokens),
         )
@@ -325,26 +396,33 @@ class SyncScreen(ClusterBaseScreen):
 
     def _hsm_lines(self, room: Size) -> Sequence[Spans]:
         report = self.check.coverage
-        return list(sync_coverage.hsm_lines(report, self._counts, room)) if report else ()
+        if report:
+            return list(sync_coverage.hsm_lines(report, self._counts, room))
+        return ()
 
     def _detail(self, room: Size) -> Sequence[Spans]:
-        row, check = self.rows.current, self.check
+        row = self.rows.current
+        check = self.check
         if isinstance(row, Compared):
-            return self._coverage_lines(row, room, names=_NAMES)
+            return self._coverage_lines(row, room, names=_MOST_NAMES)
         if isinstance(row, ComparedKey):
             lines = sync_matrix.key_holding_lines(row, check, room.width)
         elif report := check.report:
             parts = {"verified cryptographically": report.proved, "compared by metadata": report.unproven}
             how = ", ".join(f"{counted(count, 'key')} {words}" for words, count in parts.items() if count)
-            lines = [] if report.unreadable else list(wrap_spans((SPACE, (how, TextRole.PLAIN)), room.width))
+            if report.unreadable:
+                lines = []
+            else:
+                lines = list(wrap_spans((SPACE, (how, TextRole.PLAIN)), room.width))
         else:
             return ()
         if row is None or isinstance(row, AgreeingKeys) or room.height - len(lines) > len(check.replicas) + 1:
-            lines += [()] if lines else []
+            if lines:
+                lines.append(())
             lines += sync_matrix.replica_lines(check, Size(room.width, room.height - len(lines)))
         if isinstance(row, AgreeingKeys) and check.judgement:
             keys = islice(check.judgement.report.rows, len(check.judgement.different), None)
-            names = [str(each.identity) for each in islice(keys, _NAMES)]
+            names = [str(key.identity) for key in islice(keys, _MOST_NAMES)]
             return [*lines, *sync_evidence.name_lines("Compared", names, Size(room.width, room.height - len(lines)))]
         return with_legend(lines, room.width, room.height)
 
@@ -362,19 +440,22 @@ class SyncScreen(ClusterBaseScreen):
 
 
 def _identity(row: Row) -> Hashable:
-    return row.identity if isinstance(row, Compared) else sync_matrix.row_identity(row)
+    if isinstance(row, Compared):
+        return row.identity
+    return sync_matrix.row_identity(row)
 
 
 def _write(connection: Connection, name: str, cluster: Cluster, report: Report | CoverageReport) -> EvidenceFile:
     """Write the file, on a thread."""
     from hsmctl.sync.support_evidence import HISTORY, EvidenceFacts, write
 
-    now, context = connection.clock.now(), connection.context
-    made = EvidenceFacts(
+    now = connection.clock.now()
+    context = connection.context
+    facts = EvidenceFacts(
         at=now,
         environment=context.environment,
         region=cluster.region,
         clusters=(cluster,),
         history=connection.history.checks(None, now - HISTORY),
     )
-    return write(at_home(name).absolute(), report, made, names=False)
+    return write(at_home(name).absolute(), report, facts, names=False)
