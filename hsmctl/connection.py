@@ -173,6 +173,7 @@ class Connection:
             secret_access_key=secret_access_key,
             emulator=context.emulator,
             time_limit=self.time_limit,
+            ask=lambda prompt: self.ask(prompt),
         )
 
     @cached_property

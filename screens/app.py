@@ -6,6 +6,7 @@ import asyncio
 import gc
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar, cast
 
@@ -211,8 +212,9 @@ class HsmctlApp(SessionApp):
         if self.other_contexts is None:
             self.notify("no other context or region is available here", severity="error")
             return
+        other_contexts = replace(self.other_contexts, ask=self.session.connection.ask)
         try:
-            opened = await call(partial(open_contexts, self.other_contexts, contexts, regions))
+            opened = await call(partial(open_contexts, other_contexts, contexts, regions))
         except HsmctlError as error:
             self.notify(f"{error}: {error.hint}", severity="error", markup=False)
             return

@@ -20,7 +20,8 @@ from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.progress import PROGRESS
-from hsmctl.base.settings_hints import ADD_CLIENT, ADD_CRYPTO_USER, toml_hint
+from hsmctl.base.setting_repairs import stored_login_hint
+from hsmctl.base.settings_hints import ADD_CLIENT, toml_hint
 from hsmctl.base.text_format import counted, lasting
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.key_stores import AwsKeyStores
@@ -245,7 +246,8 @@ class Assumptions:
             return _not_tested("cloudhsm-cli did not answer; see cli-answers")
         login = self._connection.stored_login(self._cluster)
         if login is None:
-            return _not_tested("the context has no crypto user with a stored password", ADD_CRYPTO_USER)
+            fix = stored_login_hint(has_user=bool(self._connection.context_of(self._cluster).user))
+            return _not_tested("the context has no crypto user with a stored password", fix)
         self._login_failed = True
         with (
             self._connection.console.open(self._cluster.cluster_id, self._host) as console,

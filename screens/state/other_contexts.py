@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from hsmctl.base.secret import Prompt, Secret
 from hsmctl.base.settings_loader import LAB, config_path, folders, load, read
 from hsmctl.connection import Connection
 
@@ -19,6 +20,8 @@ class OtherContexts:
 
     command: Session
     """The run of `hsmctl ui`; its options and environment apply to every context."""
+    ask: Callable[[Prompt], Secret] | None = None
+    """Asks for secrets in the place of the terminal; listing the regions can already need an MFA code."""
 
     def contexts(self) -> Sequence[str]:
         """Return their names."""
@@ -45,4 +48,7 @@ class OtherContexts:
             flags = replace(flags, context=context, lab=False)
         if region:
             flags = replace(flags, region=region)
-        return self.command.connected(load(flags, self.command.environ))
+        connection = self.command.connected(load(flags, self.command.environ))
+        if self.ask:
+            connection.ask = self.ask
+        return connection
