@@ -18,7 +18,6 @@ from hsmctl.base.errors import HsmctlError, Partial
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
 from hsmctl.base.polling import Wait
-from hsmctl.base.settings_hints import ALLOW_SUDO
 from hsmctl.base.text_format import shell_word, some
 from hsmctl.change.operation_run import Run
 from hsmctl.change.operations import Playbook, Runner
@@ -78,7 +77,7 @@ class _Hosts:
     """The files with an entry for the cluster that no configure tool writes."""
     unowned: list[str] = field(default_factory=list)
     """The hosts with addresses of no known cluster."""
-    locked: dict[str, str] = field(default_factory=dict)
+    locked: dict[str, ClientState] = field(default_factory=dict)
     unread: dict[str, HsmctlError] = field(default_factory=dict)
 
 
@@ -204,7 +203,7 @@ def _classify(hosts: _Hosts, state: ClientState, cluster: Cluster, owners: Owner
     if managed := _managed(own_entries):
         hosts.serving[state.host] = managed
         if state.locked:
-            hosts.locked[state.host] = state.locked
+            hosts.locked[state.host] = state
     if paths := [own.component.path for own in own_entries if not own.component.own_tool]:
         hosts.unmanaged[state.host] = paths
     for component in state.components:
@@ -269,7 +268,7 @@ def _updating(plan: Plan, hosts: _Hosts) -> Plan:
     obstacles = tuple(_obstacles(hosts))
     if _deletions(plan):
         plan = replace(plan, preconditions=(*plan.preconditions, *obstacles))
-    plan = _with_warnings(plan, [f"{host} is not updated: {why}" for host, why in hosts.locked.items()])
+    plan = _with_warnings(plan, [f"{host} is not updated: {state.locked}" for host, state in hosts.locked.items()])
     if not names:
         return plan
     steps = list(plan.steps)
@@ -299,7 +298,7 @@ def _update_uses(step: Step, _: StepResults) -> Uses:
 
 def _obstacles(hosts: _Hosts) -> Iterator[Precondition]:
     """A deletion can take the last valid address from a host that cannot be updated."""
-    reasons = {host: (why, ALLOW_SUDO) for host, why in hosts.locked.items()}
+    reasons = {host: (state.locked, state.unlock) for host, state in hosts.locked.items()}
     reasons |= {host: (str(error), f"hsmctl client check {shell_word(host)}") for host, error in hosts.unread.items()}
     for host, (why, fix) in reasons.items():
         yield Precondition(

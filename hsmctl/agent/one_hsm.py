@@ -1,4 +1,4 @@
-"""Runs cloudhsm-cli on a client host so that it reaches one HSM only. Linux, standard library.
+"""Runs cloudhsm-cli on a client host so that it reaches one HSM only. Linux, Python 3.6, standard library.
 
 Arguments: the address of the HSM (empty for the whole cluster), configuration file, cluster id, seconds, command.
 
@@ -96,7 +96,7 @@ def _mount_configuration(path: Path, cluster_id: str, address: str) -> None:
     folder = bytes(path.parent)
     _call("mount", b"tmpfs", folder, b"tmpfs", ctypes.c_ulong(0), b"size=16m")
     memory = os.open(folder, os.O_PATH)
-    os.set_inheritable(memory, True)  # noqa: FBT003 - takes no keywords
+    fcntl.fcntl(memory, fcntl.F_SETFD, 0)  # os.set_inheritable of Python 3.6 and 3.7 fails for O_PATH
     document.setdefault("logging", {}).update(log_type="file", log_file=f"/proc/self/fd/{memory}/log")
     path.write_text(json.dumps(document))
     path.chmod(0o644)

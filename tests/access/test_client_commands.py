@@ -84,6 +84,8 @@ def test_the_client_is_tried() -> None:
     ran = hsmctl(made, "client", "check", "app1")
     assert (ran.code, "cannot connect: HSM is disconnected" in ran.out) == (ExitCode.NO, True)
     assert "fix: hsmctl net probe --client app1" in ran.out
+    made.clients.mode = 0o666
+    assert "fix: fix the other errors of cli first" in hsmctl(made, "client", "check", "app1").out
     made.clients.components = ("pkcs11",)
     assert "Skipped the connection test on app1" in hsmctl(made, "client", "check", "app1").out
 

@@ -211,6 +211,9 @@ def test_a_host_without_the_client_or_the_cluster_says_so(host: Host) -> None:
     connection.consoles = host.consoles()
     with pytest.raises(Conflict, match=f"is configured for {CLUSTER}"):
         connection.console.speaker(other.cluster_id)
+    (host.folder / "cloudhsm-cli").chmod(0o600)
+    with host.consoles().open(host.name, CLUSTER) as console, pytest.raises(Conflict, match="cannot be run"):
+        console.users()
     (host.folder / "cloudhsm-cli").unlink()
     with host.consoles().open(host.name, CLUSTER) as console, pytest.raises(Conflict, match="no cloudhsm-cli"):
         console.users()

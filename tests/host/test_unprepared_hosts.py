@@ -166,6 +166,13 @@ def test_a_proxy_command_that_asks_is_named(server):
     assert "exec = " in refusal.value.hint
 
 
+def test_an_algorithm_that_only_openssh_has_leads_to_exec(tmp_path):
+    server = prepared(tmp_path, "Ciphers chacha20-poly1305@openssh.com")
+    with running(server), pytest.raises(Unreachable, match="no acceptable ciphers") as refusal:
+        connected(server)
+    assert "exec = " in refusal.value.hint
+
+
 @contextmanager
 def master(server, login):
     """Log in with ssh and keep the connection; then the key is withdrawn."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,7 +15,7 @@ from support.host.sshd import Sshd, prepared, running
 from support.token.softhsm_token import LABEL, MODULE, PASSWORD, USER, make_token
 from support.token.token_world import NOW, FixedClock
 
-from hsmctl.base.errors import Conflict, Denied, Unreachable
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.base.secret import Secret
 from hsmctl.host.io.client_hosts import HostConnections
@@ -146,3 +147,19 @@ def running_agents() -> list[str]:
                 continue
     mark = COMMAND[-1].encode()
     return [command.decode() for command in commands if mark in command and command.startswith(b"python3\0")]
+
+
+def test_a_python_that_is_too_old_is_passed_over_or_named(tmp_path: Path) -> None:
+    (tmp_path / "sh").symlink_to("/bin/sh")
+    machines = HostConnections({}, commands={"pod": ("env", f"PATH={tmp_path}")})
+    tokens = Tokens(FixedClock(), tmp_path / "locks", hosts=machines.remote)
+    replica = Replica(name="far", address="ssh:pod:/no/such.so")
+    with pytest.raises(Unreachable, match="it has no python3"), tokens.open(replica, LOGIN, soon()):
+        pass
+    (tmp_path / "python3").write_text('#!/bin/sh\n[ "$1" = --version ] && echo Python 3.7.16\n')
+    (tmp_path / "python3").chmod(0o700)
+    with pytest.raises(Unreachable, match=r"too old.*Python 3\.7\.16"), tokens.open(replica, LOGIN, soon()):
+        pass
+    (tmp_path / "python3.11").symlink_to(sys.executable)
+    with pytest.raises(HsmctlError, match="cannot load /no/such"), tokens.open(replica, LOGIN, soon()):
+        pass

@@ -18,7 +18,7 @@ from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.exec_host import ExecHost
 from hsmctl.host.io.open_ssh import exec_hint, shared_connection
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig, destination
-from hsmctl.host.io.ssh_connection import ProxyAsks, SshRoutes
+from hsmctl.host.io.ssh_connection import NeedsOpenSsh, SshRoutes
 from hsmctl.host.io.ssh_host import SshHost
 from hsmctl.host.io.ssh_login import LoginRefused
 from hsmctl.host.io.terminal import LocalTerminal
@@ -83,7 +83,7 @@ class HostConnections:
         except (LoginRefused, Unreachable) as error:
             if command := shared_connection(address, self._ssh_config, deadline):
                 return ExecHost(name, command, deadline)
-            if isinstance(error, LoginRefused | ProxyAsks):
+            if isinstance(error, LoginRefused | NeedsOpenSsh):
                 raise type(error)(error.what, error.why, exec_hint(address, self._ssh_config)) from error
             raise
         ssh_command = shlex.join(("ssh", *destination(address, self._ssh_config)))

@@ -19,6 +19,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 
 import paramiko
+from paramiko.ssh_exception import IncompatiblePeer
 
 from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Ok, Outcome
@@ -32,8 +33,8 @@ from hsmctl.host.rules.probe import ConnectionFailure
 _GRACE_SECONDS = 2.0
 
 
-class ProxyAsks(Unreachable):
-    """A ProxyCommand wants input from the terminal, which only OpenSSH gives it."""
+class NeedsOpenSsh(Unreachable):
+    """Only OpenSSH can connect: a ProxyCommand wants input from the terminal, or paramiko lacks an algorithm."""
 
 
 class ProxyCommand:
@@ -278,7 +279,9 @@ def _as_unreachable(settings: SshSettings, proxy: ProxyCommand | None) -> Iterat
     except (paramiko.SSHException, OSError) as error:
         what = f"{settings.alias} cannot be reached at {settings}"
         if proxy and proxy.asked:
-            raise ProxyAsks(what, "its ProxyCommand asks for input at the terminal") from error
+            raise NeedsOpenSsh(what, "its ProxyCommand asks for input at the terminal") from error
+        if isinstance(error, IncompatiblePeer):
+            raise NeedsOpenSsh(what, str(error)) from error
         complaint = proxy.complaint() if proxy else ""
         why = complaint or getattr(error, "strerror", None) or str(error) or type(error).__name__
         raise Unreachable(what, why, _hint(settings)) from error
