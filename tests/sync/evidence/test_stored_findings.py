@@ -104,3 +104,9 @@ def test_a_field_of_a_later_version_is_ignored():
 @pytest.mark.parametrize("details", [None, {"keys": "0a", "times": []}, STORED | {"kind": "later"}])
 def test_other_details_are_no_finding(details):
     assert from_details(details) is None
+
+
+def test_the_troubles_of_a_user_are_read_in_both_forms():
+    released = STORED | {"kind": "user", "says": "locked, missing on some HSM"}
+    assert from_details(released).troubles == ("locked", "missing on some HSM")
+    assert from_details(released | {"troubles": ["locked"]}).troubles == ("locked",)
