@@ -29,7 +29,7 @@ from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.audit_log import OPCODES
 from hsmctl.connection import Connection, is_stored
-from hsmctl.host.io.cli_answers import UNKNOWN_FORMAT
+from hsmctl.host.io.cli_answers import UnknownFormat
 from hsmctl.host.rules.client_check import judge_release
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import FULL, INCONSISTENT, UNKNOWN, Role
@@ -352,7 +352,7 @@ def _result(outcome: Outcome[Tested]) -> Tested:
     if not isinstance(outcome, Failed):
         return outcome.value
     error = outcome.error
-    if error.hint == UNKNOWN_FORMAT:
+    if isinstance(error, UnknownFormat):
         return replace(_holds("an answer of cloudhsm-cli has an unknown format", holds=False), detail=str(error))
     why = {
         ExitCode.USAGE: "a setting is invalid or missing",

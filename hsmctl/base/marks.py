@@ -5,7 +5,6 @@ The command line and the terminal UI both use them and choose the colours; no ma
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from enum import Enum, StrEnum
 
 
@@ -43,16 +42,3 @@ class Mark(Enum):
 
 SIGNS = (Mark.REPORTED, Mark.BAD, Mark.ATTENTION, Mark.UNREADABLE, Mark.PENDING, Mark.DIFFERENT, Mark.ATTRIBUTES)
 """One mark for each sign, as a legend lists them."""
-
-CELLS: Mapping[str, Mark] = {
-    "missing": Mark.BAD,
-    "different": Mark.DIFFERENT,
-    "attributes": Mark.ATTRIBUTES,
-    "changing": Mark.PENDING,
-    "healing": Mark.PARTIAL,
-    "unreadable": Mark.UNREADABLE,
-    "unproven": Mark.UNPROVEN,
-    "reported": Mark.REPORTED,
-    "proved": Mark.PROVED,
-}
-"""The mark of one key on one replica, by the values of `state.rules.past_check.Cell`, which is not imported here."""

@@ -15,7 +15,7 @@ from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.cli.manual import MANUAL
-from hsmctl.host.io.cli_answers import UNKNOWN_FORMAT
+from hsmctl.host.io.cli_answers import UnknownFormat
 
 
 @pytest.fixture
@@ -58,7 +58,7 @@ def test_a_metric_that_no_hsm_reports_fails(world: World, tmp_path: Path) -> Non
 
 
 def test_an_answer_in_an_unknown_format_fails(world: World, tmp_path: Path) -> None:
-    world.consoles.cluster.down["app1"] = Unreachable("user list: unreadable answer", "", UNKNOWN_FORMAT)
+    world.consoles.cluster.down["app1"] = UnknownFormat("user list: unreadable answer")
     assert results(doctor(world, tmp_path))["cli-answers"][0] == "bad"
 
 

@@ -395,10 +395,9 @@ def _summary(document: ClientCheck) -> str:
 
 
 def _case(row: FindingRow) -> Case:
-    levels = {"ok": Level.OK, "warn": Level.WARNING, "bad": Level.CRITICAL, "unknown": Level.UNKNOWN}
     says = "" if row.level == FindingLevel.OK else row.says
     labels = {"client": row.host, "component": row.component, "what": row.what}
-    return Case(labels=labels, level=levels[row.level], says=says)
+    return Case(labels=labels, level=FindingLevel(row.level).level, says=says)
 
 
 def _verdict(document: ClientCheck) -> Check:

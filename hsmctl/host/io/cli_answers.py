@@ -40,8 +40,13 @@ _OBJECT = re.compile(r'\{\s*"')
 _MOST_BROKEN = 100
 """How many unreadable objects are skipped; each of them costs a pass over the whole text."""
 _DECODER = json.JSONDecoder()
-UNKNOWN_FORMAT = "update hsmctl"
-"""The hint of the errors about an answer that hsmctl cannot parse."""
+
+
+class UnknownFormat(Unreachable):
+    """cloudhsm-cli gave an answer that hsmctl cannot parse."""
+
+    def __init__(self, what: str, why: str = "", hint: str = "update hsmctl") -> None:
+        super().__init__(what, why, hint)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +83,7 @@ def answer(what: str, stdout: str, stderr: str = "") -> CliAnswer:
     code = envelope["error_code"]
     data = envelope.get("data")
     if isinstance(code, bool) or not isinstance(code, int):
-        raise Unreachable(f"{what}: unreadable answer", f"error_code is {code!r}", UNKNOWN_FORMAT)
+        raise UnknownFormat(f"{what}: unreadable answer", f"error_code is {code!r}")
     if code != 0:
         raise as_error(what, _failure_message(data) or f"error_code {code}")
     return CliAnswer(data)
@@ -394,4 +399,4 @@ def _unknown_members(entry: Mapping[str, Any], known_names: Collection[str]) -> 
 
 
 def _unreadable(what: str) -> Unreachable:
-    return Unreachable("cloudhsm-cli's answer cannot be read", f"it has no readable {what}", UNKNOWN_FORMAT)
+    return UnknownFormat("cloudhsm-cli's answer cannot be read", f"it has no readable {what}")

@@ -30,8 +30,6 @@ from hsmctl.key.rules.sharing import FEW
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 
-_MARKS = {Severity.HIGH: Mark.BAD, Severity.MEDIUM: Mark.ATTENTION, Severity.LOW: Mark.ATTRIBUTES}
-_LEVELS = {Severity.HIGH: Level.CRITICAL, Severity.MEDIUM: Level.WARNING, Severity.LOW: Level.OK}
 _NAMED = 12
 """Maximum number of keys listed for one finding; `-o wide` lists all."""
 _EXAMPLES = 3
@@ -187,7 +185,7 @@ def _lint_lines(document: KeyLint, page: Page) -> Iterator[str]:
 
 def _violation_lines(rule: RuleRow, broken: Sequence[LintRow], page: Page) -> Iterator[str]:
     """One rule with the keys that violate it, grouped by violation."""
-    yield f"{_MARKS[Severity(rule.severity)].glyph} {rule.rule} {rule.severity}: {rule.says}"
+    yield f"{Severity(rule.severity).mark.glyph} {rule.rule} {rule.severity}: {rule.says}"
     rows_by_violation: dict[str, list[LintRow]] = defaultdict(list)
     for row in broken:
         rows_by_violation[row.saw].append(row)
@@ -229,7 +227,7 @@ def _shared_step(rule: RuleRow, rows: Sequence[LintRow]) -> str:
 
 def _mark(document: KeyLint) -> Mark:
     if document.findings:
-        return _MARKS[Severity(document.findings[0].severity)]  # the most severe is first
+        return Severity(document.findings[0].severity).mark  # the most severe is first
     if document.unjudged:
         return Mark.UNPROVEN
     return Mark.REPORTED
@@ -262,7 +260,7 @@ def _lint_check(document: KeyLint) -> Check:
     cases = [
         Case(
             labels={"rule": finding.rule, "key": finding.key},
-            level=_LEVELS[Severity(finding.severity)],
+            level=Severity(finding.severity).level,
             says=finding.saw,
         )
         for finding in document.findings

@@ -12,7 +12,7 @@ import click
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.fanout import within
-from hsmctl.base.marks import CELLS, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
@@ -320,8 +320,8 @@ def _mark(row: ChangeRow) -> Mark:
         return SyncVerdict(row.after).mark
     if row.kind == SyncChangeKind.FINDING and row.after in tuple(EvidenceSeverity):
         return EvidenceSeverity(row.after).mark
-    if row.after in CELLS:
-        return CELLS[Cell(row.after)]
+    if row.after in tuple(Cell):
+        return Cell(row.after).mark
     if row.after in ("absent", "not seen", "not checked"):
         return Mark.ATTENTION
     return Mark.REPORTED
