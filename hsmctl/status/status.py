@@ -6,7 +6,7 @@ It changes nothing, uses no key, does not log in and does not connect to an HSM.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import partial
 from typing import Any, TypeVar
@@ -27,6 +27,7 @@ from hsmctl.connection import Service
 from hsmctl.state.rules.past_check import KnownProblem
 from hsmctl.status.client_reach import reach
 from hsmctl.status.rules.facts import CertificateExpiry, Facts, LastCheck
+from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus, cluster_status, worst_first
 from hsmctl.status.rules.unfinished import UnfinishedWork, beside, named_by, of_unread_work, once_each
 from hsmctl.status.unfinished import UnfinishedWorkFinder
@@ -280,7 +281,7 @@ class RegionReader:
     look: Callable[[], tuple[ClusterStatus, ...]]
     unfinished: Callable[[], tuple[UnfinishedWork, ...]] = tuple
     flags: str = ""
-    """The options that a command needs to work there, if it is not the current context and region."""
+    """The options that a command needs to work there."""
 
     def __str__(self) -> str:
         if self.context:
@@ -320,7 +321,7 @@ def read_regions(regions: Sequence[RegionReader], clock: Clock, seconds: float) 
     results = []
     for region, clusters, work in zip(regions, cluster_outcomes, work_outcomes, strict=True):
         unlisted_work = once_each(beside(value_or(clusters, ()), _work_or_unknown(work)), listed_ids)
-        results.append(RegionStatus(region, clusters, _to_run_in(region, unlisted_work)))
+        results.append(_in_context(RegionStatus(region, clusters, unlisted_work)))
     return tuple(results)
 
 
@@ -330,5 +331,15 @@ def _work_or_unknown(outcome: Outcome[tuple[UnfinishedWork, ...]]) -> tuple[Unfi
     return outcome.value
 
 
-def _to_run_in(region: RegionReader, all_work: Sequence[UnfinishedWork]) -> tuple[UnfinishedWork, ...]:
-    return tuple(work.in_context(region.flags) for work in all_work)
+def _in_context(result: RegionStatus) -> RegionStatus:
+    """The result, in which every command has the options that it needs to work in its context and region."""
+
+    def with_options(problem: Problem) -> Problem:
+        flags = result.region.flags
+        return replace(problem, fix=problem.fix.in_context(flags), suggestion=problem.suggestion.in_context(flags))
+
+    unfinished = tuple(replace(work, problem=with_options(work.problem)) for work in result.unfinished)
+    if isinstance(result.outcome, Failed):
+        return replace(result, unfinished=unfinished)
+    statuses = (replace(status, findings=tuple(map(with_options, status.findings))) for status in result.outcome.value)
+    return replace(result, outcome=Ok(tuple(statuses)), unfinished=unfinished)

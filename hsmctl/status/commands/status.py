@@ -14,7 +14,6 @@ import click
 
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Grade, Ok
-from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted, some
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
@@ -136,17 +135,14 @@ class StatusShown:
     unfinished: tuple[UnfinishedRow, ...] = ()
 
 
-def document(results: Sequence[RegionStatus], *, host: bool, options: str = "") -> StatusShown:
-    """Convert the answers of the regions for output; `host` says whether client hosts were asked.
-
-    `options` are added to the suggested commands.
-    """
+def document(results: Sequence[RegionStatus], *, host: bool) -> StatusShown:
+    """Convert the answers of the regions for output; `host` says whether client hosts were asked."""
     statuses: list[tuple[RegionReader, ClusterStatus]] = []
     unfinished: list[UnfinishedRow] = []
     for result in results:
         if isinstance(result.outcome, Ok):
             statuses += [(result.region, status) for status in result.outcome.value]
-        unfinished += [_unfinished(result.region, work, options) for work in result.unfinished]
+        unfinished += [_unfinished(result.region, work) for work in result.unfinished]
     statuses.sort(key=lambda pair: pair[1].severity.rank)
     errors = [result.error for result in results if result.error]
     unread = tuple(
@@ -168,19 +164,14 @@ def document(results: Sequence[RegionStatus], *, host: bool, options: str = "") 
         says=_summary(counts, len(statuses), [region.place for region in unread], errors),
         exit=exit_code([status for _, status in statuses], errors, work_problems),
         counts=counts,
-        clusters=tuple(_row(region, status, options) for region, status in statuses),
+        clusters=tuple(_row(region, status) for region, status in statuses),
         unread=unread,
         not_asked=not_asked,
         unfinished=tuple(unfinished),
     )
 
 
-def _fix_text(fix: Fix, region: RegionReader, options: str) -> str | None:
-    """A fix as it is printed, with the options of its region, or else of this run."""
-    return str(fix.in_context(region.flags or options)) or None
-
-
-def _unfinished(region: RegionReader, work: UnfinishedWork, options: str) -> UnfinishedRow:
+def _unfinished(region: RegionReader, work: UnfinishedWork) -> UnfinishedRow:
     return UnfinishedRow(
         about=work.problem.about,
         state=work.state,
@@ -189,7 +180,7 @@ def _unfinished(region: RegionReader, work: UnfinishedWork, options: str) -> Unf
         region=region.name,
         says=work.problem.says,
         since=work.problem.at,
-        way_out=_fix_text(work.problem.fix, region, options),
+        way_out=str(work.problem.fix) or None,
     )
 
 
@@ -214,7 +205,7 @@ def _summary(counts: Mapping[str, int], clusters: int, unread: Sequence[str], er
     return ". ".join(sentences) or "No clusters found"
 
 
-def _row(region: RegionReader, status: ClusterStatus, options: str) -> ClusterStatusRow:
+def _row(region: RegionReader, status: ClusterStatus) -> ClusterStatusRow:
     cluster = status.cluster
     return ClusterStatusRow(
         cluster_id=cluster.cluster_id,
@@ -227,11 +218,11 @@ def _row(region: RegionReader, status: ClusterStatus, options: str) -> ClusterSt
         zones={zone: sum(hsm in cluster.active_hsms for hsm in hsms) for zone, hsms in cluster.hsms_by_zone().items()},
         severity=status.severity,
         why=status.findings[0].says,
-        findings=tuple(_finding(finding, region, options) for finding in status.findings),
+        findings=tuple(map(_finding, status.findings)),
     )
 
 
-def _finding(finding: Problem, region: RegionReader, options: str) -> StatusFindingRow:
+def _finding(finding: Problem) -> StatusFindingRow:
     row = StatusFindingRow(
         topic=finding.topic,
         about=finding.about or None,
@@ -240,9 +231,9 @@ def _finding(finding: Problem, region: RegionReader, options: str) -> StatusFind
         says=finding.says,
         grade=finding.grade,
         at=finding.at,
-        way_out=_fix_text(finding.fix, region, options),
+        way_out=str(finding.fix) or None,
         cause=finding.cause,
-        suggestion=_fix_text(finding.suggestion, region, options),
+        suggestion=str(finding.suggestion) or None,
     )
     details = finding.details
     if details is None:
@@ -515,8 +506,9 @@ def noun(
     except UsageError:
         _say_unfinished(session, seconds_left)
         raise
+    readers = [replace(reader, flags=reader.flags or session.context_options()) for reader in readers]
     results = read_regions(readers, session.without_context.clock, seconds_left + GRACE_SECONDS)
-    shown = document(results, host=host, options=session.context_options())
+    shown = document(results, host=host)
     names = dict.fromkeys(result.region.name for result in results)
     return session.show(VIEW, shown, region=",".join(names), code=shown.exit)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import datetime, timedelta
 from decimal import Decimal
 from enum import StrEnum
@@ -46,10 +46,6 @@ class UnfinishedWork:
     def state(self) -> WorkState:
         """Why it is unfinished."""
         return _STATES.get(self.problem.cause, WorkState.UNKNOWN)
-
-    def in_context(self, options: str) -> UnfinishedWork:
-        """The same work, with the options that its command needs."""
-        return replace(self, problem=replace(self.problem, fix=self.problem.fix.in_context(options)))
 
 
 def of_interrupted(operation: Operation) -> UnfinishedWork:
