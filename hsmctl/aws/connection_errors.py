@@ -3,19 +3,40 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
 from hsmctl.base.errors import Unreachable
 
 _CHECK_ADDRESSES = "check the endpoint URL and the proxy (HTTPS_PROXY, NO_PROXY)"
+_FALLBACK = "REQUESTS_CA_BUNDLE"
+"""A variable of other programs; botocore reads it only if AWS's own settings name no bundle."""
 _UNKNOWN_CA = frozenset({2, 18, 19, 20, 21})
 """OpenSSL's X509_V_ERR codes for a chain that ends at no trusted certificate."""
 _OUT_OF_DATE = frozenset({9, 10})
 """Its codes for a certificate that is not valid yet, or has expired."""
 
 
-def tls_error(action: str, error: BaseException, ca_bundle: str | None) -> Unreachable | None:
-    """The lasting cause of botocore's SSLError; None if the connection only broke. `ca_bundle` is the file in use."""
+class CaBundle(NamedTuple):
+    """The file with the trusted CAs, and the setting that names it."""
+
+    path: str
+    setting: str
+
+
+def ca_bundle_in_use(configured: str | None, environ: Mapping[str, str]) -> CaBundle | None:
+    """The bundle that botocore uses in the place of its own; `configured` is its variable `ca_bundle`."""
+    if configured and environ.get("AWS_CA_BUNDLE"):
+        return CaBundle(configured, "AWS_CA_BUNDLE")
+    if configured:
+        return CaBundle(configured, "ca_bundle of the profile")
+    if path := environ.get("REQUESTS_CA_BUNDLE"):
+        return CaBundle(path, _FALLBACK)
+    return None
+
+
+def tls_error(action: str, error: BaseException, ca_bundle: CaBundle | None) -> Unreachable | None:
+    """The lasting cause of botocore's SSLError; None if the connection only broke."""
     for cause in _causes(error):
         if isinstance(cause, ssl.SSLCertVerificationError):
             why = f"the server's certificate is not trusted: {cause.verify_message.rstrip('.')}"
@@ -41,18 +62,18 @@ def proxy_error(action: str, error: BaseException) -> Unreachable:
     return Unreachable(action, why, "check the address and login in HTTPS_PROXY, and that the proxy allows AWS")
 
 
-def _certificate_hint(code: int, ca_bundle: str | None) -> str:
+def _certificate_hint(code: int, ca_bundle: CaBundle | None) -> str:
     if code in _OUT_OF_DATE:
         return "check the clock of this machine, and the certificate of a proxy that inspects TLS"
     if code not in _UNKNOWN_CA:
         return _CHECK_ADDRESSES
-    if ca_bundle:
-        return f"the CA bundle in use, {ca_bundle}, lacks the CA of this server or proxy: add its certificate there"
+    if ca_bundle and ca_bundle.setting != _FALLBACK:
+        return f"{ca_bundle.setting} names {ca_bundle.path}, which lacks the CA of this server or proxy: add it there"
     return "if a proxy inspects TLS, set AWS_CA_BUNDLE, or ca_bundle in the profile, to the file with its CA"
 
 
-def _unusable_bundle(path: str, why: str) -> Unreachable:
-    return Unreachable(f"cannot read the CA bundle {path}", why, "correct AWS_CA_BUNDLE, or ca_bundle in the profile")
+def _unusable_bundle(ca_bundle: CaBundle, why: str) -> Unreachable:
+    return Unreachable(f"cannot read the CA bundle {ca_bundle.path}", why, f"correct {ca_bundle.setting}")
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:

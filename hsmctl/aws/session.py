@@ -17,7 +17,7 @@ from threading import Lock, RLock
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from hsmctl import __version__
-from hsmctl.aws.connection_errors import tls_error
+from hsmctl.aws.connection_errors import ca_bundle_in_use, tls_error
 from hsmctl.aws.control_plane import ControlPlane as ControlPlane
 from hsmctl.aws.errors import translated
 from hsmctl.aws.foreign_answers import iam_action, refuse_foreign
@@ -255,7 +255,7 @@ class Aws:
 
         if not isinstance(caught_exception, SSLError):
             return
-        ca_bundle = self._session.get_config_variable("ca_bundle") or os.environ.get("REQUESTS_CA_BUNDLE")
+        ca_bundle = ca_bundle_in_use(self._session.get_config_variable("ca_bundle"), os.environ)
         if error := tls_error(iam_action(operation), caught_exception, ca_bundle):
             raise error from caught_exception
 

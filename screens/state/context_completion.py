@@ -86,7 +86,7 @@ def _fields(context: Context) -> Iterator[Field]:
         yield _text("host", "Client host", f"A host with cloudhsm-cli in the VPC, as for ssh; or {_LOCAL}.")
         says = "The host's instance or address; the cluster's security group then allows it."
         yield replace(_text("source", "Its instance", says), required=False)
-        says = "Use sudo to configure the CloudHSM client. That is root on the host."
+        says = "Configure the client as root."
         yield Field(name="sudo", option="", kind=FieldKind.FLAG, label="Use sudo", help=says)
     if not _has_crypto_user(context):
         if not context.user:
@@ -95,7 +95,9 @@ def _fields(context: Context) -> Iterator[Field]:
         yield _text("password", "Password in", says, f"secretsmanager:hsm/{{cluster}}/{context.user or 'app'}")
     choices = ("in the configuration", _SESSION_ONLY)
     says = "An interrupted cluster can be resumed only with the same settings."
-    yield replace(_text("save", "Keep this", says, choices[0]), kind=FieldKind.CHOICE, choices=choices)
+    yield Field(
+        name="save", option="", kind=FieldKind.CHOICE, label="Keep this", help=says, choices=choices, default=choices[0]
+    )
 
 
 def _text(name: str, label: str, says: str, default: str = "") -> Field:

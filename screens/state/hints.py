@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from hsmctl.base.errors import HsmctlError
+from hsmctl.base.errors import HsmctlError, TimedOut
 from hsmctl.base.fix import Fix
 
 UI_NAMES = {
@@ -79,8 +79,15 @@ def next_step_text(fix: Fix) -> str:
     return ui_hint(str(fix)) or "press r to read it again"
 
 
+def error_hint(error: HsmctlError) -> str:
+    """Return the next step after an error. The time limits of the screens have no option."""
+    if isinstance(error, TimedOut):
+        return "if it times out again, run the command in a shell with a longer --timeout"
+    return ui_hint(error.hint)
+
+
 def error_text(error: HsmctlError) -> str:
     """Return an error and its next step in one line."""
     if error.hint:
-        return f"{error} · {ui_hint(error.hint)}"
+        return f"{error} · {error_hint(error)}"
     return str(error)

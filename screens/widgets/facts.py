@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from textwrap import wrap
 
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.hints import next_step_text, ui_hint
+from hsmctl.screens.state.hints import error_hint, next_step_text
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
@@ -115,13 +115,13 @@ def error_details(error: HsmctlError) -> tuple[str, Sequence[Spans]]:
     lines = [((error.what, TextRole.STRONG),), ((error.why, TextRole.PLAIN),), (("", TextRole.PLAIN),)]
     return "error", [
         *lines,
-        (("next  ", TextRole.MUTED), (ui_hint(error.hint) or "press r to try again", TextRole.ACCENT)),
+        (("next  ", TextRole.MUTED), (error_hint(error) or "press r to try again", TextRole.ACCENT)),
     ]
 
 
 def error_lines(error: HsmctlError, width: int) -> list[Spans]:
     """Show an error in an empty table: what failed, why, and the next step."""
-    hint = wrap(ui_hint(error.hint), max(20, width - 4), break_on_hyphens=False)
+    hint = wrap(error_hint(error), max(20, width - 4), break_on_hyphens=False)
     return [
         *note_lines(sign(Mark.UNREADABLE), str(error), width - 1),
         *(((f"   {line}", TextRole.ACCENT),) for line in hint),

@@ -259,6 +259,11 @@ def test_a_proxy_that_inspects_tls_works_with_the_setting_that_the_error_names(s
     certificate = server.inspect_tls(home)
     assert "set AWS_CA_BUNDLE" in failure(through_proxy(server, monkeypatch)).hint
     assert server.tunnels == [f"{PROXIED_HOST}:443"], "it is not retried"
+    other = self_signed(home, "other")
+    monkeypatch.setenv("REQUESTS_CA_BUNDLE", str(other))
+    assert "set AWS_CA_BUNDLE" in failure(through_proxy(server, monkeypatch)).hint
+    monkeypatch.setenv("AWS_CA_BUNDLE", str(other))
+    assert f"AWS_CA_BUNDLE names {other}" in failure(through_proxy(server, monkeypatch)).hint
     monkeypatch.setenv("AWS_CA_BUNDLE", str(certificate))
     assert through_proxy(server, monkeypatch).plane.clusters() == ()
     assert "endpoint URL" in failure(through_proxy(server, monkeypatch, "other.invalid")).hint
@@ -274,7 +279,8 @@ def test_a_bundle_that_is_set_is_not_advised_again(server, home, monkeypatch, bu
     error = failure(through_proxy(server, monkeypatch))
     assert says in f"{error} {error.hint}"
     assert bundle in f"{error} {error.hint}"
-    assert "set AWS_CA_BUNDLE" not in error.hint
+    assert "ca_bundle of the profile" in error.hint
+    assert "AWS_CA_BUNDLE" not in error.hint
 
 
 def test_a_proxy_that_refuses_is_quoted_without_its_password(server, monkeypatch):

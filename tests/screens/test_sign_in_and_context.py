@@ -7,13 +7,14 @@ from dataclasses import replace
 import pytest
 from hsmctl.screens import password_asker
 from hsmctl.screens.state.context_completion import completed, is_incomplete
+from hsmctl.screens.state.hints import error_text
 from support.aws.sign_in_stand_ins import ACCOUNT, DEVICE, sign_in_server
 from support.screens.contexts import configured
 from support.screens.stage import staged
 from support.world import World
 
 from hsmctl.aws.mfa_codes import MFA_CODES
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, TimedOut, UsageError
 from hsmctl.base.settings import Context, Settings
 from hsmctl.base.settings_loader import read
 from hsmctl.connection import Connection
@@ -109,6 +110,10 @@ def test_a_wrong_value_saves_nothing(tmp_path, field, value):
         completed(read(path)["prod"], {**TYPED, field: (value,)}, path)
     assert "Hunter" not in str(raised.value)
     assert path.read_text() == text
+
+
+def test_a_screen_advises_no_option_that_it_lacks():
+    assert "in a shell" in error_text(TimedOut("AWS", "timed out", "increase --timeout"))
 
 
 def test_a_file_that_cannot_be_edited_stays(tmp_path):
