@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from threading import RLock
 
-from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.errors import HsmctlError, Interrupted, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 
 
@@ -39,6 +39,12 @@ class MfaCodes:
     def failed(self, device: str, error: HsmctlError) -> None:
         """Give this error instead of asking for the device's code again."""
         self._failures[device] = error
+
+    def raise_if_interrupted(self) -> None:
+        """Raise Interrupted if a question was answered with Ctrl-C."""
+        for failure in self._failures.values():
+            if isinstance(failure, Interrupted):
+                raise failure
 
     def ask_again(self) -> bool:
         """Ask again when a code is needed; returns whether one has failed."""

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, cast
 import click
 from click.core import ParameterSource
 
+from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.base.alarm import stopped_after
 from hsmctl.cli.command_files import checked_files
 from hsmctl.cli.output import USUAL, VERDICTS, Format
@@ -266,6 +267,7 @@ def _ask_for_mfa(session: Session, parameters: Sequence[click.Parameter], named:
     is_about_clusters = "regions" in named or any(parameter.type is CLUSTER_NAME for parameter in parameters)
     if is_about_clusters and not named.get("from_snapshot") and os.isatty(0):
         session.ask_for_mfa(split_names(named.get("contexts")))
+        MFA_CODES.raise_if_interrupted()
 
 
 def _name_clusters(session: Session, parameters: Sequence[click.Parameter], named: dict[str, Any]) -> None:

@@ -144,7 +144,8 @@ def test_the_time_to_type_a_code_does_not_count_for_the_time_limit(server):
     assert connect(server, "mfa", slowly, time_limit=1.0).plane.clusters() == ()
 
 
-def test_a_command_that_reads_on_threads_asks_at_the_terminal_before_any_request(server, home):
+@pytest.mark.parametrize(("typed", "code", "assumed"), [(b"123456\n", 0, [("USER", "ops")]), (b"\x03", 130, [])])
+def test_a_command_that_reads_on_threads_asks_at_the_terminal_first(server, home, typed, code, assumed):
     write_context(home, server)
     terminal, device = pty.openpty()
     command = ["setsid", "--ctty", "--wait", Path(sys.executable).with_name("hsmctl"), "status"]
@@ -153,12 +154,11 @@ def test_a_command_that_reads_on_threads_asks_at_the_terminal_before_any_request
         while b"MFA code" not in shown:
             shown += os.read(terminal, 1000)
         threads = len(list(Path(f"/proc/{process.pid}/task").iterdir()))
-        os.write(terminal, b"123456\n")
+        os.write(terminal, typed)
     os.close(terminal)
     os.close(device)
     assert threads == 1
-    assert server.assumed == [("USER", "ops")]
-    assert "ops" in server.keys
+    assert (process.returncode, server.assumed) == (code, assumed)
 
 
 def test_a_long_run_asks_again_when_the_role_expires(server):

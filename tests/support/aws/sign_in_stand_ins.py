@@ -103,7 +103,7 @@ class _Handler(BaseHTTPRequestHandler):
         elif query.get("Action") == "GetCallerIdentity":
             self._result("GetCallerIdentity", f"<Account>{ACCOUNT}</Account><Arn>arn:aws:iam::{ACCOUNT}:user/a</Arn>")
         else:
-            self._send(200, json.dumps({"Clusters": []}))
+            self._send(200, json.dumps({"Clusters": [], "CustomKeyStores": []}))
 
     def _assume_role(self, key: str, query: dict[str, str]) -> None:
         role = query["RoleArn"].rpartition("/")[2]
