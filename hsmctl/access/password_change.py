@@ -24,7 +24,7 @@ from hsmctl.access.password_sharing import PasswordSharing
 from hsmctl.access.passwords import FROM_CONTEXT, Passwords, place_uses
 from hsmctl.access.user_inputs import RoleInputs
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinRefused
+from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, PinRefused
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Secret, Source
 from hsmctl.base.text_format import shell_word
@@ -301,7 +301,11 @@ class PasswordChanges(Service):
         def change(session: CliSession, approval: Approval | None) -> None:
             if _is_own_password(access, user.name):  # if the answer is lost, the new password must be tried again
                 breaker.forget(access.cluster_id, Login(access.admin, password))
-            session.change_password(user.name, user.role, password, approval)
+            try:
+                session.change_password(user.name, user.role, password, approval)
+            except DeviceError as error:  # AWS does not document its message for a user who is logged in
+                why = f"{error.why}; CloudHSM does not change the password of a user who is logged in"
+                raise DeviceError(error.what, why, log_out_advice(user.name, user.role)) from error
 
         yield from self.use(Admins).act(step, QuorumTopic.USER, change, password=log_in_with)
         breaker.forget(access.cluster_id, Login(user.name, password))
@@ -343,6 +347,13 @@ class PasswordChanges(Service):
         if user.rotate:
             return self._storage(step).pending().says
         return self.use(Passwords).says(user.sink, user.name)
+
+
+def log_out_advice(name: str, role: Role) -> str:
+    """What ends the logins of a user, so that its password can be changed."""
+    if role is Role.CRYPTO_USER:
+        return f"stop the applications that use {name}; to avoid an outage, see hsmctl help users"
+    return f"end all other sessions of {name}"
 
 
 def setting_uses(step: Step, earlier_results: StepResults) -> Uses:

@@ -13,7 +13,7 @@ from datetime import timedelta
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.admins import Act, AdminPlans, Admins
-from hsmctl.access.password_change import PasswordChanges, setting_uses
+from hsmctl.access.password_change import PasswordChanges, log_out_advice, setting_uses
 from hsmctl.access.password_sharing import PasswordSharing
 from hsmctl.access.passwords import Passwords
 from hsmctl.access.user_inputs import CoverageInputs, CreationInputs, DeletionInputs, MfaInputs, RoleInputs, UserInputs
@@ -229,7 +229,7 @@ class UserAccounts(AdminPlans):
         """A plan for which the quorum of the service `user` may have to approve."""
         with_quorum = replace(effects, service=QuorumTopic.USER)
         steps = tuple(self._with_password_place(step, sink, cluster) for step in steps)
-        return self._plan(cluster, access, title, steps, with_quorum, _warnings(effects))
+        return self._plan(cluster, access, title, steps, with_quorum, (*_login_warnings(steps), *_warnings(effects)))
 
     def _create(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         inputs = CreationInputs.of(step.inputs)
@@ -416,6 +416,16 @@ def _effects_on_approver(user: HsmUser) -> ChangeEffects:
     if user.quorum:
         return ChangeEffects(user=user.name, loses=user.name)
     return ChangeEffects(user=user.name)
+
+
+def _login_warnings(steps: Sequence[Step]) -> list[str]:
+    """The crypto user of a running application is always logged in."""
+    users = [RoleInputs.of(step.inputs) for step in steps if step.action == AccessAction.CHANGE_PASSWORD]
+    return [
+        f"CloudHSM does not change the password while {user.name} is logged in: {log_out_advice(user.name, user.role)}"
+        for user in users
+        if user.role is Role.CRYPTO_USER
+    ]
 
 
 def _warnings(effects: ChangeEffects) -> tuple[str, ...]:

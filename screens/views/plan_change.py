@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.session_group import context_name
 
-from hsmctl.app.plans import with_warnings
+from hsmctl.app.plans import client_choice, with_warnings
 from hsmctl.base.errors import HsmctlError
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.plan import Plan
@@ -68,34 +69,55 @@ async def confirm_and_apply(
 
     `command` is the shell command that makes the plan. Returns whether it was confirmed.
     """
-    from hsmctl.screens.widgets.confirm_window import ConfirmWindow
-
     connection = screen.session.connection
 
-    def checked_plan() -> Plan:
-        return connection.operations.with_preconditions(with_warnings(connection, make()))
+    def checked_plans() -> list[Plan]:
+        plan = with_warnings(connection, make())
+        plans = [plan]
+        if choice := client_choice(connection, plan):
+            plans = [choice.updating]
+            if choice.updating != choice.leaving_alone:
+                plans.append(choice.leaving_alone)
+        return [connection.operations.with_preconditions(variant) for variant in plans]
 
     try:
-        plan = await window.wait(call(checked_plan, seconds=PLAN_SECONDS))
+        plans = await window.wait(call(checked_plans, seconds=PLAN_SECONDS))
     except HsmctlError as error:
         screen.warn(error_text(error))
         return False
-    if plan and not (plan.steps or plan.unmet):
+    if plans and not (plans[0].steps or plans[0].unmet):
         screen.notify("Nothing to change")
         return True
     confirmed = None
-    if plan:
-        cluster = None
-        if plan.cluster_id:
-            cluster = screen.session.fleet.cluster(plan.cluster_id)
-        where = context_name(screen.session)
-        confirmed = await window.ask(ConfirmWindow(plan, cluster=cluster, where=where, command=command))
+    if plans:
+        confirmed = await _confirmed_plan(screen, window, plans, command)
     if confirmed is None or not await changes_allowed(screen.session, window):
         screen.notify(CANCELLED)
         return False
     screen.table.select_next_new()
     _start(screen.hsmctl_app, screen.session.apply(confirmed))
     return True
+
+
+async def _confirmed_plan(screen: BaseScreen, window: WaitWindow, plans: Sequence[Plan], command: str) -> Plan | None:
+    """Ask for confirmation. Of two plans the first updates the client hosts, and a box switches between them."""
+    from hsmctl.screens.widgets.confirm_window import ClientBox, ConfirmWindow
+
+    cluster = None
+    if plans[0].cluster_id:
+        cluster = screen.session.fleet.cluster(plans[0].cluster_id)
+    confirm_window = partial(ConfirmWindow, cluster=cluster, where=context_name(screen.session))
+    if len(plans) == 1:
+        return await window.ask(confirm_window(plans[0], command=command))
+    box = ClientBox()
+    while True:
+        plan = plans[0] if box.ticked else plans[1]
+        option = "--update-clients" if box.ticked else "--no-update-clients"
+        shown = confirm_window(plan, command=command and f"{command} {option}", box=box)
+        confirmed = await window.ask(shown)
+        if not shown.box_toggled:
+            return confirmed
+        box = ClientBox(ticked=not box.ticked, focused=True)
 
 
 async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation: Operation) -> None:

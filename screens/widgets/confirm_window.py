@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import partial
 from itertools import groupby
 from typing import ClassVar
@@ -17,6 +18,7 @@ from typing import ClassVar
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.widgets import plan_text
 from hsmctl.screens.widgets.detail import Detail
+from hsmctl.screens.widgets.field_controls import Check
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window import SHORT, Frame, answers
@@ -78,6 +80,14 @@ _PINNED = 2
 """Number of irreversible steps that stay in sight in a long plan: both halves of a key."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClientBox:
+    """The box that says whether a plan updates the client hosts."""
+
+    ticked: bool = True
+    focused: bool = False
+
+
 class ConfirmWindow(ModalScreen[Plan | None]):
     """The window. It returns the plan, with the reasons for waived conditions, or None if cancelled."""
 
@@ -102,17 +112,22 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         cluster: Cluster | None = None,
         where: str = "",
         command: str = "",
+        box: ClientBox | None = None,
     ) -> None:
         """`target` is the id of what the plan changes; by default the plan's own.
 
         `done` are the numbers of steps that are already done, if the plan is resumed. `cluster` is the one it changes,
-        `where` the context, and `command` the shell command that makes the plan.
+        `where` the context, and `command` the shell command that makes the plan. `box` is for a plan that adds or
+        deletes HSMs.
         """
         super().__init__()
         self._plan = plan
         self._done = done
         self._cluster = cluster
         self._command = command
+        self._box = box
+        self.box_toggled = False
+        """Whether the window was closed to be opened again with the other plan."""
         self._deleted_name = deleted_name(plan, done, target)
         self._name_end = self._deleted_name[-CONFIRMED_BY:].lstrip()
         self._asked_text = self._deleted_name
@@ -177,6 +192,8 @@ class ConfirmWindow(ModalScreen[Plan | None]):
     def _foot(self) -> ComposeResult:
         yield self._pinned
         yield _part(partial(plan_text.compared_lines, plan_text.checks_of(self._plan)))
+        if self._box:
+            yield Check("Update the client hosts", self._box.ticked, id="clients", compact=True)
         for name, reason in self._reasons.items():
             asks = sign(Mark.ATTENTION), (" Reason for ", TextRole.PLAIN), (f"{name}  ", TextRole.WARN)
             yield HorizontalGroup(Static(content([asks])), reason, classes="waiver")
@@ -196,6 +213,8 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         self._opened_at = event.time
         self._update_verdict()
         self.set_focus(next(iter(self._missing()), self.query_one("#cancel")), scroll_visible=False)
+        if self._box and self._box.focused:
+            self.set_focus(self.query_one("#clients"), scroll_visible=False)
         self.watch(self._frame, "show_vertical_scrollbar", self._fit)
 
     def on_resize(self) -> None:
@@ -286,6 +305,12 @@ class ConfirmWindow(ModalScreen[Plan | None]):
             self._verdict.update(content([(sign(Mark.BAD), (f" {complaint}", TextRole.BAD))]))
             self._typed.select_all()
         self.set_focus(missing[0])
+
+    @on(Check.Changed, "#clients")
+    def _toggled(self) -> None:
+        if self.is_active:
+            self.box_toggled = True
+            self.dismiss(None)
 
     @on(Button.Pressed, "#cancel")
     def _cancelled(self) -> None:

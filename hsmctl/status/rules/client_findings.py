@@ -8,6 +8,7 @@ from datetime import datetime
 
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.fix import Fix
+from hsmctl.cluster.rules.client_ownership import STRANDED
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe, past_probes
@@ -105,7 +106,7 @@ def _is_explained(probe: PastProbe, facts: Facts) -> bool:
 
 
 def of_addresses(facts: Facts) -> Iterator[Problem]:
-    """The client hosts through which hsmctl refuses changes, because they are not configured for the current HSMs."""
+    """The client hosts that are not configured for the current HSMs; without any of them no application starts."""
     if not all(hsm.state.settled for hsm in facts.cluster.hsms):
         return  # the addresses are about to change
     seen_now = {}
@@ -117,11 +118,12 @@ def of_addresses(facts: Facts) -> Iterator[Problem]:
     for stored in (*to_store(seen_now, (), facts.at), *seen_earlier):
         client = stored.subject.partition(" ")[2]
         if _still_counts(facts, client, stored.at):
+            is_stranded = stored.details == STRANDED
             yield Problem(
                 topic=StatusTopic.REACH,
-                severity=StatusSeverity.WARNING,
+                severity=StatusSeverity.CRITICAL if is_stranded else StatusSeverity.WARNING,
                 cause=Cause.CLIENT_SETUP,
-                brief="client outdated",
+                brief="no valid address" if is_stranded else "client outdated",
                 says=stored.says,
                 about=stored.subject,
                 client=client,
