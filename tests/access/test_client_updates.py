@@ -1,0 +1,194 @@
+"""Client hosts follow the HSMs of their cluster, or the plan says which of them are left behind."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from support.command_run import Ran, hsmctl
+from support.world import CLUSTER, HSMS, World, lab_context, three_hsms
+
+from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.host.rules.client_check import UNCONFIGURED
+
+OLD = tuple(hsm.address for hsm in three_hsms().hsms)
+CONFIRM = ("--confirm", CLUSTER[-6:])
+REPLACE = ("hsm", "replace", HSMS[0], *CONFIRM)
+REMOVE = ("hsm", "remove", HSMS[0], *CONFIRM)
+UPDATE = "--update-clients"
+OTHER = "cluster-zzzzzzzzzzz"
+
+
+class Fleet(World):
+    folder: Path
+
+    def run(self, *words: str, **settings: bool) -> Ran:
+        return hsmctl(self, *words, context=replace(lab_context(), **settings), folder=self.folder)
+
+    def plan(self, *words: str, **settings: bool) -> dict:
+        return self.run(*words, "--dry-run", "-o", "json", **settings).document["data"]
+
+    def actions(self, *words: str, **settings: bool) -> list[str]:
+        return [step["action"] for step in self.plan(*words, **settings)["steps"] if step["effect"] != "wait"]
+
+    @property
+    def addresses(self) -> set[str]:
+        return {hsm.address for hsm in self.plane.held[CLUSTER].hsms}
+
+    def add_other_cluster(self) -> None:
+        hsm = replace(three_hsms().hsms[0], hsm_id="hsm-zzzzzzzzzzz", address="127.99.0.1")
+        self.plane.held[OTHER] = replace(three_hsms(), cluster_id=OTHER, hsms=(hsm,))
+        self.clients.hosts["app2"] = ("127.99.0.1",)
+
+
+@pytest.fixture
+def fleet(tmp_path: Path) -> Fleet:
+    world = Fleet()
+    world.folder = tmp_path
+    return world
+
+
+@pytest.mark.parametrize(
+    ("words", "actions"),
+    [
+        (("hsm", "add"), ["create-hsm", "update-clients"]),
+        (REMOVE, ["update-clients", "delete-hsm"]),
+        (REPLACE, ["create-hsm", "update-clients", "delete-hsm"]),
+        (("cluster", "scale", "--to", "5"), ["create-hsm", "create-hsm", "update-clients"]),
+    ],
+)
+def test_hosts_are_updated_after_adding_and_before_deleting(fleet: Fleet, words: tuple, actions: list) -> None:
+    assert fleet.actions(*words, UPDATE) == actions
+    ran = fleet.run(*words, UPDATE)
+    assert ran.code == 0, ran.err
+    assert [set(addresses) for addresses in fleet.clients.hosts.values()] == [fleet.addresses] * 2
+    assert "client app2  its addresses are valid" in ran.out
+
+
+def test_an_address_that_is_kept_is_written_again_at_the_end(fleet: Fleet) -> None:
+    fleet.run("hsm", "add", UPDATE)
+    actions = fleet.actions(*REPLACE, "--keep-ip", UPDATE)
+    assert actions == ["update-clients", "delete-hsm", "create-hsm", "update-clients"]
+    assert fleet.run(*REPLACE, "--keep-ip", UPDATE).code == 0
+    assert set(fleet.clients.hosts["app1"]) == fleet.addresses
+
+
+def test_the_setting_is_the_default_of_the_option(fleet: Fleet) -> None:
+    assert "update-clients" in fleet.actions("hsm", "add", update_clients=True)
+    assert "update-clients" not in fleet.actions("hsm", "add", "--no-update-clients", update_clients=True)
+
+
+def test_without_updates_no_host_is_touched_and_each_is_named(fleet: Fleet) -> None:
+    ran = fleet.run(*REPLACE)
+    assert fleet.clients.hosts == {"app1": OLD, "app2": OLD}
+    assert f"hsmctl client configure app1 app2 --cluster {CLUSTER}" in ran.err
+    assert f"is outdated: hsmctl client configure app2 --cluster {CLUSTER}" in ran.out
+    assert "valid HSM address" not in ran.err + fleet.run("status").out
+
+
+def test_a_stranded_host_is_in_the_title_and_in_status_until_it_is_configured(fleet: Fleet) -> None:
+    fleet.clients.hosts["app2"] = OLD[:1]
+    plan = fleet.plan(*REMOVE)
+    assert plan["title"].endswith("leaving app2 without a valid HSM address")
+    assert plan["warnings"][0].startswith("app2 will have NO VALID HSM ADDRESS")
+    assert "client app2  needs new addresses" in fleet.run(*REMOVE).out
+    status = fleet.run("status", "-o", "nagios")
+    assert (status.code, "app2 has no valid HSM address" in status.out) == (2, True)
+    assert fleet.run("client", "configure", "--all").code == 0
+    assert "app2" not in fleet.run("status").out
+
+
+def test_a_host_that_was_stranded_earlier_is_still_updated(fleet: Fleet) -> None:
+    fleet.clients.hosts["app2"] = OLD[:1]
+    fleet.run(*REPLACE)
+    fleet.run("hsm", "add", UPDATE)
+    assert set(fleet.clients.hosts["app2"]) == fleet.addresses
+    assert "app2" not in fleet.run("status").out
+
+
+@pytest.mark.parametrize("addresses", [("127.99.0.1",), (OLD[0], "127.99.0.1"), ("192.0.2.1",), (UNCONFIGURED,)])
+def test_a_host_that_may_not_serve_the_cluster_is_left_alone(fleet: Fleet, addresses: tuple) -> None:
+    fleet.add_other_cluster()
+    fleet.clients.hosts["app2"] = addresses
+    ran = fleet.run("hsm", "add", CLUSTER, UPDATE)
+    assert (ran.code, fleet.clients.hosts["app2"]) == (0, addresses)
+    assert ("app2" in ran.err) == (addresses not in (("127.99.0.1",), (UNCONFIGURED,)))
+
+
+def test_no_hsm_is_deleted_while_a_host_cannot_be_read(fleet: Fleet) -> None:
+    fleet.clients.errors["app2"] = Unreachable("app2", "timed out")
+    ran = fleet.run(*REPLACE, UPDATE)
+    assert (ran.code, fleet.addresses) == (5, set(OLD))
+    assert "app2 cannot be updated" in ran.err
+    assert fleet.plan("hsm", "add", UPDATE)["ready"]
+    ran = fleet.run(*REPLACE, UPDATE, "--allow-stale-clients", "it is retired")
+    assert (ran.code, set(fleet.clients.hosts["app1"])) == (0, fleet.addresses)
+    assert "client app2  not checked" in ran.out
+
+
+def test_no_hsm_is_deleted_while_a_host_cannot_be_changed(fleet: Fleet) -> None:
+    look = fleet.clients.look
+    fleet.clients.look = lambda host: replace(look(host), locked="it needs sudo" if host == "app2" else "")
+    assert not fleet.plan(*REMOVE, UPDATE)["ready"]
+    assert "app2 is not updated: it needs sudo" in fleet.run("hsm", "add", UPDATE).err
+    assert fleet.clients.hosts["app2"] == OLD
+
+
+@pytest.mark.parametrize("fails_silently", [False, True])
+def test_a_failed_update_stops_before_the_deletion_and_is_resumed(fleet: Fleet, fails_silently: bool) -> None:
+    configure = fleet.clients.configure
+
+    def failing(host: str, component: str, options: list[str]) -> None:
+        if host == "app2":
+            configure(host, component, options)
+        elif not fails_silently:
+            raise Conflict("app1: configure-cli", "no space left on device")
+
+    fleet.clients.configure = failing
+    ran = fleet.run(*REMOVE, UPDATE)
+    assert (ran.code, fleet.addresses, fleet.clients.hosts["app2"]) == (6, set(OLD), OLD[1:])
+    assert "app1 could not be updated" in ran.err
+    fleet.clients.configure = configure
+    (operation,) = fleet.hsmctl().operations.all()
+    assert fleet.run("operation", "resume", operation.operation_id, *CONFIRM).code == 0
+    assert set(fleet.clients.hosts["app1"]) == fleet.addresses == set(OLD[1:])
+
+
+def test_a_client_certificate_survives_a_tool_that_drops_it(fleet: Fleet) -> None:
+    configure = fleet.clients.configure
+
+    def dropping(host: str, component: str, options: list[str]) -> None:
+        fleet.clients.shown.pop(host, None)
+        configure(host, component, options)
+
+    fleet.clients.shown["app1"] = "/app1.crt"
+    fleet.clients.configure = dropping
+    fleet.run("hsm", "add", UPDATE)
+    assert fleet.clients.shown == {"app1": "/app1.crt"}
+
+
+def test_parking_keeps_the_addresses(fleet: Fleet) -> None:
+    plan = fleet.plan("cluster", "scale", "--to", "0", UPDATE)
+    assert "update-clients" not in [step["action"] for step in plan["steps"]]
+    assert any("the old addresses stay on app1, app2" in warning for warning in plan["warnings"])
+
+
+@pytest.mark.parametrize("verb", ["configure", "fix"])
+def test_several_hosts_or_all_are_changed_in_one_plan(fleet: Fleet, verb: str) -> None:
+    fleet.clients.hosts |= {"app1": OLD[:1], "app3": (UNCONFIGURED,), "app4": OLD[:1]}
+    fleet.add_other_cluster()
+    ran = fleet.run("client", verb, "app1", "app3", "--cluster", CLUSTER)
+    assert (ran.code, fleet.clients.hosts["app3"], fleet.clients.hosts["app4"]) == (0, OLD, OLD[:1]), ran.err
+    assert f"next: hsmctl client check --cluster {CLUSTER}" in ran.out
+    assert "app2 is left out" in fleet.run("client", verb, "--all", "--cluster", CLUSTER).err
+    assert (fleet.clients.hosts["app2"], fleet.clients.hosts["app4"]) == (("127.99.0.1",), OLD)
+    assert fleet.run("client", verb).code == fleet.run("client", verb, "app1", "--all").code == 2
+
+
+def test_a_host_that_cannot_be_read_stops_a_plan_for_several(fleet: Fleet) -> None:
+    fleet.clients.hosts["app1"] = OLD[:1]
+    fleet.clients.errors["app2"] = Unreachable("app2", "timed out")
+    ran = fleet.run("client", "configure", "--all")
+    assert (ran.code, fleet.clients.hosts["app1"]) == (5, OLD[:1])
+    assert "app2 cannot be changed: app2: timed out" in ran.err
