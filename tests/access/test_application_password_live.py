@@ -54,8 +54,8 @@ def test_the_password_is_changed_while_an_application_can_always_sign() -> None:
     create_user, share_keys, change_password = manual_commands()
     with own_lab("--hsms 2 --zones 2 --delay 0 --seed-keys 0") as folder:
         context = folder / "lab" / "context.toml"
-        admin = 'passwords.admin = { file = "secrets/admin" }\npassword = '
-        context.write_text(context.read_text().replace("password = ", admin, 1))
+        places = 'passwords.admin = { file = "secrets/admin" }\npasswords.ops_cu = { file = "secrets/ops_cu" }\n'
+        context.write_text(context.read_text().replace("password = ", f"{places}password = ", 1))
         old_password = Path("lab/secrets/ops_cu").read_text()
         hsmctl("key generate EC --label orders-sign --for sign")
         with application("ops_cu", "lab/secrets/ops_cu") as old:

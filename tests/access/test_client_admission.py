@@ -1,0 +1,99 @@
+"""Which rule `client add` chooses, and which rules `client remove` takes back."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+
+import pytest
+from support.world import connected, lab_context, three_hsms
+
+from hsmctl.access.client_admission import ClientAdmissions
+from hsmctl.base.errors import Conflict
+from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.cluster.admission import Admissions
+from hsmctl.cluster.io.security_groups import AwsClusterGroups
+from hsmctl.cluster.rules.admission import InboundRule, Origin, rule_description
+
+CLUSTER = replace(three_hsms(), vpc_id="vpc-1", security_group="sg-c")
+APP1 = Origin(prefix="10.0.0.1/32", interface_id="eni-1", vpc_id="vpc-1", groups=("sg-1",))
+APP2 = Origin(prefix="10.0.0.2/32", interface_id="eni-2", vpc_id="vpc-1", groups=("sg-2",))
+
+
+@dataclass
+class Groups:
+    hosts: dict[str, Origin | None]
+    rules: list[InboundRule] = field(default_factory=list)
+
+    def origins(self, _: str, source: str) -> tuple[Origin, ...]:
+        return tuple(filter(None, [self.hosts[source]]))
+
+    def interface_ids(self, _: str, group: str) -> list[str]:
+        return [origin.interface_id for origin in self.hosts.values() if origin and group in origin.groups]
+
+    def inbound(self, _: object) -> list[InboundRule]:
+        return self.rules
+
+    def use(self, service: type):
+        clients = tuple(ClientEntry(name=name, source=name) for name in self.hosts)
+        return connected({AwsClusterGroups: self}, replace(lab_context(), clients=clients)).use(service)
+
+
+def own(peer: str, host: str = "") -> InboundRule:
+    return InboundRule(peer=peer, description=rule_description(host))
+
+
+@pytest.mark.parametrize(
+    ("app1", "allowed", "peers"),
+    [
+        (APP1, (), ("sg-1",)),
+        (replace(APP1, groups=("sg-2",)), (), ("10.0.0.1/32",)),
+        (replace(APP1, default_group="sg-1"), (), ("10.0.0.1/32",)),
+        (replace(APP1, vpc_id="vpc-2"), (), ("10.0.0.1/32",)),
+        (APP1, ("10.0.0.0/24",), ()),
+        (APP1, ("sg-1",), ()),
+        (Origin(prefix="10.0.0.0/24"), ("10.0.0.0/25", "::/1"), ("10.0.0.0/24",)),
+        (None, (), None),
+    ],
+)
+def test_the_narrowest_lasting_rule(app1: Origin | None, allowed: tuple, peers: tuple | None) -> None:
+    groups = Groups({"app1": app1, "app2": APP2}, [InboundRule(peer=peer) for peer in allowed])
+    assert groups.use(Admissions).peers_of(CLUSTER, "app1") == peers
+
+
+@pytest.mark.parametrize(
+    ("app1", "app2", "rules"),
+    [
+        (APP1, APP2, [own("sg-1")]),
+        (APP1, None, [own("10.0.0.1/32")]),
+        (None, APP2, [own("10.0.0.1/32", "app1"), own("10.0.0.9/32", "app9")]),
+        (APP1, APP2, [own("10.0.0.0/24"), InboundRule(peer="sg-2")]),
+    ],
+)
+def test_its_own_rule_is_taken_back(app1: Origin | None, app2: Origin | None, rules: list[InboundRule]) -> None:
+    (step,) = Groups({"app1": app1, "app2": app2}, rules).use(ClientAdmissions).plan_remove(CLUSTER, "app1").steps
+    assert step.inputs["peers"] == rules[0].peer
+
+
+@pytest.mark.parametrize(
+    ("app2", "rule", "why"),
+    [
+        (APP2, InboundRule(peer="10.0.0.1/32", description="added by hsmctl users"), "hsmctl did not add the rule"),
+        (APP2, own("10.0.0.0/24"), "app2 may need the rule"),
+        (replace(APP2, groups=("sg-1",)), own("sg-1"), "app2 may need the rule"),
+        (Origin(prefix="10.0.0.2/32"), own("sg-1"), "app2 may need the rule"),
+        (None, own("sg-1"), "app2 may need the rule"),
+        (APP2, own("sg-c"), "it is a member"),
+        (APP2, own("10.0.0.2/32"), "no rule in sg-c"),
+    ],
+)
+def test_any_other_rule_stays(app2: Origin | None, rule: InboundRule, why: str) -> None:
+    groups = Groups({"app1": replace(APP1, groups=("sg-1", "sg-c")), "app2": app2}, [rule])
+    with pytest.raises(Conflict, match=why):
+        groups.use(ClientAdmissions).plan_remove(CLUSTER, "app1")
+
+
+def test_of_two_rules_that_another_client_shares_one_stays() -> None:
+    groups = Groups({"app1": APP1, "app2": APP2}, [own("10.0.0.0/24"), own("10.0.0.0/16")])
+    plan = groups.use(ClientAdmissions).plan_remove(CLUSTER, "app1")
+    assert plan.steps[0].inputs["peers"] == "10.0.0.0/24"
+    assert plan.warnings[0] == "app1 can still connect: app2 may need the rule for 10.0.0.0/16"
