@@ -35,10 +35,10 @@ def test_a_host_is_added_from_nothing_and_only_that_rule_is_taken_back(lab: Rehe
     hsmctl("client check app2", (1,), "cannot connect")
 
 
-def test_a_missing_route_is_shown_as_net_explain_finds_it(lab: Rehearsal) -> None:
-    hsmctl("lab fault inject net-route")
+def test_an_acl_in_the_way_is_shown_as_net_explain_finds_it(lab: Rehearsal) -> None:
+    hsmctl("lab fault inject net-acl")
     failed = hsmctl("client add app1", (5,), "app1 will not connect")
-    assert "RT_" in failed.err.partition("does not connect to every HSM")[2]
+    assert "NACL_" in failed.err.partition("does not connect to every HSM")[2]
     assert data("operation list") == []
     hsmctl("lab fault clear --all")
 
