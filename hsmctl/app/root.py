@@ -12,7 +12,7 @@ import click
 from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
 
 from hsmctl import __version__
-from hsmctl.app.plans import next_command, playbook_of, read_ahead, with_key_check, with_warnings
+from hsmctl.app.plans import next_command, playbook_of, read_ahead, with_clients, with_key_check, with_warnings
 from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.session import Connect, Session
@@ -195,6 +195,7 @@ def run(
         playbook=playbook_of,
         with_warnings=with_warnings,
         with_key_check=with_key_check,
+        with_clients=with_clients,
         next_command=next_command,
         read_ahead=read_ahead,
         out=out,

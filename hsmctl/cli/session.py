@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
     from hsmctl.aws.account import Account
     from hsmctl.change.operations import Playbook
+    from hsmctl.change.rules.client_options import ClientOptions
     from hsmctl.change.rules.interlock import SafetyCheck
     from hsmctl.change.rules.plan import Plan
     from hsmctl.token.rules.replica import Replica
@@ -53,6 +54,8 @@ class Session:
     """Adds what other areas have to say about a plan."""
     with_key_check: Callable[[Connection, Plan, Mapping[SafetyCheck, str]], Plan]
     """Adds the check for last copies of keys to a plan that deletes HSMs, with the operator's waivers."""
+    with_clients: Callable[[Connection, Plan, ClientOptions], Plan] = lambda _, plan, __: plan
+    """Adds the client hosts to a plan that adds or deletes HSMs."""
     complete: Callable[[click.Context, str, str], list[CompletionItem]] = lambda *_: []
     """Finds the names of a kind that begin with a text, for the shell."""
     read_ahead: Callable[[Connection], None] = lambda _: None

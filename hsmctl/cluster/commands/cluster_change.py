@@ -11,7 +11,7 @@ import click
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, waited
+from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, updates_clients, waited
 from hsmctl.cli.parameters import CLUSTER_NAME, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
@@ -214,6 +214,7 @@ def modify(
     "--allow-old-backup",
 )
 @changes
+@updates_clients
 def scale(
     session: Session,
     cluster: str | None,

@@ -7,7 +7,7 @@ import click
 from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, waited
+from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, updates_clients, waited
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
@@ -48,6 +48,7 @@ def list_hsms(session: Session, cluster: str | None) -> int:
 @click.option("--count", type=click.IntRange(1), help="Number of HSMs to add. Default: 1.")
 @override_options("--allow-degraded")
 @changes
+@updates_clients
 def add_hsms(
     session: Session,
     cluster: str | None,
@@ -83,6 +84,7 @@ def add_hsms(
 @click.option("--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name. Default: the only cluster.")
 @override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-last-copy", "--allow-old-backup")
 @changes
+@updates_clients
 def remove_hsms(
     session: Session, hsms: tuple[str, ...], cluster: str | None, waivers: Waivers, options: ChangeOptions
 ) -> int:
@@ -101,7 +103,7 @@ def remove_hsms(
 
 @verb(
     "replace",
-    "hsmctl hsm replace hsm-aaaaaaaaaaa --confirm 3d4e5f",
+    "hsmctl hsm replace hsm-aaaaaaaaaaa --update-clients --confirm 3d4e5f",
     "hsmctl hsm replace hsm-aaaaaaaaaaa --keep-ip --dry-run",
 )
 @click.argument("hsm", type=Completed("hsm"))
@@ -114,6 +116,7 @@ def remove_hsms(
 )
 @override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-last-copy", "--allow-degraded")
 @changes
+@updates_clients
 def replace_hsm(
     session: Session, hsm: str, cluster: str | None, waivers: Waivers, options: ChangeOptions, *, keep_ip: bool
 ) -> int:
