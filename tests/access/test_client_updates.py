@@ -96,7 +96,7 @@ def test_a_stranded_host_is_in_the_title_and_in_status_until_it_is_configured(fl
     status = fleet.run("status", "-o", "nagios")
     assert (status.code, "app2 has no valid HSM address" in status.out) == (2, True)
     assert fleet.run("client", "configure", "--all").code == 0
-    assert "app2" not in fleet.run("status").out
+    assert "valid HSM address" not in fleet.run("status").out
 
 
 def test_a_host_that_was_stranded_earlier_is_still_updated(fleet: Fleet) -> None:

@@ -236,7 +236,8 @@ def scale(
         scaling = hsms.plan_scale(
             selected, wanted_counts(selected, total, per_zone, hsms.old_addresses(selected)), waivers
         )
-        return session.with_key_check(session.connection, scaling, waivers)
+        checked = session.with_key_check(session.connection, scaling, waivers)
+        return session.with_clients(session.connection, checked, options.clients)
 
     return run_change(session, options, plan)
 
