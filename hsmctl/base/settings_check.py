@@ -34,12 +34,14 @@ class SettingProblem(NamedTuple):
     """Its name, such as `prod.region`, without `context.`."""
     why: str
     fix: str = ""
+    is_note: bool = False
+    """Whether it is as expected for now, and no command fails."""
 
 
 def problems(context: Context, environ: Mapping[str, str] = os.environ) -> Iterator[SettingProblem]:
     """The problems of a context, found without a request to AWS or an HSM."""
     yield from _aws(context, environ)
-    yield from _passwords_and_ca(context)
+    yield from _passwords_and_ca(context, creates_cluster=_creates_clusters(context))
     if context.ssh_config:
         yield from _file("ssh_config", context.ssh_config)
     for place, root in enumerate(context.hardware_roots):
@@ -53,10 +55,19 @@ def problems(context: Context, environ: Mapping[str, str] = os.environ) -> Itera
         yield from (found._replace(key=f"clients[{place}].{found.key}") for found in _client(client))
 
 
-def _passwords_and_ca(table: Context | ClusterEntry) -> Iterator[SettingProblem]:
+def _creates_clusters(context: Context) -> bool:
+    """Whether the context has a setting that only a new cluster needs."""
+    return bool(context.subnets or context.hardware_roots)
+
+
+def _passwords_and_ca(table: Context | ClusterEntry, *, creates_cluster: bool) -> Iterator[SettingProblem]:
     """A name with `{cluster}` is not looked for: which clusters exist is not known here."""
     if table.customer_ca and PLACEHOLDER not in str(table.customer_ca):
-        yield from _certificate("customer_ca", table.customer_ca)
+        if creates_cluster and not os.path.lexists(table.customer_ca):
+            why = f"there is no file {table.customer_ca} yet; cluster up saves the CA's certificate there"
+            yield SettingProblem("customer_ca", why, is_note=True)
+        else:
+            yield from _certificate("customer_ca", table.customer_ca)
     yield from _source("password", table.password)
     for user, source in table.passwords.items():
         yield from _source(f"passwords.{user}", source)
@@ -68,7 +79,8 @@ def _cluster(key: str, entry: ClusterEntry, context: Context) -> Iterator[Settin
         yield SettingProblem(table, f"{key!r} is not a cluster ID", "hsmctl cluster list")
     elif key.startswith(ID_PREFIX) and context.clusters and key not in context.clusters:
         yield SettingProblem(table, "the context does not include this cluster", "add it to clusters")
-    for problem in _passwords_and_ca(entry):
+    creates_cluster = _creates_clusters(context) and not key.startswith(ID_PREFIX)
+    for problem in _passwords_and_ca(entry, creates_cluster=creates_cluster):
         yield problem._replace(key=f"{table}.{problem.key}")
 
 

@@ -69,6 +69,10 @@ class Playbook:
     """Readers that share connections while all preconditions are checked; the default are `readers`."""
     surroundings: Surroundings = field(default_factory=Surroundings)
     """What names mean in this process; `app/plans.py` sets it."""
+    resuming: Callable[[Operation], None] = lambda _: None
+    """Checks again what the plan found out once, before an operation is resumed; raises an error to refuse that."""
+    risk: Callable[[Operation], str] = lambda _: ""
+    """A sentence about a danger that lasts while the operation stays where it is; empty if there is none."""
     afterwards: Callable[[Plan], None] = lambda _: None
     """Called when an operation has finished, and raises nothing; `app/plans.py` sets it."""
 

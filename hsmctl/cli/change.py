@@ -11,6 +11,7 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from typing import TypeVar, assert_never
@@ -169,9 +170,14 @@ def confirm(what: str, expected: str, typed: str | None, why: str = "it cannot b
         raise Denied(what, "not confirmed: the typed text does not match", f"type {expected}")
 
 
-def run_with_progress(session: Session, events: Iterator[Event]) -> OperationFinished:
-    """Run an operation to its end and report its progress on standard error."""
-    narrator = _Narrator(session)
+def run_with_progress(
+    session: Session, events: Iterator[Event], headings: Mapping[int, str] | None = None
+) -> OperationFinished:
+    """Run an operation to its end and report its progress on standard error.
+
+    `headings`, by the number of the step that they stand before, are shown instead of the steps.
+    """
+    narrator = _Narrator(session, headings)
     try:
         for event in events:
             narrator.tell(event)
@@ -186,6 +192,7 @@ def run_with_progress(session: Session, events: Iterator[Event]) -> OperationFin
     finally:
         if isinstance(events, Generator):
             events.close()  # releases the lock
+        narrator.note_risk()
     raise HsmctlError("the operation ended without a result")
 
 
@@ -212,19 +219,25 @@ class _Narrator:
     """Writes the progress of an operation, without repeating the same message too often."""
 
     session: Session
+    headings: Mapping[int, str] | None
     operation_id: str = ""
+    _plan: Plan | None = None
     _text: str = ""
     _shown_at: timedelta = field(default_factory=timedelta)
 
     def tell(self, event: Event) -> None:
         match event:
-            case OperationStarted(operation_id, _):
+            case OperationStarted(operation_id, plan):
                 self.operation_id = operation_id
+                self._plan = plan
                 self._say(f"operation {operation_id}")
             case StepStarted(number, step):
                 self._text = ""
                 self._shown_at = timedelta()
-                self._say(f"  {number} {step.says}")
+                if self.headings is None:
+                    self._say(f"  {number} {step.says}")
+                elif number in self.headings:
+                    self._say(f"  {self.headings[number]}")
             case StepProgress(_, text, elapsed, usual):
                 if text != self._text or elapsed - self._shown_at >= _REPEATED_AFTER:
                     self._text = text
@@ -234,6 +247,15 @@ class _Narrator:
                 return
             case _:
                 assert_never(event)
+
+    def note_risk(self) -> None:
+        """Let the command's last words begin with the danger that the operation leaves, if any."""
+        if self._plan is None or not self._plan.destructive:
+            return
+        connection = self.session.connection
+        with suppress(HsmctlError):  # the journal may be what has failed
+            operation = connection.operations.find(self.operation_id)
+            self.session.out.risk = self.session.playbook(connection, self._plan.noun).risk(operation)
 
     def say_how_to_follow(self, why: str) -> None:
         """If the operation is still open, say how to resume it."""

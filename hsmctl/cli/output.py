@@ -21,6 +21,7 @@ import click
 
 from hsmctl.base.errors import DeviceError, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.json_encoding import encoded, indented
+from hsmctl.base.marks import Mark
 from hsmctl.base.settings_hints import hint_lines
 from hsmctl.base.text_format import clipped, printable
 from hsmctl.cli.progress_line import LINE
@@ -68,6 +69,8 @@ class Output:
     colour: bool = True
     context: str = ""
     """The name of the chosen context, for hints."""
+    risk: str = ""
+    """A danger that the command leaves behind; its answer or its error begins with this sentence."""
 
     def check(self, *, may_check: bool) -> None:
         """Refuse a format or query that does not fit the command, before anything is done.
@@ -86,6 +89,10 @@ class Output:
         self, view: View[T], document: T, origin: Origin, now: datetime, warnings: tuple[str, ...], code: int
     ) -> int:
         """Write the document in the chosen format; returns the exit code, which for Nagios is its own."""
+        if self.risk and self.format in (Format.TABLE, Format.WIDE):
+            self.text([f"{Mark.BAD.glyph} {self.risk}"])
+        elif self.risk:
+            warnings = (self.risk, *warnings)
         match self.format:
             case Format.NAGIOS:
                 return self._nagios(_verdict(view, document), lab=origin.environment == "lab")
@@ -176,16 +183,20 @@ class Output:
 
     def error(self, error: HsmctlError, code: int, *, lab: bool = False) -> int:
         """Write the error in the chosen format; returns the exit code."""
+        message = str(error)
+        if self.risk:
+            message = f"{self.risk}. {message}"
         if self.format is Format.NAGIOS:
-            message = str(error)
             if error.hint:
                 message += f" ({error.hint})"
             self._status(Level.UNKNOWN, message, {}, lab=lab)
             return Level.UNKNOWN
         if self.format in (Format.JSON, Format.JSONL):
-            fields = {"code": _code(error, code), "message": str(error), "hint": error.hint or None, "exit": int(code)}
+            fields = {"code": _code(error, code), "message": message, "hint": error.hint or None, "exit": int(code)}
             self.stderr.write(json.dumps({"error": fields}) + "\n")
             return code
+        if self.risk:
+            self.say(f"hsmctl: {self.risk}")
         self.say(clipped(f"hsmctl: {error}"))
         if error.hint:
             first, *toml = hint_lines(error.hint, self.context)

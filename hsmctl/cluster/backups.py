@@ -150,12 +150,15 @@ class Backups(Service):
 
     def plan_restore(self, backup: Backup) -> Plan:
         """Cancel the backup's pending deletion."""
+        fix = "hsmctl backup list"
+        if backup.state is BackupState.READY:
+            fix = f"to restore it into a new cluster: hsmctl cluster up NAME --from-backup {backup.backup_id}"
         pending = Precondition(
             what=f"{backup.backup_id} is pending deletion",
             problem=f"{backup.backup_id} is not pending deletion",
             holds=backup.state is BackupState.PENDING_DELETION,
             why=f"it is {backup.state}",
-            fix="hsmctl backup list",
+            fix=fix,
         )
         step = _step(BackupAction.RESTORE_BACKUP, f"restore {backup.backup_id}", backup, "cloudhsm:RestoreBackup")
         warnings = (

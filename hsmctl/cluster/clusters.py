@@ -23,6 +23,7 @@ from hsmctl.cluster.rules.cluster_steps import (
     DESCRIBES,
     AwaitedCluster,
     ClusterCreation,
+    DeletedCluster,
     NewCluster,
     create_cluster_step,
     tag_inputs,
@@ -38,9 +39,13 @@ from hsmctl.connection import Service
 _MIGRATION_TIME_PER_HSM = timedelta(minutes=30)
 """How long the migration takes for each HSM (user guide, hsm1-to-hsm2-migration)."""
 
-_RESTORE_WARNINGS = (
+AFTER_RESTORE = (
     "do not initialize this cluster: its first HSM restores users, keys and policies",
     "clients need the customer CA of the original cluster",
+)
+"""The warnings about what is left to do for a restored cluster."""
+_RESTORE_WARNINGS = (
+    *AFTER_RESTORE,
     "the restore brings back keys and users deleted since the backup, and old passwords and mTLS settings",
 )
 _MIGRATION_WARNINGS = (
@@ -88,7 +93,7 @@ class Clusters(Service):
         """
         backup = None
         if wanted.backup:
-            backup = self._backup(wanted.backup)
+            backup = self.backup(wanted.backup)
         backup_mode = backup.mode if backup else ""
         wanted = replace(wanted, mode=wanted.mode or backup_mode or "FIPS")
         check_options(wanted.hsm_type, wanted.mode, wanted.subnets, wanted.retention_days)
@@ -150,6 +155,7 @@ class Clusters(Service):
             action=ClusterAction.WAIT_DELETED,
             says="wait until the cluster is deleted",
             effect=Effect.WAIT,
+            inputs=DeletedCluster(name=cluster.name, security_group=cluster.security_group).stored(),
             permissions=DESCRIBES,
         )
         return self.connection.plan("cluster", f"delete {name}", cluster, (delete, wait))
@@ -272,7 +278,7 @@ class Clusters(Service):
             ClusterAction.UNTAG: Runner(self._untag, lambda *_: None),
         }
 
-    def _backup(self, name: str) -> Backup:
+    def backup(self, name: str) -> Backup:
         """The backup with this id or ARN; the backup of another account is accepted without a check.
 
         Raises:

@@ -8,5 +8,6 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.output_files import FileKind
 
 CSR_FILE = FileKind(earlier=rb"-----BEGIN CERTIFICATE REQUEST-----[^-]+-----END[^-]+-----\s*\Z", failure=UsageError)
+CA_FILE = FileKind(makes_folder=True)
 NEW_CA_FILE = FileKind(mode=0o600, makes_folder=True, refusal=UsageError)
 NEW_CA_KEY = replace(NEW_CA_FILE, beside={".crt": NEW_CA_FILE})

@@ -3,39 +3,40 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
 from hsmctl.access.password_sharing import PasswordSharing
-from hsmctl.access.passwords import Passwords
+from hsmctl.access.passwords import FROM_CONTEXT, Passwords
 from hsmctl.access.user import UserAccounts
-from hsmctl.aws.cluster import Cluster, ClusterState, HsmState, called, is_id
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.aws.cluster import Certificates, Cluster, ClusterState, HsmState, called, is_id
+from hsmctl.base.errors import Conflict, Unreachable, UsageError
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings_hints import ADD_CRYPTO_USER, ALLOW_SUDO, SET_HARDWARE_ROOTS
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.settings_hints import ADD_CRYPTO_USER, SET_HARDWARE_ROOTS
+from hsmctl.base.text_format import counted
 from hsmctl.change.rules.interlock import SafetyCheck
-from hsmctl.change.rules.operation import Operation, OperationState, StepState
-from hsmctl.change.rules.plan import Plan, Precondition
-from hsmctl.cluster.clusters import Clusters
+from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.cluster.clusters import AFTER_RESTORE, Clusters
+from hsmctl.cluster.hsms import DOCUMENTED_MOST, Hsms
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
-from hsmctl.cluster.output_kinds import CSR_FILE, NEW_CA_KEY
-from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.output_kinds import CA_FILE, CSR_FILE, NEW_CA_KEY
 from hsmctl.cluster.rules.cluster_steps import NewCluster
+from hsmctl.cluster.rules.creation_checks import hsm_quota_check
 from hsmctl.cluster.rules.initialization import expiry_warnings
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Service
-from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.user import Role, check_name
-from hsmctl.initialization.initialization import ANCHOR
+from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, Proofs
+from hsmctl.initialization.initialization import ANCHOR, NEW_CA, Initializations
 from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
 from hsmctl.initialization.io.hardware_identity import HardwareRoots
@@ -47,16 +48,15 @@ from hsmctl.initialization.rules.up_steps import (
     PlannedUser,
     UpAction,
     UpTarget,
-    has_addresses,
     needs_activation,
     needs_signature,
-    other_use,
+    new_zones,
     planned_cluster,
     up_steps,
 )
+from hsmctl.initialization.up_hosts import SWITCH_CLIENT, ChosenHosts, UpHost, UpHosts, change_checks
 
-SWITCH_CLIENT = "--switch-client"
-_BUYING = (ClusterAction.CREATE_CLUSTER, ClusterAction.WAIT_CLUSTER, ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM)
+_NETWORK_SECONDS = 60.0
 _CA_HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --trust-anchor FILE"
 _STORED_WAIVERS = {SafetyCheck.ZONES: "<SafetyCheck.ZONES: 'zones'>"}
 """The checks that `cluster up` can waive, as the digest of its options spells them."""
@@ -78,6 +78,7 @@ class UpRequest:
     peers: tuple[str, ...] = ()
     csr_out: str = ""
     switch_client: str = ""
+    allow_unreachable: str = ""
     waivers: Waivers = field(default_factory=dict)
 
     @property
@@ -98,6 +99,8 @@ class UpRequest:
             f"second_admin={self.second_admin!r}, second_sink={self.second_sink!r}, peers={self.peers!r}, "
             f"csr_out={self.csr_out!r}, switch_client={self.switch_client!r}, waivers={{{waivers}}})"
         )
+        if self.allow_unreachable:
+            text += f" allow_unreachable={self.allow_unreachable!r}"
         return sha256(text.encode()).hexdigest()[:16]
 
 
@@ -115,15 +118,11 @@ class ClusterUp(Service):
             return called(name, clusters)
         return None
 
-    def interrupted(self, name: str) -> Operation | None:
-        """The open operation of an earlier `cluster up` with this name."""
-        wanted = (NOUN, name, self.account.region, self.account.caller().account)
-        for operation in self.connection.operations.all():
-            plan = operation.plan
-            is_same_cluster = (plan.noun, plan.confirmed_by, plan.region, plan.account) == wanted
-            if is_same_cluster and operation.state is OperationState.OPEN:
-                return operation
-        return None
+    def find_any(self, name: str) -> Cluster | None:
+        """As `find`, but None also for an id that no cluster has."""
+        if is_id(name) and not self.account.clusters([name]):
+            return None
+        return self.find(name)
 
     def plan(self, request: UpRequest) -> Plan:
         """The steps that are left; none if the cluster is complete.
@@ -133,22 +132,87 @@ class ClusterUp(Service):
             Conflict: the cluster cannot be completed, or the context has no client host.
         """
         existing = self.find(request.name)
-        host = self.use(CliActivation).host(existing or request.name)
-        new = replace(request.new, mode=request.new.mode or "FIPS", tags={**request.new.tags, "Name": request.name})
+        self.use(CliActivation).host(existing or request.name)  # raises if there is none
         if existing:
-            creation_checks: tuple[Precondition, ...] = ()
+            new = request.new
+            creation_proofs = Proofs()
             cluster = existing
         else:
-            creation_checks = self.use(Clusters).plan_create(new, request.waivers).preconditions
-            cluster = self._planned_cluster(new)
-        state = self.connection.clients.look(host)
-        anchor = self._anchor(cluster, request, state)
-        is_configured = self._is_configured(state, cluster)
+            new = self._new_cluster(request)
+            creation = self.use(Clusters).plan_create(new, request.waivers)
+            warnings = tuple(warning for warning in creation.warnings if warning not in AFTER_RESTORE)
+            creation_proofs = Proofs(creation.preconditions, warnings)
+            cluster = self.planned_cluster(new)
+        hosts = self.use(UpHosts).choose(cluster, may_switch=bool(request.switch_client))
+        anchor = self._anchor(cluster, request, hosts)
+        target = self._target(cluster, request, new, hosts, anchor)
+        steps = up_steps(cluster, target)
+        if steps[-1].action == UpAction.EXPORT_CSR:
+            check_outputs((Path(request.csr_out), CSR_FILE))
+        added_hsms = request.hsms - len(existing_hsms(cluster))
+        proofs = Proofs(tuple(self._ca_checks(cluster, request, anchor)))
+        if needs_signature(cluster):
+            proofs += self.use(Initializations).certificate_proofs(cluster, request.authority)
+        proofs += creation_proofs
+        proofs += Proofs((*self._context_checks(cluster), *_cluster_checks(cluster, request.new)))
+        if len(steps) == 1:  # only the sync check, so the cluster is complete
+            steps = ()
+        else:
+            proofs += self._host_proofs(cluster, hosts, target, steps)
+            proofs += self._password_proofs(cluster, request)
+            proofs += self._quota_proofs(added_hsms, request.hsms)
+        plan = self.connection.plan(
+            NOUN,
+            f"bring up {request.name} with {counted(request.hsms, 'HSM')} in {self.account.region}",
+            existing,
+            steps,
+            proofs.preconditions,
+            subject=request.name,
+            warnings=(*self._warnings(cluster, request, target, anchor), *proofs.warnings, *hosts.warnings),
+            cost=self._cost(added_hsms),
+        )
+        confirmed_by = request.name if plan.steps else ""
+        reasons = {SWITCH_CLIENT: request.switch_client, ALLOW_UNREACHABLE: request.allow_unreachable}
+        return replace(plan, confirmed_by=confirmed_by).waiving(reasons)
+
+    def planned_cluster(self, new: NewCluster) -> Cluster:
+        """The cluster that these options will make; a restored one has the certificate of its original."""
+        subnets = self.use(AwsClusterPlacement).subnets(new.subnets)
+        cluster = planned_cluster(self.account.region, {subnet.zone: subnet.subnet_id for subnet in subnets})
+        vpc_id = next((subnet.vpc_id for subnet in subnets), "")
+        cluster = replace(cluster, tags=new.tags, hsm_type=new.hsm_type, vpc_id=vpc_id)
+        if not new.backup:
+            return cluster
+        if original := self._original(new.backup):
+            cluster = replace(cluster, certificates=Certificates(cluster=original.certificates.cluster))
+        return replace(cluster, source_backup_id=new.backup)
+
+    def _new_cluster(self, request: UpRequest) -> NewCluster:
+        """The options with their defaults: a restored cluster has the backup's mode, and the original's subnets."""
+        new = replace(request.new, tags={**request.new.tags, "Name": request.name})
+        if not new.backup:
+            return replace(new, mode=new.mode or "FIPS")
+        if not new.subnets and (original := self._original(new.backup)):
+            new = replace(new, subnets=tuple(original.subnets.values()))
+        return replace(new, mode=new.mode or self.use(Clusters).backup(new.backup).mode or "FIPS")
+
+    def _original(self, backup: str) -> Cluster | None:
+        """The cluster that a backup was taken of, if AWS still lists it here."""
+        original_id = self.use(Clusters).backup(backup).cluster_id
+        return next((cluster for cluster in self.account.described() if cluster.cluster_id == original_id), None)
+
+    def _target(
+        self, cluster: Cluster, request: UpRequest, new: NewCluster, hosts: ChosenHosts, anchor: str | None
+    ) -> UpTarget:
         ca_file = self.connection.context_of(cluster).customer_ca
         lacks_ca_file = ca_file is not None and not ca_file.exists()
-        admin, users = self._users(cluster, request, host, host_is_configured=is_configured)
-        client = self._client_inputs(cluster, host, anchor)
-        target = UpTarget(
+        if ca_file is not None and lacks_ca_file:
+            check_outputs((ca_file, CA_FILE))
+        peers = self._peers(cluster, request, hosts)
+        admin, users = self._users(cluster, request, hosts.main, awaits_admission=bool(peers))
+        gets_new_addresses = request.hsms > len(existing_hsms(cluster))
+        other_hosts = [host for host in hosts.others if gets_new_addresses or not host.is_configured]
+        return UpTarget(
             hsms=request.hsms,
             new=new,
             authority=request.authority,
@@ -156,57 +220,85 @@ class ClusterUp(Service):
             identity=request.identity,
             admin=admin,
             users=users,
-            client=client,
-            client_is_ready=is_configured and not lacks_ca_file,
-            peers=self._peers(cluster, request, host),
-            ending=Ending(request=request.digest, host=host, csr_out=request.csr_out),
+            client=self._client_inputs(cluster, request, hosts.main, anchor),
+            client_is_ready=hosts.main.is_configured and not lacks_ca_file,
+            other_clients=tuple(self._client_inputs(cluster, request, host, anchor) for host in other_hosts),
+            old_addresses=self.use(Hsms).old_addresses(cluster) if cluster.cluster_id else {},
+            peers=peers,
+            ending=Ending(
+                request=request.digest,
+                host=hosts.main.name,
+                csr_out=request.csr_out,
+                allow_unreachable=request.allow_unreachable or None,
+            ),
         )
-        steps = up_steps(cluster, target)
-        if steps[-1].action == UpAction.EXPORT_CSR:
-            check_outputs((Path(request.csr_out), CSR_FILE))
-        preconditions = [
-            *self._ca_checks(cluster, request, anchor),
-            *creation_checks,
-            *self._context_checks(cluster),
-            *_cluster_checks(cluster, request.new.mode),
-        ]
+
+    def _host_proofs(self, cluster: Cluster, hosts: ChosenHosts, target: UpTarget, steps: Sequence[Step]) -> Proofs:
+        """The main host must be fit for the work; what stands in the way of another is a warning."""
+        host_proofs = self.use(HostProofs)
+        zones = new_zones(steps)
+        proofs = Proofs()
         # A plan that pauses for an offline CA sets the client up only when it is continued.
         if needs_signature(cluster) or any(step.action == UpAction.SET_UP_CLIENT for step in steps):
-            preconditions += _client_checks(state, cluster)
-        if len(steps) == 1:  # only the sync check, so the cluster is complete
-            steps = ()
-        plan = self.connection.plan(
-            NOUN,
-            f"bring up {request.name} with {counted(request.hsms, 'HSM')} in {self.account.region}",
-            existing,
-            steps,
-            tuple(preconditions),
-            subject=request.name,
-            warnings=tuple(self._warnings(cluster, request, target, anchor)),
-            cost=self._cost(request.hsms - len(existing_hsms(cluster))),
+            proofs += Proofs(tuple(change_checks(hosts.main)))
+        proofs += host_proofs.cli(hosts.main.name, cluster)
+        if zones or needs_activation(cluster):
+            proofs += host_proofs.network(hosts.main.name, cluster, zones, target.peers)
+        other_names = [client.host for client in target.other_clients]
+        read_network = partial(host_proofs.network, cluster=cluster, new_zones=zones, peers=target.peers)
+        deadline = self.clock.monotonic() + _NETWORK_SECONDS
+        outcomes = dict(each(other_names, read_network, clock=self.clock, deadline=deadline))
+        for name in other_names:
+            outcome = outcomes[name]
+            if isinstance(outcome, Failed):
+                proofs += Proofs(warnings=(f"the network path of {name} was not checked: {outcome.error}",))
+            else:
+                proofs += outcome.value.as_warnings()
+        return proofs
+
+    def _password_proofs(self, cluster: Cluster, request: UpRequest) -> Proofs:
+        """A restored cluster has the users of its backup, so the password for its check cannot be made here."""
+        context = self.connection.context_of(cluster)
+        if not request.new.backup or context.password is None:
+            return Proofs()
+        passwords = self.use(Passwords)
+        place = passwords.place_of(context.password, context.user)
+        if place in ("", FROM_CONTEXT):
+            return Proofs()
+        table = f"[context.{context.name}.cluster.{request.name}]"
+        check = Precondition(
+            what=f"a password of {context.user} is stored",
+            problem=f"no password of {context.user} is stored",
+            holds=passwords.storage(place, context.user).read() is not None,
+            why=passwords.says(place, context.user),
+            fix=f"store the password that it had when the backup was made there, or set password under {table}",
         )
-        confirmed_by = request.name if plan.steps else ""
-        return replace(plan, confirmed_by=confirmed_by).waiving({SWITCH_CLIENT: request.switch_client})
+        return Proofs((check,))
 
-    def _planned_cluster(self, new: NewCluster) -> Cluster:
-        subnets = self.use(AwsClusterPlacement).subnets(new.subnets)
-        cluster = planned_cluster(self.account.region, {subnet.zone: subnet.subnet_id for subnet in subnets})
-        return replace(cluster, tags=new.tags)
+    def _quota_proofs(self, added_hsms: int, total: int) -> Proofs:
+        """The documented default only warns, because the account can have a higher quota."""
+        if added_hsms <= 0:
+            return Proofs()
+        quota = self.use(AwsClusterPlacement).hsm_quota()
+        hsm_count = sum(len(existing_hsms(cluster)) for cluster in self.account.described())
+        proofs = Proofs((hsm_quota_check(hsm_count, added_hsms, quota),))
+        if quota.documented:
+            proofs = proofs.as_warnings()
+        if total > DOCUMENTED_MOST:
+            proofs += Proofs(
+                warnings=(f"AWS documents a maximum of {DOCUMENTED_MOST} HSMs for a cluster and may refuse more",)
+            )
+        return proofs
 
-    def _is_configured(self, state: ClientState, cluster: Cluster) -> bool:
-        """Whether the client host has the addresses and the CA of an initialized cluster."""
-        if not has_addresses(state, cluster):
-            return False
-        trusts_cluster = all(self._issued(pem, cluster) for pem in state.ca_files.values())
-        return trusts_cluster and not needs_signature(cluster)
-
-    def _client_inputs(self, cluster: Cluster, host: str, anchor: str | None) -> ClientInputs:
-        fingerprint = None
+    def _client_inputs(self, cluster: Cluster, request: UpRequest, host: UpHost, anchor: str | None) -> ClientInputs:
+        inputs = ClientInputs(host=host.name)
+        if host.use and request.switch_client:
+            inputs = replace(inputs, switch=request.switch_client)
         if anchor:
-            fingerprint = self.use(CertificateChecker).fingerprint(anchor)
+            inputs = replace(inputs, anchor_sha256=self.use(CertificateChecker).fingerprint(anchor))
         if needs_signature(cluster):  # the step takes the CA that the signature stores
-            return ClientInputs(host=host, anchor_sha256=fingerprint)
-        return ClientInputs(host=host, pem=anchor, anchor_sha256=fingerprint)
+            return inputs
+        return replace(inputs, pem=anchor)
 
     def _signer(self, cluster: Cluster) -> str:
         """The CA that has signed the cluster's CSR already, if any."""
@@ -214,7 +306,7 @@ class ClusterUp(Service):
             return self.connection.initializations.load(cluster.cluster_id).signed_by
         return ""
 
-    def _anchor(self, cluster: Cluster, request: UpRequest, state: ClientState) -> str | None:
+    def _anchor(self, cluster: Cluster, request: UpRequest, hosts: ChosenHosts) -> str | None:
         """The certificate of the cluster's CA, PEM; None for a CA that the plan creates."""
         choice = request.authority
         authorities = self.use(NamedAuthorities)
@@ -232,14 +324,30 @@ class ClusterUp(Service):
         candidates = (
             stored_anchor,
             authorities.known_certificate(choice),
+            *self._cas_of_original(request),
             self._context_ca(cluster),
-            *state.ca_files.values(),
+            *(pem for host in (hosts.main, *hosts.others) for pem in host.state.ca_files.values()),
         )
         for pem in candidates:
-            if pem and self._issued(pem, cluster):
+            if pem and self.use(UpHosts).issued(pem, cluster):
                 return pem
-        why = "neither the context nor the client host has the certificate of the CA that signed it"
-        raise Conflict(f"the CA of {cluster.cluster_id} is unknown", why, "--trust-anchor FILE")
+        why = "neither the context nor a client host has the certificate of the CA that signed it"
+        raise Conflict(f"the CA of {cluster.cluster_id or request.name} is unknown", why, "--trust-anchor FILE")
+
+    def _cas_of_original(self, request: UpRequest) -> Iterator[str | None]:
+        """The CA that this machine and the context have for the cluster that a backup was taken of."""
+        if not request.new.backup:
+            return
+        try:
+            backup = self.use(Clusters).backup(request.new.backup)
+        except Conflict:  # it was deleted after the restore
+            return
+        if original_id := backup.source_cluster or backup.cluster_id:
+            yield self.connection.initializations.document(original_id, ANCHOR)
+            planned = planned_cluster(self.account.region, {})
+            yield self._context_ca(
+                self._original(request.new.backup) or replace(planned, cluster_id=original_id, tags=backup.tags)
+            )
 
     def _context_ca(self, cluster: Cluster) -> str | None:
         path = self.connection.context_of(cluster).customer_ca
@@ -247,22 +355,23 @@ class ClusterUp(Service):
             return CustomerCas(path).own()
         return None
 
-    def _issued(self, pem: str, cluster: Cluster) -> bool:
-        with suppress(Conflict):
-            return bool(self.use(CustomerCas).ends(pem, cluster))
-        return False
-
     def _users(
-        self, cluster: Cluster, request: UpRequest, host: str, *, host_is_configured: bool
+        self, cluster: Cluster, request: UpRequest, host: UpHost, *, awaits_admission: bool
     ) -> tuple[PlannedUser, tuple[PlannedUser, ...]]:
-        """The first admin, and the other users that the cluster may lack."""
-        users = self._wanted_users(cluster, request, host)
+        """The first admin, and the other users that the cluster may lack; a restore creates none."""
+        users = self._wanted_users(cluster, request, host.name)
         _check_distinct(users)
+        if request.new.backup:
+            return users[0], ()
         existing_names = set()
         if needs_activation(cluster):
             users = [replace(user, kept=self._password_text(user.name, user.sink, cluster)) for user in users]
-        elif host_is_configured and cluster.active_hsms:
-            existing_names = {user.name for user in self.use(UserAccounts).list(cluster, host).users}
+        elif host.is_configured and cluster.active_hsms:
+            try:
+                existing_names = {user.name for user in self.use(UserAccounts).list(cluster, host.name).users}
+            except Unreachable:
+                if not awaits_admission:
+                    raise
         admin, *others = users
         missing_users = tuple(user for user in others if user.name not in existing_names)
         if existing_names:
@@ -309,16 +418,27 @@ class ClusterUp(Service):
             return f"use the password of {user} that is in {passwords.says(sink, user)}"
         return f"save a new password of {user} in {passwords.says(sink, user)}"
 
-    def _peers(self, cluster: Cluster, request: UpRequest, host: str) -> tuple[str, ...]:
-        """Whom the security group is to allow: those named, else the client host if the plan creates the cluster."""
+    def _peers(self, cluster: Cluster, request: UpRequest, hosts: ChosenHosts) -> tuple[str, ...]:
+        """Whom the security group is to allow: those named, else the client hosts of a cluster that is made here."""
+        groups = self.use(AwsClusterGroups)
         if request.peers:
-            return self.use(AwsClusterGroups).not_admitted(cluster, request.peers)
-        source = ""
-        if self.context.clients:
-            source = next(entry.source for entry in self.context.clients if entry.name == host)
-        if cluster.cluster_id or self.context.conveniences.joins_groups or not source:
+            return groups.not_admitted(cluster, request.peers)
+        if self.context.conveniences.joins_groups or not self._is_being_made(cluster):
             return ()
-        return self.use(AwsClusterGroups).prefixes(source, self.account.region)
+        names = {host.name for host in (hosts.main, *hosts.others)}
+        sources = [entry.source for entry in self.context.clients if entry.name in names and entry.source]
+        prefixes = [prefix for source in sources for prefix in groups.prefixes(source, self.account.region)]
+        return groups.not_admitted(cluster, prefixes)
+
+    def _is_being_made(self, cluster: Cluster) -> bool:
+        """Whether this plan creates the cluster, or an earlier one did and stopped before it admitted the hosts."""
+        if not cluster.cluster_id:
+            return True
+        for operation in self.connection.operations.all():
+            creates_cluster = operation.plan.noun == NOUN and operation.plan.cluster_id is None
+            if creates_cluster and operation.target == cluster.cluster_id:
+                return any(record.step.action == UpAction.ADMIT_CLIENT for record in operation.left)
+        return False
 
     def _ca_checks(self, cluster: Cluster, request: UpRequest, anchor: str | None) -> Iterator[Precondition]:
         checker = self.use(CertificateChecker)
@@ -338,7 +458,7 @@ class ClusterUp(Service):
             return
         if anchor:
             checker.check_anchor(anchor, self.clock.now())
-        elif not cluster.cluster_id:
+        elif not cluster.cluster_id or not self.connection.initializations.document(cluster.cluster_id, NEW_CA):
             check_outputs((Path(request.authority["key"]), NEW_CA_KEY))
         if "skip" not in request.identity:
             verifier = self.use(HardwareRoots).verifier(request.identity)
@@ -368,11 +488,8 @@ class ClusterUp(Service):
                 yield "the plan creates the CA, so its fingerprint is not known yet; keep its key offline afterwards"
             if "skip" in request.identity:
                 yield "the hardware is not verified: the cluster stays marked UNVERIFIED"
-        if needs_activation(cluster):
-            if not target.peers and not self.context.conveniences.joins_groups:
-                yield f"the cluster's security group must allow {target.client.host}; --admit adds a rule"
-            if all(user.role is not Role.ADMIN for user in target.users):
-                yield "AWS cannot recover a lost admin password; --second-sink WHERE adds a second admin"
+        if needs_activation(cluster) and all(user.role is not Role.ADMIN for user in target.users):
+            yield "AWS cannot recover a lost admin password; --second-sink WHERE adds a second admin"
         users = target.users
         if needs_activation(cluster):
             users = (target.admin, *users)
@@ -395,19 +512,6 @@ class ClusterUp(Service):
         return f"{added_hsms * price:+.2f} USD per hour"
 
 
-def asks_the_same(operation: Operation, request: UpRequest) -> bool:
-    """Whether an interrupted operation was started with these options."""
-    return Ending.of(operation.plan.steps[-1].inputs).request == request.digest
-
-
-def may_be_replaced(operation: Operation) -> bool:
-    """Whether a new plan can take over: not while AWS may have begun a cluster or an HSM that it does not list yet."""
-    if not operation.left:
-        return True
-    next_record = operation.left[0]
-    return next_record.step.action not in _BUYING or next_record.state is StepState.FAILED
-
-
 def _check_distinct(users: Sequence[PlannedUser]) -> None:
     """Refuse two users with one name, or with one place for their passwords."""
     names = [user.name for user in users]
@@ -417,9 +521,19 @@ def _check_distinct(users: Sequence[PlannedUser]) -> None:
         raise UsageError("each user needs its own name and its own place for the password", why, "hsmctl config show")
 
 
-def _cluster_checks(cluster: Cluster, mode: str) -> Iterator[Precondition]:
+def _cluster_checks(cluster: Cluster, new: NewCluster) -> Iterator[Precondition]:
     """What keeps a cluster that exists from becoming the one that was asked for."""
     name = cluster.cluster_id
+    mode = new.mode
+    backup_id = new.backup.rpartition("/")[2]
+    if backup_id and backup_id != (cluster.source_backup_id or "").rpartition("/")[2]:
+        yield Precondition(
+            what=f"{name} was restored from {backup_id}",
+            problem=f"{name} has this name, and was not restored from {backup_id}",
+            holds=False,
+            why="a backup can be restored only into a new cluster",
+            fix="choose another name",
+        )
     if mode and cluster.mode and cluster.mode.upper() != mode:
         fix = "omit --mode, or choose another name for a new cluster"
         yield Precondition(
@@ -434,29 +548,3 @@ def _cluster_checks(cluster: Cluster, mode: str) -> Iterator[Precondition]:
             what = f"{hsm.hsm_id} is healthy"
             problem = f"{hsm.hsm_id} is DEGRADED"
             yield Precondition(what=what, problem=problem, holds=False, why=hsm.message, fix=f"hsmctl status {name}")
-
-
-def _client_checks(state: ClientState, cluster: Cluster) -> Iterator[Precondition]:
-    """The client host can be changed, and doing so takes no other cluster away from its applications."""
-    host = state.host
-    other_ids, other_addresses = other_use(state, cluster)
-    yield Precondition(
-        what=f"the CloudHSM client of {host} can be changed",
-        problem=f"the CloudHSM client of {host} cannot be changed",
-        holds=not state.locked,
-        why=state.locked,
-        fix=ALLOW_SUDO,
-    )
-    fix = "list another client host first in the context, or under clients in the cluster's table"
-    waiver = ""
-    if not other_ids:
-        fix += f"; if {shell_word(host)} no longer needs these HSMs: {SWITCH_CLIENT} REASON"
-        waiver = SWITCH_CLIENT
-    yield Precondition(
-        what=f"{host} is not configured for another cluster",
-        problem=f"{host} is configured for another cluster",
-        holds=not other_ids and not other_addresses,
-        why=", ".join(other_ids or other_addresses),
-        fix=fix,
-        waiver=waiver,
-    )

@@ -20,6 +20,8 @@ from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
 from hsmctl.cluster.rules.hsm_steps import add_steps, check_created
 from hsmctl.cluster.rules.initialization import (
     InitializationStatus,
+    Submission,
+    certificate_warnings,
     check_may_submit,
     check_same_ca,
     check_unchanged,
@@ -34,15 +36,18 @@ from hsmctl.cluster.rules.initialization import (
 )
 from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.connection import Service
+from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, Proofs
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
 from hsmctl.initialization.io.hardware_identity import HardwareRoots
+from hsmctl.initialization.rules.up_steps import new_zones
+from hsmctl.initialization.up_hosts import UpHosts
 from hsmctl.state.io.initialization_files import InitializationStore
 from hsmctl.state.rules.initialization import Initialization
 
 CSR = "csr.pem"
 SIGNED = "signed.pem"
 ANCHOR = "anchor.pem"
-_NEW_CA = "new-ca.pem"
+NEW_CA = "new-ca.pem"
 """The certificate of a CA that was made for the cluster; it tells that CA's files from others of the same name."""
 _HARDWARE_FILES = {
     "hsm": "hsm.pem",
@@ -123,8 +128,8 @@ class Initializations(Service):
             raise Conflict(f"the hardware of {name} is not verified", "", f"hsmctl cluster init verify {name}")
         csr = cluster.certificates.csr or ""
         if choice.get("ca") == "new":
-            unfinished_ca = self._store.document(name, _NEW_CA)
-            self.use(NamedAuthorities).create(choice, unfinished_ca, lambda pem: self._store.keep(name, {_NEW_CA: pem}))
+            unfinished_ca = self._store.document(name, NEW_CA)
+            self.use(NamedAuthorities).create(choice, unfinished_ca, lambda pem: self._store.keep(name, {NEW_CA: pem}))
         authority = self.use(NamedAuthorities).open(choice)
         signed = authority.sign(csr)
         anchor = authority.certificate()
@@ -141,23 +146,23 @@ class Initializations(Service):
             updated, f"CSR signed by {updated.signed_by}", statements=statements, csr_sha256=csr_sha256
         )
 
-    def plan_submit(self, cluster: Cluster) -> Plan:
-        """Submit the signed certificate and the trust anchor.
+    def plan_submit(self, cluster: Cluster, allow_unreachable: str = "") -> Plan:
+        """Submit the signed certificate and the trust anchor; `allow_unreachable` waives the checks of the host.
 
         Raises:
             Conflict: a step is missing, or the CSR has changed.
         """
         self._check_may_submit(cluster)
-        inputs = {"anchor_sha256": self._store.load(cluster.cluster_id).anchor_sha256}
-        steps = replace(submit_step(), inputs=inputs), wait_cluster_step("initialized")
-        certificate = self._document(cluster.cluster_id, ANCHOR)
-        title = f"initialize {cluster.cluster_id}"
-        warnings = self._expiry_warnings(certificate)
-        return self.connection.plan(
-            "cluster", title, cluster, steps, self._ca_to_confirm(certificate), warnings=warnings
-        )
+        anchor_sha256 = self._store.load(cluster.cluster_id).anchor_sha256
+        submission = replace(self._submission(cluster, allow_unreachable), anchor_sha256=anchor_sha256)
+        steps = (submit_step(submission), wait_cluster_step("initialized"))
+        anchor = self._document(cluster.cluster_id, ANCHOR)
+        proofs = Proofs(self._ca_to_confirm(anchor), self._expiry_warnings(anchor))
+        return self._plan(cluster, steps, proofs + self.certificate_proofs(cluster, {}), allow_unreachable)
 
-    def plan(self, cluster: Cluster, choice: Mapping[str, str], identity: Mapping[str, str]) -> Plan:
+    def plan(
+        self, cluster: Cluster, choice: Mapping[str, str], identity: Mapping[str, str], allow_unreachable: str = ""
+    ) -> Plan:
         """All remaining steps of the initialization: HSM, CSR, verification, signature, submission.
 
         `choice` is the CA; `identity` names the root certificates, or as `skip` the reason to skip verification.
@@ -179,7 +184,7 @@ class Initializations(Service):
             fetch_step(),
             verify_step(identity),
             sign_step(choice, self.use(NamedAuthorities).words(choice)),
-            submit_step(),
+            submit_step(self._submission(cluster, allow_unreachable)),
             wait_cluster_step("initialized"),
         )
         warnings = []
@@ -190,10 +195,37 @@ class Initializations(Service):
         if signer := self._store.load(cluster.cluster_id).signed_by:
             warnings.append(f"the CSR is not signed again: the certificate from {signer} is submitted")
             anchor = self._store.document(cluster.cluster_id, ANCHOR)
-        title = f"initialize {cluster.cluster_id}"
-        return self.connection.plan(
-            "cluster", title, cluster, steps, self._ca_to_confirm(anchor), warnings=tuple(warnings)
+        proofs = Proofs(self._ca_to_confirm(anchor), tuple(warnings)) + self.certificate_proofs(cluster, choice)
+        return self._plan(cluster, steps, proofs, allow_unreachable)
+
+    def certificate_proofs(self, cluster: Cluster, choice: Mapping[str, str]) -> Proofs:
+        """Show the certificate that is to be submitted, if it exists: the stored one, else that of an offline CA.
+
+        Raises:
+            Conflict: the offline CA's certificate breaks a rule of CloudHSM.
+        """
+        name = cluster.cluster_id
+        csr = cluster.certificates.csr
+        if not csr:
+            return Proofs()
+        if self._store.load(name).signed_sha256:
+            signed = self._document(name, SIGNED)
+            anchor = self._document(name, ANCHOR)
+        elif "signed" in choice:
+            authority = self.use(NamedAuthorities).open(choice)
+            signed = authority.sign(csr)
+            anchor = authority.certificate()
+            self._certificates.check_signed(csr, signed, anchor, self.clock.now())
+        else:
+            return Proofs()
+        certificate = self._certificates.describe(signed)
+        shown = Precondition(
+            what=f"the cluster's certificate is issued by {certificate.issuer}",
+            holds=True,
+            why=f"valid until {certificate.expires:%Y-%m-%d}, SHA-256 {certificate.sha256}",
         )
+        anchor_expires = self._certificates.describe(anchor).expires
+        return Proofs((shown,), certificate_warnings(certificate.expires, anchor_expires, self.clock.now()))
 
     def runners(self) -> Mapping[str, Runner]:
         """The runner of each step of an initialization."""
@@ -211,6 +243,23 @@ class Initializations(Service):
     @property
     def _certificates(self) -> CertificateChecker:
         return self.use(CertificateChecker)
+
+    def _submission(self, cluster: Cluster, allow_unreachable: str) -> Submission:
+        return Submission(host=self.use(UpHosts).activating_name(cluster), waived=allow_unreachable or None)
+
+    def _plan(self, cluster: Cluster, steps: tuple[Step, ...], proofs: Proofs, allow_unreachable: str) -> Plan:
+        """Another machine may activate the cluster, so here every check of the client host can be waived."""
+        (submission,) = (Submission.of(step.inputs) for step in steps if step.action == ClusterAction.INITIALIZE)
+        if submission.host is None:
+            warning = "the context has no client host, so it is not known whether the cluster can be activated"
+            proofs += Proofs(warnings=(warning,))
+        else:
+            host_proofs = self.use(HostProofs)
+            proofs += host_proofs.cli(submission.host, cluster).waivable()
+            proofs += host_proofs.network(submission.host, cluster, new_zones(steps), ())
+        title = f"initialize {cluster.cluster_id}"
+        plan = self.connection.plan("cluster", title, cluster, steps, proofs.preconditions, warnings=proofs.warnings)
+        return plan.waiving({ALLOW_UNREACHABLE: allow_unreachable})
 
     def _run_fetch(self, _: Step, results: StepResults) -> Wait[StepResults]:
         def look() -> Cluster:
@@ -259,6 +308,9 @@ class Initializations(Service):
         check_same_ca(self._store.load(name), {**step.inputs, **results}.get("anchor_sha256"))
         signed = self._document(name, SIGNED)
         anchor = self._document(name, ANCHOR)
+        submission = Submission.of(step.inputs)
+        if submission.host and not submission.waived:
+            yield from self.use(HostProofs).check_port(submission.host, cluster)
         yield "calling InitializeCluster"
         self._note(name, "InitializeCluster called", {})
         self.plane.initialize(name, signed, anchor)

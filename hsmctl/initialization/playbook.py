@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 from hsmctl.access.client_updates import ClientUpdates
 from hsmctl.change.operations import Playbook
 from hsmctl.cluster.playbook import ClusterSteps
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.connection import Service
 from hsmctl.initialization.activation import Activations
 from hsmctl.initialization.initialization import Initializations
+from hsmctl.initialization.leftovers import Leftovers
+from hsmctl.initialization.rules.takeover import risk_after
 from hsmctl.sync.removal_check import RemovalCheck
 
 
@@ -21,4 +25,6 @@ class AllClusterSteps(Service):
         cluster_playbook = self.use(RemovalCheck).added_to(self.use(ClusterSteps).playbook())
         cluster_playbook = self.use(ClientUpdates).added_to(cluster_playbook)
         own_runners = {**self.use(Initializations).runners(), **self.use(Activations).runners()}
-        return replace(cluster_playbook, runners={**cluster_playbook.runners, **own_runners})
+        wait = cluster_playbook.runners[ClusterAction.WAIT_DELETED]
+        own_runners[ClusterAction.WAIT_DELETED] = replace(wait, run=partial(self.use(Leftovers).after, wait.run))
+        return replace(cluster_playbook, runners={**cluster_playbook.runners, **own_runners}, risk=risk_after)

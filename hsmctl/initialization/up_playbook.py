@@ -12,33 +12,40 @@ from hsmctl.access.passwords import Passwords, place_uses
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
-from hsmctl.base.errors import Conflict, ExitCode, Partial
-from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.errors import Conflict, Denied, ExitCode, Partial, Unreachable
+from hsmctl.base.output_files import write_output
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.operation_run import Run
 from hsmctl.change.operations import Playbook, Runner, check_preconditions
-from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Step
+from hsmctl.change.rules.operation import OperationFailed, StepResults
+from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
-from hsmctl.cluster.output_kinds import CSR_FILE
+from hsmctl.cluster.output_kinds import CA_FILE, CSR_FILE
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.cluster_steps import tags_of
 from hsmctl.cluster.rules.initialization import check_same_ca, sign_uses
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.user import FULL
+from hsmctl.initialization.cluster_up import ClusterUp
 from hsmctl.initialization.initialization import ANCHOR
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
 from hsmctl.initialization.playbook import AllClusterSteps
 from hsmctl.initialization.rules.activation_steps import NewAdmin
 from hsmctl.initialization.rules.up_steps import Admission, ClientInputs, Ending, PlannedUser, UpAction, has_addresses
+from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, left_out_warning
+from hsmctl.initialization.up_resumption import UpResumption, switch_reason
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
-_CA_FILE = FileKind(makes_folder=True)
+NOT_SET_UP = "not_set_up_"
+"""The start of the name of a result that says why a host was not set up."""
+KEYS_UNCHECKED = "keys_unchecked"
+"""The result that says why the last step listed no keys."""
 _HSM_SECONDS = 3600.0
 
 
@@ -49,18 +56,44 @@ class UpSteps(Service):
         """How to run them. Each of its own steps does only what is missing, so it can be repeated."""
         cluster_playbook = self.use(AllClusterSteps).playbook()
         create = cluster_playbook.runners[ClusterAction.CREATE_HSM]
+        create_cluster = cluster_playbook.runners[ClusterAction.CREATE_CLUSTER]
+        submit = cluster_playbook.runners[ClusterAction.INITIALIZE]
         repeatable = partial(Runner, look=lambda _, __: None)
         own_runners: dict[str, Runner] = {
+            ClusterAction.CREATE_CLUSTER: replace(
+                create_cluster, run=partial(self._create_cluster, create_cluster.run)
+            ),
+            ClusterAction.INITIALIZE: replace(submit, upgrade=_with_host),
             ClusterAction.CREATE_HSM: replace(create, run=partial(self._create_hsm, create.run)),
             UpAction.CHECK_CA: Runner(self._check_ca, uses=lambda step, _: sign_uses(step)),
             UpAction.PROVIDE_PASSWORD: repeatable(self._provide, uses=_uses),
             UpAction.ADMIT_CLIENT: repeatable(self._admit),
             UpAction.EXPORT_CSR: repeatable(self._export, uses=_uses),
-            UpAction.SET_UP_CLIENT: repeatable(self._set_up_client, uses=_uses),
+            UpAction.SET_UP_CLIENT: repeatable(self._set_up_client, uses=_uses, upgrade=_with_switch),
+            UpAction.SET_UP_OTHER_CLIENT: repeatable(self._set_up_other_client, uses=_uses),
+            UpAction.CHECK_RESTORED_CA: Runner(self._check_restored_ca),
             UpAction.ADD_USER: repeatable(self._add_user, uses=_uses),
             UpAction.CHECK_SYNC: Runner(self._check_sync, uses=_uses),
         }
-        return replace(cluster_playbook, runners={**cluster_playbook.runners, **own_runners})
+        runners = {**cluster_playbook.runners, **own_runners}
+        return replace(cluster_playbook, runners=runners, resuming=self.use(UpResumption).check_again)
+
+    def _create_cluster(self, create: Run, step: Step, results: StepResults) -> Wait[StepResults]:
+        """AWS accepts a second cluster with the same name."""
+        name = tags_of(step)["Name"]
+        if namesake := self.use(ClusterUp).find(name):
+            why = f"{namesake.cluster_id} was created since this operation was planned"
+            raise OperationFailed(f"a cluster named {name} exists", why, "run the same cluster up again to finish it")
+        return (yield from create(step, results))
+
+    def _check_restored_ca(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        yield "comparing the CA with the cluster's certificate"
+        cluster = self._cluster(results)
+        if not self.use(UpHosts).issued(ClientInputs.of(step.inputs).pem or "", cluster):
+            why = "it did not issue the certificate of the restored cluster; no HSM was created"
+            fix = "run the same command again with the CA of the original cluster: --trust-anchor FILE"
+            raise OperationFailed(f"the CA is not that of {cluster.cluster_id}", why, fix)
+        return {}
 
     def _create_hsm(self, create: Run, step: Step, results: StepResults) -> Wait[StepResults]:
         """It is UNCONFIRMED whether AWS creates several HSMs at once; if it refuses, wait for the others first."""
@@ -103,18 +136,34 @@ class UpSteps(Service):
         if pem is None:
             why = "its certificate was deleted from the state folder"
             raise Conflict(f"the CA of {cluster.cluster_id} is unknown", why, "run it again with --trust-anchor FILE")
+        state = self.connection.clients.look(inputs.host)
+        host = self.use(UpHosts).judged(state, cluster)
+        if host.use and not host.is_configured and not inputs.switch:
+            fix = f"if it no longer needs these HSMs, run the same cluster up again with {SWITCH_CLIENT} REASON"
+            raise Conflict(f"{inputs.host} is configured for another cluster", str(host.use), fix)
         ca_file = self.connection.context_of(cluster).customer_ca
         if ca_file and not ca_file.exists():
             yield f"writing {ca_file}"
-            write_output(ca_file, _CA_FILE, pem.encode())
+            write_output(ca_file, CA_FILE, pem.encode())
         setups = self.use(ClientSetups)
-        state = self.connection.clients.look(inputs.host)
+        steps = _ca_steps(state, pem)  # before the configure tool, as in the user guide (cluster-connect)
         if not has_addresses(state, cluster):
-            yield from _run(setups.plan_configure(cluster, inputs.host).steps, setups.playbook(), results)
-            if not state.ca_files:  # the new configuration says where the CA's certificate belongs
-                state = self.connection.clients.look(inputs.host)
-        yield from _run(_ca_steps(state, pem), setups.playbook(), results)
+            steps += setups.plan_configure(cluster, inputs.host).steps
+        yield from _run(steps, setups.playbook(), results)
+        if not state.ca_files:  # the new configuration says where the CA's certificate belongs
+            yield from _run(_ca_steps(self.connection.clients.look(inputs.host), pem), setups.playbook(), results)
         return {"client": inputs.host}
+
+    def _set_up_other_client(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """A host that fails does not keep the cluster from being finished; the result names it."""
+        host = ClientInputs.of(step.inputs).host
+        try:
+            yield from self._set_up_client(step, results)
+        except (Conflict, Denied, Partial, Unreachable) as error:
+            warning = left_out_warning(host, str(error), self._cluster(results))
+            yield warning
+            return {f"{NOT_SET_UP}{host}": warning}
+        return {}
 
     def _add_user(self, step: Step, results: StepResults) -> Wait[StepResults]:
         user = PlannedUser.of(step.inputs)
@@ -164,11 +213,18 @@ class UpSteps(Service):
         host = Ending.of(step.inputs).host
         yield f"reading users and keys on {host}"
         levels = frozenset({EvidenceLevel.HOST, EvidenceLevel.LOGIN})
+        lists_keys = len(cluster.active_hsms) > 1 or not _checks_availability(
+            self.connection.clients.look(host), cluster
+        )
+        if not lists_keys:
+            levels = frozenset({EvidenceLevel.HOST})
         report = self.use(EvidenceChecks).check_and_record(cluster, levels, host)
         if report.exit_code is not ExitCode.OK:
             why = "; ".join(finding.sentence for finding in report.findings[:3])
             what = f"the sync check of {cluster.cluster_id} did not pass"
             raise Partial(what, why, f"hsmctl sync check {cluster.cluster_id}")
+        if not lists_keys:
+            return {"sync_check": report.verdict, KEYS_UNCHECKED: _one_hsm_warning(host, cluster)}
         return {"sync_check": report.verdict}
 
     def _cluster(self, results: StepResults) -> Cluster:
@@ -186,6 +242,30 @@ def _ca_steps(state: ClientState, pem: str) -> list[Step]:
         for path, installed_pem in state.ca_files.items()
         if installed_pem.split() != pem.split()
     ]
+
+
+def _checks_availability(state: ClientState, cluster: Cluster) -> bool:
+    """Whether cloudhsm-cli on a host refuses keys that are not on two HSMs."""
+    configurations = [component.configuration for component in state.components if component.name == "cli"]
+    entries = [configuration.of(cluster.cluster_id) for configuration in configurations if configuration]
+    return any(entry.availability_check for entry in entries if entry)
+
+
+def _one_hsm_warning(host: str, cluster: Cluster) -> str:
+    return (
+        f"keys were not checked: with one HSM, the key availability check on {host} refuses them; add an HSM with "
+        f"hsmctl hsm add {cluster.cluster_id}, or run each configure tool there with --disable-key-availability-check"
+    )
+
+
+def _with_host(step: Step, plan: Plan) -> Step:
+    """Earlier versions did not store the host that must reach the HSM."""
+    return replace(step, inputs={"host": Ending.of(plan.steps[-1].inputs).host, **step.inputs})
+
+
+def _with_switch(step: Step, plan: Plan) -> Step:
+    """Earlier versions stored the reason for taking a host only in the plan."""
+    return replace(step, inputs={"switch": switch_reason(plan), **step.inputs})
 
 
 def _is_settled(cluster: Cluster) -> bool:

@@ -126,6 +126,7 @@ def test_a_key_on_the_token_signs_and_openssl_verifies_it(world: CaWorld, label:
 
 def test_a_whole_initialization_with_key_and_certificate_on_the_token(world: CaWorld) -> None:
     ca = ("--ca-token", "vault", "--ca-key", "pkcs11:object=p384")
+    world.recovery.admitted[CLUSTER] = ["10.0.0.0/16"]
     ran = world.works("cluster", "init", CLUSTER, *ca, "--confirm", CLUSTER[-6:])
 
     assert "CA key pkcs11:object=p384 on token vault" in ran.err

@@ -28,8 +28,9 @@ from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Connection
 from hsmctl.host.rules.client_check import UNCONFIGURED
-from hsmctl.initialization.cluster_up import ClusterUp, may_be_replaced
+from hsmctl.initialization.cluster_up import ClusterUp
 from hsmctl.initialization.rules.up_steps import stages
+from hsmctl.initialization.up_resumption import UpResumption, may_be_replaced
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
 
@@ -298,10 +299,10 @@ def test_only_an_open_operation_of_the_same_name_is_continued(region: EmptyRegio
     region.journal.left = 4
     with pytest.raises(Killed):
         region.run(*UP)
-    assert region.hsmctl().use(ClusterUp).interrupted("orders") is not None
-    assert region.hsmctl().use(ClusterUp).interrupted("staging") is None
+    assert region.hsmctl().use(UpResumption).interrupted("orders") is not None
+    assert region.hsmctl().use(UpResumption).interrupted("staging") is None
     assert region.run(*UP).code == 0
-    assert region.hsmctl().use(ClusterUp).interrupted("orders") is None
+    assert region.hsmctl().use(UpResumption).interrupted("orders") is None
 
 
 @pytest.mark.parametrize(

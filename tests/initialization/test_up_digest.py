@@ -40,7 +40,8 @@ def test_the_digest_is_that_of_3b44661d():
 
 @pytest.mark.parametrize("name", [field.name for field in fields(UpRequest)])
 def test_every_option_changes_the_digest(name):
-    assert replace(PLAIN, **{name: getattr(FULL, name)}).digest != PLAIN.digest
+    with_later_options = replace(FULL, allow_unreachable="it does not listen yet")
+    assert replace(PLAIN, **{name: getattr(with_later_options, name)}).digest != PLAIN.digest
 
 
 @pytest.mark.parametrize("name", [field.name for field in fields(NewCluster)])

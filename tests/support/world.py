@@ -54,8 +54,11 @@ from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.connection import Connection
+from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult
 from hsmctl.initialization.io.ca_choice import lab_authority
 from hsmctl.initialization.io.hardware_identity import HardwareRoots
+from hsmctl.initialization.io.port_probe import PortProbe
+from hsmctl.initialization.leftovers import GroupLeftovers
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.io.network import AwsStoreNetwork
 from hsmctl.lab_client.io.lab_program import LabProgram
@@ -222,6 +225,7 @@ class World:
         self.recovery = MemoryRecovery()
         self.ceremonies = MemoryInitializations()
         self.network: AwsNetwork = SilentNetwork()
+        self.port_answer = ProbeAnswer.OPEN
         self.prober = None
         """Client hosts that also answer probes, if set."""
 
@@ -263,6 +267,8 @@ class World:
             **dict.fromkeys((AwsAccountAccess, AwsAccountRecords, AwsVpcSettings), self.account),
             **dict.fromkeys((AwsRecoveryAccount, AwsClusterGroups, HostDrillFiles), self.recovery),
             AwsNetwork: self.network,
+            GroupLeftovers: SimpleNamespace(naming=lambda _: []),
+            PortProbe: SimpleNamespace(probe=lambda _, target: ProbeResult(target=target, answer=self.port_answer)),
             network_cache: NoCache(),
             AwsKmsKeys: _KMS_WITHOUT_KEYS.keys,
             AwsStoreNetwork: _KMS_WITHOUT_KEYS.network,

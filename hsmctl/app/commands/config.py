@@ -57,18 +57,20 @@ def check(session: Session) -> int:
     """
     where = config_path(session.environ)
     contexts = read(where)
-    found = [
-        (f"context.{name}.{problem.key}", problem.why, problem.fix)
+    findings = [
+        problem._replace(key=f"context.{name}.{problem.key}")
         for name, context in contexts.items()
         for problem in problems(context, session.environ)
     ]
+    errors = [(problem.key, problem.why, problem.fix) for problem in findings if not problem.is_note]
+    notes = tuple(f"{problem.key}: {problem.why}" for problem in findings if problem.is_note)
     lines = key_lines(config_text(where))
     rows = [
         ConfigProblem(key=key, line=line_of(key, lines), why=why, fix=fix or None)
-        for key, why, fix in (*found, *_ui_problems(read_ui(where)), *_variable_problems(session.environ, contexts))
+        for key, why, fix in (*errors, *_ui_problems(read_ui(where)), *_variable_problems(session.environ, contexts))
     ]
     checked = ConfigChecked(path=str(where), exists=where.exists(), contexts=tuple(contexts), problems=tuple(rows))
-    return session.show_local(CHECK, checked, code=ExitCode.NO if rows else ExitCode.OK)
+    return session.show_local(CHECK, checked, code=ExitCode.NO if rows else ExitCode.OK, warnings=notes)
 
 
 def _ui_problems(ui: Ui) -> Iterator[tuple[str, str, str]]:

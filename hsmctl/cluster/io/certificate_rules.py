@@ -196,8 +196,7 @@ def _check_chain(chain: Sequence[x509.Certificate], moment: datetime) -> None:
     """Refuse a chain with a wrong issuer, an expired certificate or a signature that is not SHA-2."""
     for issued, issuer in (*pairwise(chain), (chain[-1], chain[-1])):
         if not _is_issued_by(issued, issuer):
-            issuer_name = "itself" if issued is issuer else _name(issuer)
-            raise _refused(f"{_name(issued)} is not issued by {issuer_name}")
+            raise _wrong_issuer(issued, issuer, chain)
     for certificate in chain:
         if not certificate.not_valid_before_utc <= moment <= certificate.not_valid_after_utc:
             raise _refused(f"{_name(certificate)} is not valid today")
@@ -205,6 +204,18 @@ def _check_chain(chain: Sequence[x509.Certificate], moment: datetime) -> None:
         hash_name = algorithm.name if algorithm else "none"
         if hash_name not in _HASHES:
             raise _refused(f"{_name(certificate)} is signed with {hash_name}, CloudHSM needs SHA-2")
+
+
+def _wrong_issuer(issued: x509.Certificate, issuer: x509.Certificate, chain: Sequence[x509.Certificate]) -> Conflict:
+    issuer_name = "itself" if issued is issuer else _name(issuer)
+    why = f"{_name(issued)} is not issued by {issuer_name}"
+    if any(certificate.subject == issued.issuer for certificate in chain):
+        return _refused(why)
+    return Conflict(
+        "certificate refused",
+        f"{why}; the certificate of its issuer, {issued.issuer.rfc4514_string()}, is missing",
+        "put the whole chain into the CA's file: the CA that signs, every intermediate CA, and the root",
+    )
 
 
 def _check_authority(authority: x509.Certificate) -> None:

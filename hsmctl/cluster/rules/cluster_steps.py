@@ -62,6 +62,14 @@ class AwaitedCluster(Inputs):
     """Seconds to wait, if not the usual limit."""
 
 
+@dataclass(frozen=True, kw_only=True)
+class DeletedCluster(Inputs):
+    """What the last step of a deletion needs to know of the cluster, which AWS then no longer describes."""
+
+    name: str = ""
+    security_group: str = ""
+
+
 def tag_inputs(tags: Mapping[str, str]) -> dict[str, str]:
     """Tags as the inputs of a step."""
     return {f"{_TAG}{name}": value for name, value in tags.items()}

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from hsmctl.base.errors import UsageError
+from hsmctl.base.text_format import counted
 from hsmctl.change.rules.plan import Precondition
 
 HSM_TYPE = "hsm2m.medium"
@@ -118,6 +119,18 @@ def quota_check(cluster_count: int, quota: Quota) -> Precondition:
         holds=quota.documented or cluster_count < quota.value,
         why=f"{cluster_count} of {quota.value} clusters ({origin})",
         fix="request a higher quota: AWS console, Service Quotas, AWS CloudHSM",
+    )
+
+
+def hsm_quota_check(hsm_count: int, added_hsms: int, quota: Quota) -> Precondition:
+    """The quota allows these HSMs beside those that the region has."""
+    origin = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
+    return Precondition(
+        what=f"the account's quota allows {counted(added_hsms, 'more HSM')}",
+        problem="the account's HSM quota is too low",
+        holds=hsm_count + added_hsms <= quota.value,
+        why=f"{hsm_count} of {quota.value} HSMs are used, {added_hsms} more are needed ({origin})",
+        fix="ask for fewer with --hsms, or request a higher quota: AWS console, Service Quotas, AWS CloudHSM",
     )
 
 

@@ -77,7 +77,7 @@ def _tool_in_tag(key: str, value: str) -> str:
 
 def changes_cluster(plan: Plan) -> bool:
     """Whether a plan changes what such a tool keeps of a cluster; users, keys, backups and initialization are not."""
-    return plan.cluster_id is not None and any(map(_causes_drift, plan.steps))
+    return plan.cluster_id is not None and not _finishes_cluster(plan) and any(map(_causes_drift, plan.steps))
 
 
 def cluster_drift(plan: Plan, tool: ManagingTool) -> Iterator[str]:
@@ -107,6 +107,11 @@ def reconciliation(tool: ManagingTool) -> str:
     if tool.name in _STACKS:
         return "the stack's next update can undo it or fail; make the same change in the stack's source"
     return f"{tool.name} can undo it; make the same change there"
+
+
+def _finishes_cluster(plan: Plan) -> bool:
+    """Whether the plan does what these tools leave undone; they ignore the HSMs that it adds on the way."""
+    return plan.noun == "cluster up" or any(step.action == ClusterAction.INITIALIZE for step in plan.steps)
 
 
 def _causes_drift(step: Step) -> bool:

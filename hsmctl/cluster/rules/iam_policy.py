@@ -2,7 +2,8 @@
 
 DeleteHsm and the Describe actions have no resource-level permissions, so they are allowed on `*`: give these roles only
 to those who need them. The user guide says that no CloudHSM action has resource-level permissions; the service
-authorization reference is newer and is followed here.
+authorization reference is newer and lists ARNs. `*` works under both readings, so what creates a cluster has it unless
+the policy is limited to one cluster.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from functools import partial
 
 from hsmctl.base.state_url import StateUrl
 
@@ -64,6 +66,20 @@ class PolicyScope:
         """The condition that the `Request` or the `Resource` has the tag."""
         if self.tag:
             return {"StringLike": {f"aws:{owner}Tag/{self.tag}": "*"}}
+        return {}
+
+    @property
+    def clusters(self) -> tuple[str, ...]:
+        """The resources of the actions that bring a cluster up."""
+        if self.cluster == "*":
+            return ("*",)
+        return (self.arn("cluster", self.cluster),)
+
+    @property
+    def in_region(self) -> Mapping[str, Mapping[str, str]]:
+        """The condition that keeps the limit to a region where `clusters` is no ARN."""
+        if self.cluster == "*" and self.region != "*":
+            return {"StringLike": {"aws:RequestedRegion": self.region}}
         return {}
 
     def arn(self, kind: str, name: str) -> str:
@@ -186,7 +202,9 @@ def _auditor(scope: PolicyScope) -> tuple[Statement, ...]:
 def _scaler(scope: PolicyScope) -> tuple[Statement, ...]:
     return (
         *_viewer(scope),
-        Statement(sid="HsmCreate", actions=("cloudhsm:CreateHsm",), resources=(scope.arn("cluster", scope.cluster),)),
+        Statement(
+            sid="HsmCreate", actions=("cloudhsm:CreateHsm",), resources=scope.clusters, conditions=scope.in_region
+        ),
         Statement(sid="HsmDelete", actions=("cloudhsm:DeleteHsm",)),
         Statement(sid="HsmNetwork", actions=_HSM_DEPENDENTS),
     )
@@ -195,12 +213,15 @@ def _scaler(scope: PolicyScope) -> tuple[Statement, ...]:
 def _provisioner(scope: PolicyScope) -> tuple[Statement, ...]:
     service = {"StringEquals": {"iam:AWSServiceName": "cloudhsm.amazonaws.com"}}
     role = f"arn:{scope.partition}:iam::{scope.account}:role/aws-service-role/cloudhsm.amazonaws.com/*"
-    clusters = (scope.arn("cluster", scope.cluster),)
+    on_clusters = partial(Statement, resources=scope.clusters, conditions=scope.in_region)
     return (
         *_scaler(scope),
         Statement(sid="ClusterCreate", actions=("cloudhsm:CreateCluster",), conditions=scope.tagged("Request")),
-        Statement(sid="ClusterClaim", actions=("cloudhsm:InitializeCluster",), resources=clusters),
-        Statement(sid="ClusterTag", actions=("cloudhsm:TagResource", "cloudhsm:UntagResource"), resources=clusters),
+        on_clusters(sid="ClusterClaim", actions=("cloudhsm:InitializeCluster",)),
+        on_clusters(sid="ClusterTag", actions=("cloudhsm:TagResource",)),
+        Statement(
+            sid="ClusterUntag", actions=("cloudhsm:UntagResource",), resources=(scope.arn("cluster", scope.cluster),)
+        ),
         Statement(sid="ClientRemove", actions=("ec2:RevokeSecurityGroupIngress",)),
         Statement(sid="ServiceRole", actions=("iam:CreateServiceLinkedRole",), resources=(role,), conditions=service),
     )

@@ -15,6 +15,7 @@ from enum import StrEnum
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import Conflict
 from hsmctl.base.text_format import counted
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.change.rules.uses import Uses
@@ -54,6 +55,18 @@ class InitializationStatus:
     """The next command, or what to wait for."""
     critical: str = ""
     """Why this state must not be left as it is; empty if it can."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Submission(Inputs):
+    """The inputs of the step that calls InitializeCluster."""
+
+    anchor_sha256: str | None = None
+    """The CA that was confirmed, if it has signed already."""
+    host: str | None = None
+    """The client host that is to activate the cluster, and must reach its HSM first."""
+    waived: str | None = None
+    """The reason for not testing that."""
 
 
 def initialization_status(cluster: Cluster, initialization: Initialization, csr_sha256: str) -> InitializationStatus:
@@ -154,6 +167,15 @@ def expiry_warnings(end: datetime, now: datetime) -> tuple[str, ...]:
     return (f"the trust anchor expires on {end:%Y-%m-%d}, in {days}, and can never be replaced",)
 
 
+def certificate_warnings(end: datetime, anchor_end: datetime, now: datetime) -> tuple[str, ...]:
+    """Warn of a cluster certificate that expires within years, and before its trust anchor."""
+    if end - now > SHORT_ANCHOR or end >= anchor_end:
+        return ()
+    days = counted((end - now).days, "day")
+    warning = f"the cluster's certificate expires on {end:%Y-%m-%d}, in {days}, and can never be replaced"
+    return (f"{warning}; AWS's guide signs it for 3652 days",)
+
+
 def fetch_step() -> Step:
     """Wait for the CSR of the first HSM."""
     return Step(
@@ -204,11 +226,15 @@ def sign_uses(step: Step) -> Uses:
     )
 
 
-def submit_step() -> Step:
+def submit_step(submission: Submission) -> Step:
     """Initialize the cluster, which cannot be undone."""
+    says = "send the signed certificate and the trust anchor to AWS"
+    if submission.host and not submission.waived:
+        says = f"check that {submission.host} reaches the HSM, then {says}"
     return Step(
         action=ClusterAction.INITIALIZE,
-        says="send the signed certificate and the trust anchor to AWS",
+        says=says,
+        inputs=submission.stored(),
         effect=Effect.DESTROY,
         states=frozenset({ClusterState.UNINITIALIZED}),
         permissions=("cloudhsm:InitializeCluster",),

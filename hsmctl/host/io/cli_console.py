@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -26,6 +26,7 @@ from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_answers import CliAnswer
 from hsmctl.host.io.cli_prompt import PASSWORD, CliDialog
 from hsmctl.host.io.cli_session import CliSession
+from hsmctl.host.io.cli_version import read_version
 from hsmctl.host.io.context_clients import CONNECT_SECONDS, ConnectedClient, ContextClients
 from hsmctl.host.io.host_files import parse_configuration
 from hsmctl.host.io.trusted_ca import read_trusted_ca
@@ -39,6 +40,7 @@ from hsmctl.token.rules.replica import Replica
 if TYPE_CHECKING:
     from hsmctl.host.io.client_hosts import HostConnections
     from hsmctl.host.io.isolated_cli import IsolatedCli
+    from hsmctl.host.io.terminal import Terminal
 
 SECONDS = 150.0
 """The time limit for one command. The key availability check alone takes up to 87 s (measured)."""
@@ -89,6 +91,17 @@ class CliConsole:
         self._clock = clock
         self._stack = stack
         self.host = entry.name
+
+    def version(self) -> str:
+        """The release of cloudhsm-cli, started like a session: in a terminal and with its configuration. Needs no HSM.
+
+        Raises:
+            Conflict: the configuration cannot be read, or the program is missing or fails.
+            Unreachable: the host gives no terminal.
+        """
+        self.configuration()
+        with closing(self._start("--version")) as terminal:
+            return read_version(terminal, time.monotonic() + CONNECT_SECONDS)
 
     def hsms(self) -> tuple[HsmInfo, ...]:
         """The HSMs that this host is connected to."""
@@ -226,14 +239,17 @@ class CliConsole:
     @contextmanager
     def _conversation(self) -> Iterator[CliDialog]:
         """Open an interactive session."""
-        # The host's environment may name another file than the one that was checked.
-        words = ("env", f"CLOUDHSM_CONFIG_FILENAME={self._config}", self._cli, "interactive", *self._cluster_option)
         with ExitStack() as stack:
-            terminal = self._client_host.open_terminal(words, time.monotonic() + CONNECT_SECONDS)
+            terminal = self._start("interactive", *self._cluster_option)
             stack.callback(terminal.close)
             conversation = CliDialog(terminal, self._clock, SECONDS)
             stack.callback(conversation.close)
             yield conversation
+
+    def _start(self, *arguments: str) -> Terminal:
+        # The host's environment may name another file than the one that was checked.
+        words = ("env", f"CLOUDHSM_CONFIG_FILENAME={self._config}", self._cli, *arguments)
+        return self._client_host.open_terminal(words, time.monotonic() + CONNECT_SECONDS)
 
     @cached_property
     def _configuration(self) -> ClientConfiguration:

@@ -11,6 +11,7 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.initialization.activation import Activations
+from hsmctl.initialization.rules.takeover import risk_of
 
 
 @verb(
@@ -44,6 +45,7 @@ def activate(session: Session, cluster: str | None, first: str, second: str, nam
 
     def plan() -> Plan:
         selected = session.connection.account.only(cluster)
+        session.out.risk = risk_of(selected)
         return session.connection.use(Activations).plan(selected, first, second, name)
 
     return run_change(session, options, plan)

@@ -14,7 +14,6 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import write_output
-from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.change import ChangeOptions, begin, changes, run_change
@@ -25,7 +24,9 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Check, Level, Page, View
 from hsmctl.cluster.output_kinds import CSR_FILE, NEW_CA_KEY
 from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
+from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE
 from hsmctl.initialization.initialization import Initializations
+from hsmctl.initialization.rules.takeover import risk_of
 from hsmctl.state.rules.initialization import Initialization, Statement
 from hsmctl.token.rules.key_name import KeyName
 
@@ -43,12 +44,26 @@ def authority_options(function: Callable[..., int], *, partly: bool = False) -> 
         option_values = {name: others.pop(name) for name in _CA_OPTION_NAMES}
         return function(session, *values, authority=_named_authority(session, option_values, partly=partly), **others)
 
-    for option in reversed(_CA_OPTIONS):
+    key_out_type: click.Path = OutputPath(NEW_CA_KEY, dir_okay=False)
+    if partly:  # the plan checks it, because the same command is run again after it has written the key
+        key_out_type = click.Path(path_type=Path, dir_okay=False, readable=False)
+    key_out_option = click.option(
+        "--ca-key-out",
+        type=key_out_type,
+        help="Create a new CA: write its key to this file and its certificate to FILE.crt.",
+    )
+    for option in reversed((*_EXISTING_CA_OPTIONS, key_out_option, *_OTHER_CA_OPTIONS)):
         option(call)
     return call
 
 
-_CA_OPTIONS = (
+unreachable_option = click.option(
+    ALLOW_UNREACHABLE,
+    metavar="REASON",
+    default="",
+    help="Allow although the client host that is to activate the cluster cannot reach the HSM yet.",
+)
+_EXISTING_CA_OPTIONS = (
     click.option(
         "--ca-key",
         metavar="KEY",
@@ -61,11 +76,8 @@ _CA_OPTIONS = (
         metavar="NAME",
         help="Token that holds the CA's key. Without --ca-cert, also its certificate.",
     ),
-    click.option(
-        "--ca-key-out",
-        type=OutputPath(NEW_CA_KEY, dir_okay=False),
-        help="Create a new CA: write its key to this file and its certificate to FILE.crt.",
-    ),
+)
+_OTHER_CA_OPTIONS = (
     click.option(
         "--ca-name", cls=Rare, metavar="NAME", default="CloudHSM customer CA", help="Common name of the new CA."
     ),
@@ -125,7 +137,7 @@ def _named_authority(session: Session, option_values: Mapping[str, object], *, p
         return {"ca": "offline", "signed": options["signed_cert"], "anchor": options["trust_anchor"]}
     if partly and not ca_sources and "trust_anchor" in options:
         return {"ca": "offline", "anchor": options["trust_anchor"]}
-    if not ca_sources and session.connection.context.kind is ContextKind.LAB:
+    if not ca_sources and session.connection.context.conveniences.own_secrets:
         return {"ca": "context"}
     if partly and not ca_sources:
         return {}
@@ -241,16 +253,22 @@ def identity_options(function: Callable[..., int]) -> Callable[..., int]:
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @identity_options
 @authority_options
+@unreachable_option
 @changes
 def run(
-    session: Session, cluster: str | None, identity: dict[str, str], authority: dict[str, str], options: ChangeOptions
+    session: Session,
+    cluster: str | None,
+    identity: dict[str, str],
+    authority: dict[str, str],
+    allow_unreachable: str,
+    options: ChangeOptions,
 ) -> int:
     """Run all steps of the initialization. Adds an HSM, verifies its hardware, signs its CSR and submits it to AWS."""
     return run_change(
         session,
         options,
         lambda: session.connection.use(Initializations).plan(
-            session.connection.account.only(cluster), authority, identity
+            _selected(session, cluster), authority, identity, allow_unreachable
         ),
     )
 
@@ -263,7 +281,7 @@ def run(
 def csr(session: Session, cluster: str | None, out: Path | None, break_glass: str, *, restart: bool) -> int:
     """Save the CSR and certificates of the first HSM, and show the CSR."""
     begin(session, ChangeOptions(break_glass=break_glass))
-    selected = session.connection.account.only(cluster)
+    selected = _selected(session, cluster)
     initialization = session.connection.use(Initializations).fetch(selected, restart=restart)
     text = selected.certificates.csr or ""
     if out is not None:
@@ -283,7 +301,7 @@ def csr(session: Session, cluster: str | None, out: Path | None, break_glass: st
 def verify(session: Session, cluster: str | None, identity: dict[str, str], break_glass: str) -> int:
     """Verify that the first HSM is genuine hardware. Possible only before `submit`."""
     begin(session, ChangeOptions(break_glass=break_glass))
-    selected = session.connection.account.only(cluster)
+    selected = _selected(session, cluster)
     session.connection.use(Initializations).verify(selected, identity, identity.get("skip", ""))
     return _show(session, selected)
 
@@ -300,20 +318,21 @@ def verify(session: Session, cluster: str | None, identity: dict[str, str], brea
 def sign(session: Session, cluster: str | None, authority: dict[str, str], break_glass: str) -> int:
     """Sign the CSR with your CA. An offline CA's certificate is given with --signed-cert."""
     begin(session, ChangeOptions(break_glass=break_glass))
-    selected = session.connection.account.only(cluster)
+    selected = _selected(session, cluster)
     session.connection.use(Initializations).sign(selected, authority)
     return _show(session, selected)
 
 
 @verb("submit", "hsmctl cluster init submit --confirm 3d4e5f", "hsmctl cluster init submit --dry-run")
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
+@unreachable_option
 @changes
-def submit(session: Session, cluster: str | None, options: ChangeOptions) -> int:
+def submit(session: Session, cluster: str | None, allow_unreachable: str, options: ChangeOptions) -> int:
     """Send the signed certificate and the trust anchor to AWS. Neither can be changed later."""
     return run_change(
         session,
         options,
-        lambda: session.connection.use(Initializations).plan_submit(session.connection.account.only(cluster)),
+        lambda: session.connection.use(Initializations).plan_submit(_selected(session, cluster), allow_unreachable),
     )
 
 
@@ -338,6 +357,12 @@ noun = _Init(
     "init", "Initialize a new cluster; without a verb it runs all steps.", run, csr, verify, sign, submit, status
 )
 verbs = (noun,)
+
+
+def _selected(session: Session, cluster: str | None) -> Cluster:
+    selected = session.connection.account.only(cluster)
+    session.out.risk = risk_of(selected)
+    return selected
 
 
 def _show(session: Session, cluster: Cluster) -> int:

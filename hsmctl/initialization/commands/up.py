@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
 from functools import partial
 
 import click
@@ -14,6 +14,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.change.operations import check_preconditions
 from hsmctl.change.rules.event import Event
+from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.change import ChangeOptions, begin, changes, confirm, override_options, run_change, run_with_progress
@@ -25,9 +26,14 @@ from hsmctl.cluster.commands.cluster_change import creation_options
 from hsmctl.cluster.output_kinds import CSR_FILE
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.safety_checks import Waivers
-from hsmctl.initialization.cluster_up import SWITCH_CLIENT, ClusterUp, UpRequest, asks_the_same, may_be_replaced
-from hsmctl.initialization.commands.init import authority_options, identity_options
-from hsmctl.initialization.rules.up_steps import NOUN
+from hsmctl.connection import Connection
+from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
+from hsmctl.initialization.commands.init import authority_options, identity_options, unreachable_option
+from hsmctl.initialization.rules.takeover import risk_of
+from hsmctl.initialization.rules.up_steps import NOUN, stages
+from hsmctl.initialization.up_hosts import SWITCH_CLIENT
+from hsmctl.initialization.up_playbook import KEYS_UNCHECKED, NOT_SET_UP
+from hsmctl.initialization.up_resumption import UpResumption, asks_the_same
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,17 +59,19 @@ class UpResult:
     "hsmctl --lab cluster up orders --hsms 3 --confirm orders",
     "hsmctl cluster up orders --subnet subnet-a --ca-key ca.key --ca-cert ca.crt --sink ssm:/hsm/admin --dry-run",
     "hsmctl cluster up cluster-a2b3c4d5e6f --trust-anchor root.pem",
+    "hsmctl cluster up orders-restored --from-backup backup-q2w3e4r5t6y --dry-run",
 )
 @click.argument("name")
 @click.option("--hsms", type=click.IntRange(1, 32), default=2, show_default=True, help="Number of HSMs.")
 @creation_options
+@click.option("--from-backup", "backup", metavar="ID|ARN", default="", help="Restore the cluster from this backup.")
 @click.option(
     "--admit",
     "peers",
     cls=Rare,
     metavar="GROUP|PREFIX",
     multiple=True,
-    help="Security group or prefix to allow in the cluster's group. Default for a new cluster: the client's source.",
+    help="Security group or prefix to allow in the cluster's group. Default for a new cluster: the clients' sources.",
 )
 @click.option(
     "--sink",
@@ -88,6 +96,7 @@ class UpResult:
 @click.option(
     SWITCH_CLIENT, cls=Rare, metavar="REASON", default="", help="Allow a client host that is configured for other HSMs."
 )
+@unreachable_option
 @override_options("--allow-single-az")
 @changes
 def up(
@@ -95,6 +104,7 @@ def up(
     name: str,
     hsms: int,
     new: NewCluster,
+    backup: str,
     peers: tuple[str, ...],
     identity: dict[str, str],
     authority: dict[str, str],
@@ -102,13 +112,17 @@ def up(
     options: ChangeOptions,
     **texts: str,
 ) -> int:
-    """Create a cluster that is ready for applications, or finish one.
+    """Create or restore a cluster that is ready for applications, or finish one.
 
     Only what is missing is done.
 
-    One plan creates the cluster and its first HSM, verifies the hardware, signs the CSR, sets up the context's first
-    client host, initializes and activates the cluster, creates the context's crypto user, adds the other HSMs and
-    checks that they are in sync. NAME is the cluster's tag Name, or its id, and confirms the plan.
+    The client host, the network and the quotas are checked before anything is bought. Then one plan creates the cluster
+    and its first HSM, verifies the hardware, signs the CSR, initializes and activates the cluster, creates the
+    context's crypto user, adds the other HSMs, sets up the client hosts and checks that the HSMs are in sync. NAME is
+    the cluster's tag Name, or its id, and confirms the plan.
+
+    With --from-backup the cluster gets the users, keys and CA of the backup. A client host that serves another cluster
+    is left as it is.
 
     After an interruption, run the same command again. With only --trust-anchor it writes the CSR and stops with exit
     code 6; add --signed-cert when the offline CA has signed it.
@@ -121,6 +135,7 @@ def up(
     if authority.get("ca") == "offline":
         csr_out = absolute(str(texts["csr_out"] or f"{name}.csr"))
     texts["csr_out"] = csr_out
+    new = replace(new, backup=backup)
     request = UpRequest(
         name=name, hsms=hsms, new=new, peers=peers, identity=identity, authority=authority, waivers=waivers, **texts
     )
@@ -129,29 +144,42 @@ def up(
     runs_here = not options.dry_run and session.hand_over is None
     service = connection.use(ClusterUp)
     operations = connection.operations
-    earlier = None
-    if runs_here:
-        earlier = service.interrupted(name)
-    if earlier:
-        if asks_the_same(earlier, request):
-            session.out.say(f"{earlier.plan.title}: {counted(len(earlier.left), 'step')} left")
-            confirm(earlier.plan.title, name, options.confirm, "it changes the cluster")
-            events = operations.resume(earlier.operation_id, session.playbook(connection, NOUN), confirmed=True)
-            return _finish(session, earlier.plan, events)
-        if may_be_replaced(earlier):
-            operations.abandon(earlier.operation_id, "cluster up continues with other options")
+    if existing := service.find_any(name):
+        session.out.risk = risk_of(existing)
+    if runs_here and (earlier := _to_resume(connection, request)):
+        session.out.say(f"{earlier.plan.title}: {counted(len(earlier.left), 'step')} left")
+        confirm(earlier.plan.title, name, options.confirm, "it changes the cluster")
+        events = operations.resume(earlier.operation_id, session.playbook(connection, NOUN), confirmed=True)
+        return _finish(session, earlier.plan, events, None)
     plan = service.plan(request)
     if runs_here and not plan.steps:
         check_preconditions(operations.with_preconditions(plan))
         return _show(session, name, plan.target, None, {}, plan.warnings)
-    return run_change(session, options, lambda: plan, partial(_finish, session))
+    # The plan has listed the steps, so the progress names only their stages.
+    headings = {numbers[0]: stage for stage, numbers in stages(plan.steps).items()}
+    return run_change(session, options, lambda: plan, partial(_finish, session, headings=headings))
 
 
 verbs = (up,)
 
 
-def _finish(session: Session, plan: Plan, events: Iterator[Event]) -> int:
-    operation = run_with_progress(session, events)
+def _to_resume(connection: Connection, request: UpRequest) -> Operation | None:
+    """The interrupted operation that still does what is asked; any other is closed if a new plan can take over."""
+    resumption = connection.use(UpResumption)
+    earlier = resumption.interrupted(request.name)
+    if earlier is None:
+        return None
+    if resumption.is_overtaken(earlier):
+        connection.operations.abandon(earlier.operation_id, "the cluster has changed since; cluster up plans again")
+    elif asks_the_same(earlier, request):
+        return earlier
+    elif resumption.may_replace(earlier):
+        connection.operations.abandon(earlier.operation_id, "cluster up continues with other options")
+    return None
+
+
+def _finish(session: Session, plan: Plan, events: Iterator[Event], headings: Mapping[int, str] | None) -> int:
+    operation = run_with_progress(session, events, headings)
     return _show(
         session, plan.confirmed_by, operation.found["cluster_id"], operation.operation_id, dict(operation.found)
     )
@@ -176,7 +204,11 @@ def _show(
         sync_check=step_results.get("sync_check"),
         csr_file=step_results.get("csr_file"),
     )
-    code = ExitCode.PARTIAL if result.csr_file else ExitCode.OK
+    host_failures = [text for key, text in step_results.items() if key.startswith(NOT_SET_UP)]
+    warnings = (*warnings, *host_failures)
+    if KEYS_UNCHECKED in step_results:
+        warnings = (*warnings, step_results[KEYS_UNCHECKED])
+    code = ExitCode.PARTIAL if result.csr_file or host_failures else ExitCode.OK
     return session.show(UP, result, region=cluster.region, warnings=warnings, code=code)
 
 

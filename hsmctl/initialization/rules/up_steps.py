@@ -7,7 +7,7 @@ from then until its activation anyone who reaches the HSM can take it over.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
@@ -17,11 +17,11 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step, wait_cluster_step
-from hsmctl.cluster.rules.hsm_steps import check_created, create_step, wait_step
-from hsmctl.cluster.rules.initialization import fetch_step, sign_step, submit_step, verify_step
+from hsmctl.cluster.rules.hsm_steps import HsmCreation, asking_for, check_created, create_step, wait_step
+from hsmctl.cluster.rules.initialization import Submission, fetch_step, sign_step, submit_step, verify_step
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.rules.scale import emptiest_zones, hsm_counts
-from hsmctl.host.rules.client_check import UNCONFIGURED, ClientState
+from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.user import Role
 from hsmctl.initialization.rules.activation_steps import activation_steps, proving_step
 
@@ -41,6 +41,8 @@ class UpAction(StrEnum):
     ADMIT_CLIENT = "admit-client"
     EXPORT_CSR = "export-csr"
     SET_UP_CLIENT = "set-up-client"
+    SET_UP_OTHER_CLIENT = "set-up-other-client"
+    CHECK_RESTORED_CA = "check-restored-ca"
     ADD_USER = "add-user"
     CHECK_SYNC = "check-sync"
 
@@ -69,6 +71,8 @@ class ClientInputs(Inputs):
     """The cluster's CA, if it is not the one that this operation's signature stores."""
     anchor_sha256: str | None = None
     """The fingerprint that was confirmed."""
+    switch: str | None = None
+    """The reason for taking the host from another cluster."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -86,6 +90,8 @@ class Ending(Inputs):
     """A digest of the options, which tells whether a second run asks for the same."""
     host: str = ""
     csr_out: str = ""
+    allow_unreachable: str | None = None
+    """The reason for going on although the host may not reach the HSMs."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,6 +109,10 @@ class UpTarget:
     """The users besides the first admin that the cluster may lack."""
     client: ClientInputs
     client_is_ready: bool = False
+    other_clients: tuple[ClientInputs, ...] = ()
+    """The other hosts that need the cluster's addresses or its CA."""
+    old_addresses: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """By zone, the addresses from before the cluster was parked, which new HSMs ask for."""
     peers: tuple[str, ...] = ()
     """The prefixes and security groups to allow in the cluster's security group."""
     ending: Ending = field(default_factory=Ending)
@@ -133,7 +143,7 @@ def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
         why = cluster.message or "it cannot be completed in this state"
         raise Conflict(f"{cluster.cluster_id} is {cluster.state}", why, f"hsmctl cluster show {cluster.cluster_id}")
     check_created(cluster)
-    hsm_steps = _new_hsm_steps(cluster, target.hsms)
+    hsm_steps = _new_hsm_steps(cluster, target)
     if existing_hsms(cluster):
         first_hsm = []
         more_hsms = hsm_steps
@@ -160,21 +170,31 @@ def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
         steps += [replace(create, states=frozenset()) for create, _ in more_hsms]
         steps += [wait for _, wait in more_hsms]
         steps.append(_client_step(target, "add the new HSMs to the configuration of"))
+    for client in target.other_clients:
+        says = f"write the CA's certificate and the HSM addresses to {client.host}"
+        steps.append(Step(action=UpAction.SET_UP_OTHER_CLIENT, says=says, inputs=client.stored()))
     says = f"check that the HSMs are in sync, through {target.client.host}"
     steps.append(Step(action=UpAction.CHECK_SYNC, says=says, effect=Effect.WAIT, inputs=target.ending.stored()))
     return tuple(steps)
 
 
-def _new_hsm_steps(cluster: Cluster, total: int) -> list[tuple[Step, Step]]:
+def _new_hsm_steps(cluster: Cluster, target: UpTarget) -> list[tuple[Step, Step]]:
     """For each HSM that is missing, the step that creates it and the one that waits for it."""
     hsm_count = len(existing_hsms(cluster))
     counts = Counter(hsm_counts(cluster))
-    pairs = []
-    for number, zone in enumerate(emptiest_zones(cluster, max(0, total - hsm_count)), hsm_count):
+    zones = emptiest_zones(cluster, max(0, target.hsms - hsm_count), target.old_addresses)
+    creations = []
+    waits = []
+    for number, zone in enumerate(zones, hsm_count):
         counts[zone] += 1
-        create = create_step(cluster, zone, counts[zone], f"hsm_{number}")
-        pairs.append((create, wait_step(zone, counts[zone], f"hsm_{number}")))
-    return pairs
+        creations.append(create_step(cluster, zone, counts[zone], f"hsm_{number}"))
+        waits.append(wait_step(zone, counts[zone], f"hsm_{number}"))
+    return list(zip(asking_for(creations, target.old_addresses), waits, strict=True))
+
+
+def new_zones(steps: Iterable[Step]) -> set[str]:
+    """The zones in which these steps create an HSM."""
+    return {HsmCreation.of(step.inputs).zone for step in steps if step.action == ClusterAction.CREATE_HSM}
 
 
 def _check_steps(target: UpTarget) -> Iterator[Step]:
@@ -188,6 +208,9 @@ def _cluster_steps(cluster: Cluster, target: UpTarget) -> Iterator[Step]:
         yield create_cluster_step(target.new)
     if cluster.state is ClusterState.CREATE_IN_PROGRESS:
         yield wait_cluster_step("uninitialized", "initialized", "active", says="wait until the cluster is created")
+    if cluster.source_backup_id and not cluster.certificates.cluster and target.client.pem:
+        says = "check that the CA is that of the restored cluster"
+        yield Step(action=UpAction.CHECK_RESTORED_CA, says=says, effect=Effect.WAIT, inputs=target.client.stored())
     if target.peers:
         yield Step(
             action=UpAction.ADMIT_CLIENT,
@@ -216,9 +239,9 @@ def _initialization_steps(cluster: Cluster, target: UpTarget, *, cluster_changes
     if needs_signature(cluster):
         yield from (fetch_step(), verify_step(target.identity), sign_step(target.authority, target.authority_words))
     if cluster_changes or not target.client_is_ready:
-        yield _client_step(target, "write the HSM addresses and the CA's certificate to")
+        yield _client_step(target, "write the CA's certificate and the HSM addresses to")
     if needs_signature(cluster):
-        yield submit_step()
+        yield submit_step(Submission(host=target.client.host or None, waived=target.ending.allow_unreachable))
     if needs_activation(cluster) and cluster.state is not ClusterState.INITIALIZED:
         yield wait_cluster_step("initialized")
     if needs_activation(cluster):
@@ -284,19 +307,3 @@ def has_addresses(state: ClientState, cluster: Cluster) -> bool:
         if not names_every_hsm or not configured <= all_addresses:
             return False
     return True
-
-
-def other_use(state: ClientState, cluster: Cluster) -> tuple[list[str], list[str]]:
-    """What a client host is configured for, besides this cluster: the ids of clusters, and addresses without an id."""
-    own_addresses = {address for hsm in cluster.hsms for address in (hsm.address, hsm.address6)}
-    ids = set()
-    addresses = set()
-    for component in state.components:
-        if not component.own_tool or not component.configuration:
-            continue
-        for entry in component.configuration.clusters:
-            if entry.cluster_id and entry.cluster_id != cluster.cluster_id:
-                ids.add(entry.cluster_id)
-            elif not entry.cluster_id and own_addresses.isdisjoint(entry.addresses):
-                addresses |= set(entry.addresses) - {UNCONFIGURED}
-    return sorted(ids), sorted(addresses)

@@ -124,6 +124,8 @@ def _check_first_packet(snapshot: Snapshot, forward: PacketPath, port: int) -> I
         egress = Opening(egress=True, near=client, far=hsm, port=port, references=forward.references)
         yield _group_hop(egress, check_opening(egress, snapshot.groups))
     yield from forward.hops_for_ports((port, port))
+    if hsm.interface is None:  # a planned HSM
+        return
     ingress = Opening(egress=False, near=hsm, far=client, port=port, references=forward.references)
     denial = None
     if not forward.has_new_source:

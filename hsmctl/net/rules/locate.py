@@ -13,6 +13,9 @@ from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, NetSeve
 from hsmctl.net.rules.missing_data import not_read
 from hsmctl.net.rules.snapshot import Snapshot
 
+_RESERVED_ADDRESSES = 4
+"""AWS keeps the first addresses of every subnet (VPC user guide, subnet sizing)."""
+
 
 class Located(NamedTuple):
     """One end of a connection, None if it was not found, with the findings about it."""
@@ -21,11 +24,18 @@ class Located(NamedTuple):
     findings: tuple[NetFinding, ...] = ()
 
 
+def planned_hsm(zone: str, subnet_id: str) -> Hsm:
+    """Stands for an HSM that a subnet is to get; it is named after the subnet."""
+    return Hsm(hsm_id=subnet_id, state=HsmState.ACTIVE, zone=zone, subnet_id=subnet_id)
+
+
 def locate_hsm(snapshot: Snapshot, hsm: Hsm, family: int, group_id: str = "") -> Located:
     """Find an HSM's address: the interface that the cluster lists for it (CloudHSM user guide, "Cluster architecture").
 
     `group_id` is the cluster's security group, "" if unknown.
     """
+    if hsm.hsm_id == hsm.subnet_id:
+        return _locate_planned_hsm(snapshot, hsm.subnet_id, family)
     state_findings = _check_state(hsm)
     if not hsm.eni_id:
         return Located(None, state_findings or (_unread("Hsms", f"the interface of {hsm.hsm_id}"),))
@@ -74,6 +84,16 @@ def platform_of(snapshot: Snapshot, client: Client) -> str:
         return client.platform
     instance = (snapshot.instances or {}).get(client.name)
     return instance.platform if instance else ""
+
+
+def _locate_planned_hsm(snapshot: Snapshot, subnet_id: str, family: int) -> Located:
+    """The first address that EC2 assigns stands for the subnet."""
+    subnet = snapshot.subnets.get(subnet_id)
+    for cidr in subnet.cidrs if subnet else ():
+        if cidr.family == family:
+            address = Address(family, cidr.first + _RESERVED_ADDRESSES)
+            return Located(Endpoint(name=subnet_id, address=address, subnet=subnet))
+    return Located(None, (_unread("Subnets", f"the IPv{family} prefix of {subnet_id}"),))
 
 
 def _locate_address(snapshot: Snapshot, client: Client, address: Address, family: int) -> Located:

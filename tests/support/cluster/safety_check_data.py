@@ -121,3 +121,6 @@ class FakeGrounds:
 
     def quota(self) -> Quota:
         return Quota(self.most, documented=self.documented)
+
+    def hsm_quota(self) -> Quota:
+        return Quota(6, documented=self.documented)

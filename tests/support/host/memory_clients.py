@@ -261,6 +261,9 @@ class MemoryConsole:
         self._cluster_id = cluster_id
         self.host = host
 
+    def version(self) -> str:
+        return "5.18.0"
+
     def hsms(self) -> tuple[HsmInfo, ...]:
         return tuple(HsmInfo(serial=hsm) for hsm in self._cluster.reached())
 

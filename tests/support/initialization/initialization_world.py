@@ -18,6 +18,7 @@ from hsmctl.aws.cluster import Certificates, Cluster, ClusterState, Hsm
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.change.operations import Operations, Playbook
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
+from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Connection
 from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.io.ca_choice import lab_authority
@@ -136,6 +137,7 @@ class Estate:
         outside = {
             CertificateChecker: WordCertificates() if self.words else CertificateChecker(),
             lab_authority: world.FakeAuthority() if self.words else self.authority,
+            AwsClusterGroups: SimpleNamespace(sources=lambda _: ("10.0.0.0/16",)),
             HardwareRoots: SimpleNamespace(verifier=lambda _: self.hardware()),
         }
         stored = self.remembered if self.words else InitializationStore(self.folder / "ceremony", self.clock)

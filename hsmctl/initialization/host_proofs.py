@@ -1,0 +1,164 @@
+"""Finds out beforehand whether a client host will be able to activate a cluster and work with it.
+
+From its initialization until its activation anyone who reaches the HSM can take a cluster over, and an HSM is billed
+from its creation. What is known to stand in the way is a failed precondition; what cannot be known is a warning.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, replace
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
+from hsmctl.base.findings import FindingLevel
+from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import shell_word
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.cluster.io.security_groups import AwsClusterGroups
+from hsmctl.connection import Service
+from hsmctl.host.rules.client_check import judge_release
+from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult, ProbeTarget, probe_targets
+from hsmctl.initialization.io.port_probe import PortProbe
+from hsmctl.initialization.rules.admission import will_admit
+from hsmctl.net.subnet_paths import SubnetPath, SubnetPaths
+
+ALLOW_UNREACHABLE = "--allow-unreachable"
+_UNTESTED = (ProbeAnswer.PROHIBITED, ProbeAnswer.FAILED)
+
+
+@dataclass(frozen=True, slots=True)
+class Proofs:
+    """What a plan has found out."""
+
+    preconditions: tuple[Precondition, ...] = ()
+    warnings: tuple[str, ...] = ()
+
+    def __add__(self, other: Proofs) -> Proofs:
+        return Proofs((*self.preconditions, *other.preconditions), (*self.warnings, *other.warnings))
+
+    def waivable(self) -> Proofs:
+        """The same findings about a host that the operator can do without."""
+        checks = (
+            replace(check, fix=f"{check.fix}; or {ALLOW_UNREACHABLE} REASON", waiver=ALLOW_UNREACHABLE)
+            for check in self.preconditions
+        )
+        return Proofs(tuple(checks), self.warnings)
+
+    def as_warnings(self) -> Proofs:
+        """The same findings about something that must not stop the plan."""
+        failures = (f"{check.refusal}: {check.why}" for check in self.preconditions if not check.holds)
+        return Proofs(warnings=(*failures, *self.warnings))
+
+
+class HostProofs(Service):
+    """Checks one client host for one cluster, which need not exist yet."""
+
+    def cli(self, host: str, cluster: Cluster) -> Proofs:
+        """Start cloudhsm-cli as activation does, with the same login, terminal and configuration file."""
+        what = f"cloudhsm-cli starts on {host}"
+        try:
+            with self.connection.consoles.open(host, cluster.cluster_id) as console:
+                version = console.version()
+        except HsmctlError as error:
+            problem = f"cloudhsm-cli does not start on {host}"
+            return Proofs((Precondition(what=what, problem=problem, holds=False, why=str(error), fix=error.hint),))
+        level, says = judge_release(version, cluster.hsm_type)
+        check = Precondition(
+            what=what,
+            problem=f"cloudhsm-cli on {host} is too old",
+            holds=level is not FindingLevel.BAD,
+            why=says,
+            fix=f"update the CloudHSM client on {host}",
+        )
+        if level is FindingLevel.WARN:
+            return Proofs((check,), (f"cloudhsm-cli on {host}: {says}",))
+        return Proofs((check,))
+
+    def network(self, host: str, cluster: Cluster, new_zones: Collection[str], peers: Sequence[str]) -> Proofs:
+        """Check routes, ACLs and security groups, once `peers` are admitted and `new_zones` have an HSM."""
+        source = next((entry.source for entry in self.context.clients if entry.name == host), "")
+        path = SubnetPath()
+        unchecked = f"the network path of {host} was not checked"
+        if not source:
+            path_proofs = Proofs(warnings=(f"{unchecked}: it has no source in the context",))
+        else:
+            try:
+                path = self.use(SubnetPaths).of_client(source, cluster, new_zones)
+                path_proofs = _path_proofs(host, path)
+            except (Conflict, Denied, Unreachable) as error:
+                path_proofs = Proofs(warnings=(f"{unchecked}: {error}",))
+        return self._admission(host, cluster, peers, path) + path_proofs
+
+    def check_port(self, host: str, cluster: Cluster) -> Wait[None]:
+        """Connect from the host to the cluster's first HSM.
+
+        Raises:
+            Conflict: no connection is possible.
+        """
+        results: list[ProbeResult] = []
+        for target in probe_targets(cluster):
+            yield f"connecting from {host} to {target.address} port {target.port}"
+            result = self._probe(host, target)
+            if result.answer.is_open:
+                return
+            results.append(result)
+        failures = [result for result in results if result.answer not in _UNTESTED]
+        if not failures:
+            yield f"warning: the connection from {host} could not be tested"
+            return
+        target = failures[0].target
+        explain = f"hsmctl net explain {cluster.cluster_id} --client {shell_word(host)} --fresh"
+        raise Conflict(
+            f"{host} cannot reach {target.hsm_id} at {target.address} port {target.port}",
+            f"{failures[0].detail or failures[0].answer}; the cluster was not initialized",
+            f"{explain}; if the path is open, the HSM may not listen yet: add {ALLOW_UNREACHABLE} REASON",
+        )
+
+    def _probe(self, host: str, target: ProbeTarget) -> ProbeResult:
+        try:
+            return self.use(PortProbe).probe(host, target)
+        except Unreachable as error:
+            return ProbeResult(target=target, answer=ProbeAnswer.UNREACHABLE, detail=str(error))
+
+    def _admission(self, host: str, cluster: Cluster, peers: Sequence[str], path: SubnetPath) -> Proofs:
+        if self.context.conveniences.joins_groups:
+            return Proofs()
+        unknown = f"cannot tell whether the cluster's security group will allow {host}"
+        sources = tuple(peers)
+        if cluster.cluster_id:
+            try:
+                sources += self.use(AwsClusterGroups).sources(cluster)
+            except HsmctlError as error:
+                return Proofs(warnings=(f"{unknown}: {error}",))
+        prefix = str(path.prefix or "")
+        admitted = will_admit(sources, prefix, path.names)
+        if admitted is None:
+            return Proofs(warnings=(f"{unknown}; it allows {', '.join(sources)}",))
+        name = cluster.cluster_id or shell_word(cluster.name)
+        check = Precondition(
+            what=f"the cluster's security group will allow {host}",
+            problem=f"the cluster's security group will not allow {host}",
+            holds=admitted,
+            why=f"it allows {', '.join(sources) or 'only the HSMs'}",
+            fix=f"hsmctl cluster up {name} --admit {prefix or 'GROUP'}, or {ALLOW_UNREACHABLE} REASON",
+            waiver=ALLOW_UNREACHABLE,
+        )
+        return Proofs((check,))
+
+
+def _path_proofs(host: str, path: SubnetPath) -> Proofs:
+    what = f"the AWS configuration lets {host} reach the subnets"
+    if path.blocked_by:
+        check = Precondition(
+            what=what,
+            problem=f"{host} cannot reach the subnets",
+            holds=False,
+            why=path.blocked_by.sentence,
+            fix=path.blocked_by.fix or f"open the path, or {ALLOW_UNREACHABLE} REASON",
+            waiver=ALLOW_UNREACHABLE,
+        )
+        return Proofs((check,))
+    if path.doubt:
+        return Proofs(warnings=(f"{host} may not reach the subnets: {path.doubt.sentence}",))
+    return Proofs((Precondition(what=what, holds=True),))

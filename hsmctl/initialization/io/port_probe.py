@@ -1,0 +1,31 @@
+"""Tests whether a client host can open a connection to one HSM, which need not have a certificate yet."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+
+from hsmctl.connection import Service
+from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult, ProbeTarget
+
+_SECONDS = 60.0
+
+
+class PortProbe(Service):
+    """Probes without a CA; the result is not stored for the cluster's status."""
+
+    def probe(self, host: str, target: ProbeTarget) -> ProbeResult:
+        """Connect from the host: through its sshd, or with a command if that forwards no connections.
+
+        Raises:
+            Unreachable: the host does not answer, or cannot run the probe.
+        """
+        from hsmctl.net.io.probe import TlsProber  # cryptography takes long to load
+
+        prober = TlsProber(self.clock, None)
+        deadline = time.monotonic() + _SECONDS
+        with closing(self.connection.hosts.connect(host, deadline)) as connected_host:
+            result = prober.probe(connected_host, target, deadline)
+            if result.answer in (ProbeAnswer.PROHIBITED, ProbeAnswer.FAILED):
+                (result,) = prober.probe_by_command(connected_host, [target], deadline)
+        return result

@@ -1,0 +1,171 @@
+"""What is left of a deleted cluster, and how to remove it. Nothing is removed here."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+
+from hsmctl.access.passwords import FROM_CONTEXT, Passwords
+from hsmctl.aws.cluster import BackupState, Cluster, ClusterState
+from hsmctl.aws.control_plane import rows
+from hsmctl.aws.errors import translated
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each
+from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import counted, shell_word, some
+from hsmctl.change.operation_run import Run
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Step
+from hsmctl.cluster.rules.cluster_steps import DeletedCluster
+from hsmctl.connection import Service
+from hsmctl.host.rules.serving import hsm_addresses
+from hsmctl.initialization.rules.host_use import former_addresses, other_clusters, other_use
+from hsmctl.initialization.rules.up_steps import planned_cluster
+
+_HOST_SECONDS = 20.0
+_GONE_BACKUPS = (BackupState.DELETED, BackupState.PENDING_DELETION)
+
+
+class GroupLeftovers(Service):
+    """Reads the security groups that a deleted cluster has left."""
+
+    def naming(self, group_id: str) -> list[str]:
+        """The group itself if it still exists, and the groups with a rule that names it."""
+        describe = self.aws.client("ec2").describe_security_groups
+        group_ids = []
+        with translated("ec2:DescribeSecurityGroups"):
+            for name in ("group-id", "ip-permission.group-id", "egress.ip-permission.group-id"):
+                groups = rows(describe, "SecurityGroups", Filters=[{"Name": name, "Values": [group_id]}])
+                group_ids += [group["GroupId"] for group in groups]
+        return list(dict.fromkeys(group_ids))
+
+
+class Leftovers(Service):
+    """Ends the deletion of a cluster with one result for each thing that is left."""
+
+    def after(self, wait: Run, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Wait for the deletion, then look. What cannot be read is said, and does not fail the operation."""
+        yield from wait(step, results)
+        yield "looking for what is left"
+        deleted = DeletedCluster.of(step.inputs)
+        cluster = Cluster(
+            cluster_id=results["cluster_id"],
+            state=ClusterState.DELETED,
+            region=self.account.region,
+            security_group=deleted.security_group,
+            tags={"Name": deleted.name},
+        )
+        finders: Mapping[str, Callable[[Cluster], Iterator[str]]] = {
+            "backups": self._backups,
+            "password": self._passwords,
+            "rules": self._rules,
+            "host": self._hosts,
+        }
+        leftovers: dict[str, str] = {}
+        for kind, find in finders.items():
+            try:
+                sentences = list(find(cluster))
+            except HsmctlError as error:
+                sentences = [f"not checked: {error}"]
+            for number, sentence in enumerate(sentences):
+                leftovers[f"left_{kind}_{number}"] = sentence
+        return leftovers
+
+    def _backups(self, cluster: Cluster) -> Iterator[str]:
+        backups = self.plane.backups(cluster.cluster_id)
+        backup_ids = [backup.backup_id for backup in backups if backup.state not in _GONE_BACKUPS]
+        if backup_ids:
+            command = f"hsmctl backup delete {backup_ids[0]}"
+            if len(backup_ids) > 1:
+                command += ", and so on"
+            yield f"{counted(len(backup_ids), 'backup')} with its keys ({some(backup_ids)}); to remove: {command}"
+
+    def _passwords(self, cluster: Cluster) -> Iterator[str]:
+        passwords = self.use(Passwords)
+        users_by_place = self._places(cluster)
+        others = other_clusters(cluster, self.account.described())
+        places_of_others = {other.cluster_id: self._places(other) for other in others}
+        for place, user in users_by_place.items():
+            with suppress(HsmctlError):  # one that cannot be read may exist
+                if passwords.storage(place, user).read() is None:
+                    continue
+            sentence = f"of {user} in {passwords.says(place, user)}"
+            sharing_ids = [cluster_id for cluster_id, places in places_of_others.items() if place in places]
+            if sharing_ids:
+                yield f"{sentence}; keep it for {some(sharing_ids)}"
+            else:
+                yield f"{sentence}; once no backup needs it: {_removal(place, cluster.region)}"
+
+    def _places(self, cluster: Cluster) -> dict[str, str]:
+        """The users by the places of their passwords: those in the context, and those that operations have used."""
+        context = self.connection.context_of(cluster)
+        sources = dict(context.passwords)
+        if context.user and context.password:
+            sources[context.user] = context.password
+        users_by_place = {self.use(Passwords).place_of(source, user): user for user, source in sources.items()}
+        for operation in self.connection.operations.all():
+            if operation.target != cluster.cluster_id:
+                continue
+            for record in operation.steps:
+                inputs = record.step.inputs
+                user = inputs.get("name") or inputs.get("user")
+                if user and ":" in inputs.get("sink", ""):
+                    users_by_place.setdefault(inputs["sink"], user)
+        return {place: user for place, user in users_by_place.items() if place not in ("", FROM_CONTEXT)}
+
+    def _rules(self, cluster: Cluster) -> Iterator[str]:
+        own_id = cluster.security_group
+        if not own_id:
+            return
+        group_ids = self.use(GroupLeftovers).naming(own_id)
+        region = f"--region {cluster.region}"
+        for group_id in group_ids:
+            if group_id != own_id:
+                listing = f"aws ec2 describe-security-group-rules --filters Name=group-id,Values={group_id} {region}"
+                yield f"of {group_id} that name {own_id}; to find and revoke them: {listing}"
+        if own_id in group_ids:
+            command = f"aws ec2 delete-security-group --group-id {own_id} {region}"
+            yield f"in its security group {own_id}; once no host is a member: {command}"
+
+    def _hosts(self, cluster: Cluster) -> Iterator[str]:
+        clients = self.connection.clients
+        names = self.connection.host_names(cluster, clients.names())
+        others = other_clusters(cluster, self.account.described())
+        addresses_in_use = set().union(*map(hsm_addresses, others))
+        known_addresses = former_addresses(self.connection.operations.all(), cluster, others)
+        deadline = self.clock.monotonic() + _HOST_SECONDS
+        outcomes = dict(each(names, clients.look, clock=self.clock, deadline=deadline))
+        for name in names:
+            outcome = outcomes[name]
+            if isinstance(outcome, Failed):
+                yield f"{name} was not checked: {outcome.error}"
+                continue
+            use = other_use(outcome.value, planned_cluster(cluster.region, {}))
+            configure = f"hsmctl client configure {shell_word(name)} --cluster OTHER"
+            if cluster.cluster_id in use.cluster_ids:
+                command = f"remove-cluster --cluster-id {cluster.cluster_id}"
+                yield f"{name} is still configured for it; run each configure tool there with: {command}"
+            elif known_addresses.intersection(use.addresses):
+                yield f"{name} still has its addresses; to give it to another cluster: {configure}"
+            elif use.addresses and addresses_in_use.isdisjoint(use.addresses):
+                yield f"{name} has addresses of no HSM in this region; if they were this cluster's: {configure}"
+
+
+def _removal(place: str, region: str) -> str:
+    """The command that removes a stored password; advice where the place can hold more, or no command is certain."""
+    kind, _, where = place.partition(":")
+    if kind == "file":
+        return shlex.join(("rm", where))
+    if kind == "keyring":
+        return "delete that entry of the keyring"
+    if "#" in where:
+        return "delete that field"
+    if where.startswith("arn:") and kind == "ssm":
+        return "delete that parameter in its own account and region"
+    if where.startswith("arn:"):
+        region = where.split(":")[3]
+    if kind == "ssm":
+        return shlex.join(("aws", "ssm", "delete-parameter", "--name", where, "--region", region))
+    return shlex.join(("aws", "secretsmanager", "delete-secret", "--secret-id", where, "--region", region))

@@ -1,0 +1,33 @@
+"""Whether the sources that a cluster's security group allows include a client."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from ipaddress import ip_network
+
+
+def will_admit(sources: Collection[str], prefix: str, names: Collection[str] | None) -> bool | None:
+    """None if that is unknown.
+
+    `sources` are prefixes and the ids of groups, prefix lists, instances and interfaces. `prefix` has the client's
+    addresses, and `names` the ids of its groups, instance and interface; they are empty and None if unknown.
+    """
+    prefixes = [source for source in sources if "/" in source]
+    ids = [source for source in sources if "/" not in source]
+    if prefix and any(_contains(allowed_prefix, prefix) for allowed_prefix in prefixes):
+        return True
+    if names is not None and any(name in ids for name in names):
+        return True
+    if prefixes and (not prefix or any(_contains(prefix, allowed_prefix) for allowed_prefix in prefixes)):
+        return None
+    if ids and names is None:
+        return None
+    if any(source.startswith("pl-") for source in ids):
+        return None
+    return False
+
+
+def _contains(outer: str, inner: str) -> bool:
+    outer_network = ip_network(outer)
+    inner_network = ip_network(inner)
+    return inner_network[0] in outer_network and inner_network[-1] in outer_network

@@ -1,0 +1,74 @@
+"""Whether a client host can be given to a cluster without taking it from another."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
+
+from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.change.rules.operation import Operation
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.hsm_steps import HsmDeletion
+from hsmctl.host.rules.client_check import UNCONFIGURED, ClientState
+from hsmctl.host.rules.serving import hsm_addresses
+
+
+@dataclass(frozen=True, slots=True)
+class OtherUse:
+    """What a client host is configured for, besides one cluster."""
+
+    cluster_ids: tuple[str, ...] = ()
+    addresses: tuple[str, ...] = ()
+    """Those that it has without a cluster id."""
+
+    def __bool__(self) -> bool:
+        return bool(self.cluster_ids or self.addresses)
+
+    def __str__(self) -> str:
+        return ", ".join(self.cluster_ids or self.addresses)
+
+
+def other_use(state: ClientState, cluster: Cluster, unused_addresses: Collection[str] = ()) -> OtherUse:
+    """An entry with one of the cluster's addresses is its own, and so is one with nothing but `unused_addresses`."""
+    own_addresses = hsm_addresses(cluster)
+    ids = set()
+    addresses = set()
+    for component in state.components:
+        if not component.own_tool or not component.configuration:
+            continue
+        for entry in component.configuration.clusters:
+            if entry.cluster_id and entry.cluster_id != cluster.cluster_id:
+                ids.add(entry.cluster_id)
+            elif not entry.cluster_id and own_addresses.isdisjoint(entry.addresses):
+                addresses |= set(entry.addresses) - {UNCONFIGURED, *unused_addresses}
+    return OtherUse(tuple(sorted(ids)), tuple(sorted(addresses)))
+
+
+def other_clusters(cluster: Cluster, clusters: Iterable[Cluster]) -> list[Cluster]:
+    """The clusters besides this one that are not deleted."""
+    others = (other for other in clusters if other.cluster_id != cluster.cluster_id)
+    return [other for other in others if other.state is not ClusterState.DELETED]
+
+
+def former_addresses(operations: Sequence[Operation], cluster: Cluster, others: Sequence[Cluster]) -> set[str]:
+    """The addresses of deleted HSMs that no other cluster has now, or asks for when it returns from parking."""
+    other_ids = {other.cluster_id for other in others}
+    last_owners: dict[str, str] = {}
+    for operation in operations:
+        if operation.plan.region != cluster.region:
+            continue
+        for record in operation.steps:
+            if record.changed and record.step.action == ClusterAction.DELETE_HSM:
+                last_owners[HsmDeletion.of(record.step.inputs).address or ""] = operation.target
+    addresses = {address for address, owner in last_owners.items() if owner not in other_ids}
+    return addresses.difference(*map(hsm_addresses, others))
+
+
+def is_only_one_it_can_mean(use: OtherUse, cluster: Cluster, others: Sequence[Cluster]) -> bool:
+    """Whether outdated addresses on a host that trusts the cluster's CA can only be those of this cluster.
+
+    That is so for a cluster without HSMs, if no other has these addresses or is without HSMs too.
+    """
+    if cluster.state is not ClusterState.ACTIVE or cluster.hsms or cluster.source_backup_id or use.cluster_ids:
+        return False
+    return all(other.hsms and hsm_addresses(other).isdisjoint(use.addresses) for other in others)

@@ -1,0 +1,179 @@
+"""The client hosts that `cluster up` sets up: one that does the work, and the cluster's others."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each
+from hsmctl.base.settings_hints import ALLOW_SUDO
+from hsmctl.base.text_format import shell_word
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.cluster.io.cluster_ca import CustomerCas
+from hsmctl.connection import Service
+from hsmctl.host.rules.client_check import ClientState
+from hsmctl.initialization.io.activation import CliActivation
+from hsmctl.initialization.rules.host_use import (
+    OtherUse,
+    former_addresses,
+    is_only_one_it_can_mean,
+    other_clusters,
+    other_use,
+)
+from hsmctl.initialization.rules.up_steps import has_addresses, needs_signature
+
+SWITCH_CLIENT = "--switch-client"
+_LOOK_SECONDS = 120.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UpHost:
+    """A client host as the plan finds it."""
+
+    state: ClientState
+    use: OtherUse
+    is_configured: bool
+    """Whether it has the addresses and the CA of an initialized cluster."""
+
+    @property
+    def name(self) -> str:
+        """Its name in the context."""
+        return self.state.host
+
+    @property
+    def has_cli(self) -> bool:
+        """Whether it has a configuration of cloudhsm-cli; a host can have the library alone."""
+        return any(component.name == "cli" for component in self.state.components)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ChosenHosts:
+    """The client hosts of a cluster."""
+
+    main: UpHost
+    """Activates the cluster, creates its users and checks it."""
+    others: tuple[UpHost, ...]
+    warnings: tuple[str, ...]
+    """One for each host that is left out."""
+
+
+class UpHosts(Service):
+    """Reads the client hosts of a cluster, and takes none from another cluster unasked."""
+
+    def choose(self, cluster: Cluster, *, may_switch: bool) -> ChosenHosts:
+        """The main host is the first with cloudhsm-cli that is free, else the first.
+
+        `may_switch` frees the cluster's first host, and all that its own table in the context lists.
+
+        Raises:
+            Conflict: the context has no client host for the cluster.
+            HsmctlError: a host before the main one cannot be read.
+        """
+        first_name = self.use(CliActivation).host(cluster)
+        names = self.connection.host_names(cluster)
+        deadline = self.clock.monotonic() + _LOOK_SECONDS
+        outcomes = dict(each(names, self.connection.clients.look, clock=self.clock, deadline=deadline))
+        switched_names: Sequence[str] = ()
+        if may_switch:
+            switched_names = (first_name, *self._listed_names(cluster))
+        main = None
+        hosts: list[UpHost] = []
+        reasons_by_name: dict[str, str] = {}
+        for name in names:
+            outcome = outcomes[name]
+            if isinstance(outcome, Failed):
+                if main is None:
+                    raise outcome.error
+                reasons_by_name[name] = f"it cannot be read ({outcome.error})"
+                continue
+            if any(self._is_same_client(outcome.value, earlier.state) for earlier in hosts):
+                continue
+            host = self.judged(outcome.value, cluster)
+            hosts.append(host)
+            if host.use and not host.is_configured and name not in switched_names:
+                reasons_by_name[name] = f"it is configured for another cluster ({host.use})"
+            elif main is None and host.has_cli:
+                main = host
+            elif host.state.locked and not host.is_configured:
+                reasons_by_name[name] = f"its CloudHSM client cannot be changed ({host.state.locked})"
+        main = main or hosts[0]
+        reasons_by_name.pop(main.name, None)
+        return ChosenHosts(
+            main=main,
+            others=tuple(host for host in hosts if host is not main and host.name not in reasons_by_name),
+            warnings=tuple(left_out_warning(name, why, cluster) for name, why in reasons_by_name.items()),
+        )
+
+    def activating_name(self, cluster: Cluster) -> str | None:
+        """The host that would activate the cluster: the main one, or the first if that is unknown; None without any."""
+        names = self.connection.host_names(cluster)
+        if len(names) > 1:
+            with suppress(HsmctlError):
+                return self.choose(cluster, may_switch=False).main.name
+        return next(iter(names), None)
+
+    def judged(self, state: ClientState, cluster: Cluster) -> UpHost:
+        """What a host's configuration means for the cluster."""
+        trusts_cluster = all(self.issued(pem, cluster) for pem in state.ca_files.values())
+        is_configured = has_addresses(state, cluster) and trusts_cluster and not needs_signature(cluster)
+        use = other_use(state, cluster)
+        if use.addresses:
+            others = other_clusters(cluster, self.account.described())
+            use = other_use(state, cluster, former_addresses(self.connection.operations.all(), cluster, others))
+            if state.ca_files and trusts_cluster and is_only_one_it_can_mean(use, cluster, others):
+                use = OtherUse()
+        return UpHost(state=state, use=use, is_configured=is_configured)
+
+    def issued(self, pem: str, cluster: Cluster) -> bool:
+        """Whether this is the certificate of the cluster's CA; any certificate is, if the cluster has none yet."""
+        with suppress(Conflict):
+            return bool(self.use(CustomerCas).ends(pem, cluster))
+        return False
+
+    def _is_same_client(self, state: ClientState, other: ClientState) -> bool:
+        """Whether two hosts are two ways to the same files."""
+        paths = [component.path for component in state.components]
+        other_paths = [component.path for component in other.components]
+        return self.context.conveniences.one_machine and paths == other_paths
+
+    def _listed_names(self, cluster: Cluster) -> tuple[str, ...]:
+        for key in (cluster.cluster_id, cluster.name):
+            table = self.context.cluster.get(key)
+            if table and table.clients is not None:
+                return table.clients
+        return ()
+
+
+def left_out_warning(host: str, why: str, cluster: Cluster) -> str:
+    """The warning about a host that is not set up, with the command that sets it up."""
+    command = f"hsmctl client fix {shell_word(host)} --cluster {cluster.cluster_id or shell_word(cluster.name)}"
+    return f"{host} is not set up: {why}; to give it to this cluster later: {command}"
+
+
+def change_checks(host: UpHost) -> Iterator[Precondition]:
+    """The client host can be changed, and doing so takes no other cluster away from its applications."""
+    name = host.name
+    yield Precondition(
+        what=f"the CloudHSM client of {name} can be changed",
+        problem=f"the CloudHSM client of {name} cannot be changed",
+        holds=not host.state.locked,
+        why=host.state.locked,
+        fix=ALLOW_SUDO,
+    )
+    fix = "add another client host to the context, or list one under clients in the cluster's table"
+    waiver = ""
+    if not host.use.cluster_ids:
+        fix += f"; if {shell_word(name)} no longer needs these HSMs: {SWITCH_CLIENT} REASON"
+        waiver = SWITCH_CLIENT
+    yield Precondition(
+        what=f"{name} is not configured for another cluster",
+        problem=f"{name} is configured for another cluster",
+        holds=not host.use,
+        why=str(host.use),
+        fix=fix,
+        waiver=waiver,
+    )

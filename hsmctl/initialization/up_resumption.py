@@ -1,0 +1,131 @@
+"""What becomes of an interrupted `cluster up`: it is checked again and continued, or a new plan takes over."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.change.operations import check_preconditions
+from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
+from hsmctl.change.rules.plan import Plan
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.cluster_steps import ClusterCreation, NewCluster, tags_of
+from hsmctl.cluster.rules.hsm_steps import HsmCreation
+from hsmctl.connection import Service
+from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
+from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs
+from hsmctl.initialization.rules.takeover import leaves_open
+from hsmctl.initialization.rules.up_steps import NOUN, Admission, Ending, UpAction, needs_activation, new_zones
+from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, change_checks
+
+_CREATIONS = (ClusterAction.CREATE_CLUSTER, ClusterAction.CREATE_HSM)
+_BUYING = (*_CREATIONS, ClusterAction.WAIT_CLUSTER, ClusterAction.WAIT_HSM)
+_UNSIGNED = (ClusterState.CREATE_IN_PROGRESS, ClusterState.UNINITIALIZED)
+
+
+class UpResumption(Service):
+    """Compares an open operation with what has happened since."""
+
+    def interrupted(self, name: str) -> Operation | None:
+        """The open operation of an earlier `cluster up` with this name."""
+        wanted = (NOUN, name, self.account.region, self.account.caller().account)
+        for operation in self.connection.operations.all():
+            plan = operation.plan
+            is_same_cluster = (plan.noun, plan.confirmed_by, plan.region, plan.account) == wanted
+            if is_same_cluster and operation.state is OperationState.OPEN:
+                return operation
+        return None
+
+    def is_overtaken(self, operation: Operation) -> bool:
+        """Whether somebody else has created, initialized, activated or deleted the cluster meanwhile."""
+        cluster = self.use(ClusterUp).find_any(operation.found.get("cluster_id") or operation.plan.confirmed_by)
+        if creation := _left(operation, ClusterAction.CREATE_CLUSTER):
+            return cluster is not None and (not creation.changed or bool(cluster.hsms))
+        if cluster is None:
+            # AWS may not list a cluster yet that was just created.
+            return not operation.left or operation.left[0].step.action != ClusterAction.WAIT_CLUSTER
+        submission = _left(operation, ClusterAction.INITIALIZE) or _left(operation, UpAction.EXPORT_CSR)
+        if submission and not submission.changed and cluster.state not in _UNSIGNED:
+            return True
+        activation = _left(operation, ClusterAction.ACTIVATE)
+        return activation is not None and not activation.changed and not needs_activation(cluster)
+
+    def may_replace(self, operation: Operation) -> bool:
+        """Whether a new plan would see all that the operation has bought."""
+        if may_be_replaced(operation):
+            return True
+        creations = [record for record in operation.steps if record.step.action in _CREATIONS]
+        if any(record.state is StepState.UNCERTAIN for record in creations):
+            return False
+        clusters = self.account.described()
+        listed_ids = {cluster.cluster_id for cluster in clusters}
+        listed_ids |= {hsm.hsm_id for cluster in clusters for hsm in cluster.hsms}
+        return all(_created_id(record) in (None, *listed_ids) for record in creations)
+
+    def check_again(self, operation: Operation) -> None:
+        """Before the operation buys or initializes anything more, check its client host and the network again.
+
+        Raises:
+            Conflict: a check that passed for the plan fails now.
+        """
+        steps = [record.step for record in operation.left]
+        commits = any(step.action in (*_CREATIONS, ClusterAction.INITIALIZE) for step in steps)
+        if not commits or leaves_open(operation):
+            return
+        cluster = self._cluster(operation)
+        if cluster is None:
+            return
+        ending = Ending.of(steps[-1].inputs)
+        admissions = [Admission.of(step.inputs) for step in steps if step.action == UpAction.ADMIT_CLIENT]
+        peers = [peer for admission in admissions for peer in admission.peers]
+        host_proofs = self.use(HostProofs)
+        proofs = host_proofs.cli(ending.host, cluster) + host_proofs.network(
+            ending.host, cluster, new_zones(steps), peers
+        )
+        host = self.use(UpHosts).judged(self.connection.clients.look(ending.host), cluster)
+        plan = replace(operation.plan, steps=(), preconditions=(*change_checks(host), *proofs.preconditions))
+        reasons = {SWITCH_CLIENT: switch_reason(operation.plan), ALLOW_UNREACHABLE: ending.allow_unreachable or ""}
+        check_preconditions(plan.waiving(reasons))
+
+    def _cluster(self, operation: Operation) -> Cluster | None:
+        """The operation's cluster as it is, or as it is planned; None while AWS does not list it."""
+        record = _left(operation, ClusterAction.CREATE_CLUSTER)
+        if record is None:
+            return next(iter(self.account.described([operation.target])), None)
+        creation = ClusterCreation.of(record.step.inputs)
+        new = NewCluster(
+            subnets=creation.subnets,
+            hsm_type=creation.hsm_type,
+            mode=creation.mode,
+            tags=tags_of(record.step),
+            backup=creation.source_backup or "",
+        )
+        return self.use(ClusterUp).planned_cluster(new)
+
+
+def asks_the_same(operation: Operation, request: UpRequest) -> bool:
+    """Whether an interrupted operation was started with these options."""
+    return Ending.of(operation.plan.steps[-1].inputs).request == request.digest
+
+
+def may_be_replaced(operation: Operation) -> bool:
+    """Whether a new plan can take over without a look at AWS, which may have begun a cluster or an HSM."""
+    if not operation.left:
+        return True
+    next_record = operation.left[0]
+    return next_record.step.action not in _BUYING or next_record.state is StepState.FAILED
+
+
+def switch_reason(plan: Plan) -> str:
+    """Why the plan takes its main host from another cluster; empty if it does not."""
+    return next((check.waived for check in plan.preconditions if check.waiver == SWITCH_CLIENT), "")
+
+
+def _left(operation: Operation, action: str) -> StepRecord | None:
+    return next((record for record in operation.left if record.step.action == action), None)
+
+
+def _created_id(record: StepRecord) -> str | None:
+    if record.step.action == ClusterAction.CREATE_CLUSTER:
+        return record.found.get("cluster_id")
+    return record.found.get(HsmCreation.of(record.step.inputs).name)
