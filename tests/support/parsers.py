@@ -114,7 +114,7 @@ def _ssh_answer(data: bytes) -> None:
     _result(parse_configuration, "a file", text)
     list(known_hosts._matching(_SETTINGS, text, None))
     lines = [line.split(" ", 3) for line in text.splitlines()]
-    _result(list, client_setup._components(lines))
+    _result(list, client_setup._components(lines, "/opt/cloudhsm/etc"))
     _result(client_setup._moment, lines)
     ssh_certificate.plain_key(data)
     if certificate := ssh_certificate.parsed(data):
