@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,7 @@ from hsmctl.net.collect import Collection, NetCollector
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.explain import load
 from hsmctl.net.io.answer_cache import NetworkCache
-from hsmctl.net.rules.aws_query import NetworkKind
+from hsmctl.net.rules.aws_query import NetworkAnswer, NetworkKind
 
 NAME = "transit-vpn"
 CALLS = 13
@@ -133,3 +134,16 @@ def test_an_unreadable_file_counts_as_empty(runs: Runs, content: bytes) -> None:
 def test_a_failed_write_is_ignored(runs: Runs, tmp_path: Path) -> None:
     (tmp_path / "state").write_text("in the way")
     assert runs.collect().calls == CALLS
+
+
+@pytest.mark.parametrize(("journal_time", "is_used"), [(None, True), (1000, True), (3000, False)])
+def test_answers_from_before_a_change_are_dropped(tmp_path: Path, journal_time: int | None, is_used: bool) -> None:
+    clock = FakeClock()
+    path = tmp_path / "network.json"
+    journal = tmp_path / "journal.jsonl"
+    NetworkCache(path, clock).keep({"groups": NetworkAnswer(rows=(), fetched_at=clock.now())})
+    os.utime(path, (2000, 2000))
+    if journal_time:
+        journal.touch()
+        os.utime(journal, (journal_time, journal_time))
+    assert (NetworkCache(path, clock, journal).answer("groups") is not None) is is_used

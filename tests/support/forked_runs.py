@@ -32,7 +32,7 @@ KILLED = -signal.SIGKILL
 CLIENT = Path("lab/client/opt/cloudhsm")
 """The CloudHSM client of the lab's client host."""
 _SECONDS = 900
-"""The time limit of every child."""
+"""The usual time limit of a child."""
 _LOG = logging.getLogger(__name__)
 _LOG.setLevel(logging.INFO)  # pytest shows the commands of a test that fails
 preload = cache(server.preload)
@@ -78,6 +78,7 @@ def hsmctl(
     *,
     operator: Operator | None = None,
     prepare: Callable[[], object] = lambda: None,
+    seconds: float = _SECONDS,
 ) -> Ended:
     """Run a command line, at a terminal if there is an operator. `prepare` runs first, in the command's process."""
 
@@ -86,7 +87,7 @@ def hsmctl(
         server.run(shlex.split(line))
 
     preload()
-    ended = start(work, operator)()
+    ended = start(work, operator, seconds)()
     _LOG.info("hsmctl %s\n%sexit %d after %.1f s", line, ended.text[-2000:], ended.code, ended.seconds)
     assert ended.code in codes, f"hsmctl {line}: exit {ended.code}\n{ended.text}"
     assert says in ended.text, f"hsmctl {line} does not say '{says}'\n{ended.text}"
@@ -115,7 +116,7 @@ def require(program: str, package: str) -> None:
     assert found, f"{program} is missing: apt-get install {package}"
 
 
-def start(work: Callable[[], int], operator: Operator | None = None) -> Callable[[], Ended]:
+def start(work: Callable[[], int], operator: Operator | None = None, seconds: float = _SECONDS) -> Callable[[], Ended]:
     """Start work in a child; the returned function waits for it."""
     out, err, began = tempfile.TemporaryFile(), tempfile.TemporaryFile(), time.monotonic()  # noqa: SIM115
     master, slave = pty.openpty()
@@ -135,7 +136,7 @@ def start(work: Callable[[], int], operator: Operator | None = None) -> Callable
 
     def wait() -> Ended:
         try:
-            shown = _watch(child, master, operator, began + _SECONDS)
+            shown = _watch(child, master, operator, began + seconds)
         finally:
             os.kill(child, signal.SIGKILL)  # only a child that timed out or was interrupted is still running
             _, status, used = os.wait4(child, 0)
@@ -164,6 +165,7 @@ def _watch(child: int, terminal: int, operator: Operator | None, deadline: float
     has_quit = False
     try:
         while terminal in (ready := select.select([terminal, process], [], [], max(0, deadline - time.monotonic()))[0]):
+            assert time.monotonic() < deadline, f"timed out\n{shown[-4000:].decode(errors='replace')}"
             shown += os.read(terminal, 65536)
             if operator and operator.quits_at and b"\x1b[?1049h" in shown:  # the terminal UI has the screen
                 if not has_quit and operator.quits_at.encode() in shown:
@@ -177,7 +179,7 @@ def _watch(child: int, terminal: int, operator: Operator | None, deadline: float
     finally:
         os.close(process)
     text = shown.decode(errors="replace").replace("\r\n", "\n")
-    assert ready, f"timed out after {_SECONDS} s\n{text}"
+    assert ready, f"timed out\n{text}"
     return text
 
 

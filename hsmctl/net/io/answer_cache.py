@@ -18,6 +18,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.private_files import write_private
 from hsmctl.connection import Connection
 from hsmctl.net.rules.aws_query import MAX_AGE, NetworkAnswer
+from hsmctl.state.io.state_check import JOURNAL
 
 _FORMAT = 1
 
@@ -25,8 +26,10 @@ _FORMAT = 1
 class NetworkCache:
     """Answers of earlier runs in one file. It is read once per run; if two runs write, the last one wins."""
 
-    def __init__(self, path: Path, clock: Clock) -> None:
+    def __init__(self, path: Path, clock: Clock, journal: Path | None = None) -> None:
+        """Answers from before the last record in `journal` are dropped: that change may have opened a group."""
         self._path = path
+        self._journal = journal
         self._clock = clock
 
     def answer(self, key: str) -> NetworkAnswer | None:
@@ -48,12 +51,19 @@ class NetworkCache:
     @cached_property
     def _answers(self) -> dict[str, NetworkAnswer]:
         try:
+            if self._changed_since():
+                return {}
             document = json.loads(self._path.read_bytes())
             if document["format"] != _FORMAT:
                 return {}
             return {key: _read(entry) for key, entry in document["answers"].items()}
         except (OSError, ValueError, TypeError, KeyError, AttributeError):
             return {}
+
+    def _changed_since(self) -> bool:
+        if self._journal is None or not self._journal.exists():
+            return False
+        return self._journal.stat().st_mtime_ns >= self._path.stat().st_mtime_ns
 
 
 def _read(entry: Mapping[str, Any]) -> NetworkAnswer:
@@ -70,4 +80,5 @@ def network_cache(connection: Connection) -> NetworkCache | None:
     if connection.context.conveniences.free_reads:
         return None
     name = f"network-{connection.context.account_id or 'default'}.json"
-    return NetworkCache(connection.settings.state_folder / name, connection.clock)
+    folder = connection.settings.state_folder
+    return NetworkCache(folder / name, connection.clock, folder / JOURNAL)

@@ -1,0 +1,178 @@
+"""Follows a page of the manual as a reader does, with a lab in the place of AWS.
+
+The steps of a page are its TOML blocks, its console blocks, and the commands in its sentences. They run as printed,
+except that example ids and addresses become the lab's and every context gets `emulator = true`. Addresses are also
+the region, the place of the SSH configuration, and that of /opt/cloudhsm.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import tomllib
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from support.forked_runs import Ended, Operator, hsmctl
+from support.lab.rehearsal import Rehearsal
+
+import hsmctl as package
+
+MANUAL = Path(package.__file__).parent / "manual"
+_SECONDS = 120
+_STEP = re.compile(r"```(?P<language>\w*)\n(?P<block>.*?)```|`(?P<inline>hsmctl\s[^`]+)`", re.S)
+_ONLY_EMULATOR = 'default_context = "emulator"\n[context.emulator]\nemulator = true\n'
+
+
+@dataclass(frozen=True)
+class Step:
+    text: str
+    is_toml: bool = False
+
+
+class ManualPage:
+    """One page and how far it was followed. Its settings go into `config`, merged with those that are there."""
+
+    def __init__(self, name: str, lab: Rehearsal, config: str, operator: Operator | None = None) -> None:
+        self._lab = lab
+        self._config = lab.folder / config
+        self._operator = operator
+        self.steps = list(_steps((MANUAL / f"{name}.md").read_text()))
+        """Those that are left."""
+        self.replacements = _example_ids(lab)
+        """The lab's words by the example's; add the placeholders of a page."""
+
+    def follow(self, until: str | None = None, skip: Collection[str] = ()) -> dict[str, Ended]:
+        """Do the steps before the first one that has the text `until`, or all; returns the commands' results.
+
+        Steps with a text of `skip` stay for `run`.
+        """
+        results = {}
+        end = self.steps.index(self._step(until)) if until else len(self.steps)
+        skipped = [self._step(text) for text in skip]
+        for step in self.steps[:end]:
+            if step in skipped:
+                continue
+            if step.is_toml:
+                self.steps.remove(step)
+                self.configure(step.text)
+            else:
+                results[step.text] = self._run(step)
+        return results
+
+    def run(self, text: str, code: int | None = None) -> Ended:
+        """Run the first command that has this text; its exit code is `code`, or that of its `# exit` comment, or 0."""
+        return self._run(self._step(text), code)
+
+    def leave_out(self, *texts: str) -> None:
+        """Drop the first step with each text."""
+        for text in texts:
+            self.steps.remove(self._step(text))
+
+    def configure(self, toml: str) -> None:
+        """Add settings to the configuration file."""
+        document = tomllib.loads(self._config.read_text()) if self._config.exists() else {}
+        _merge(document, tomllib.loads(self._replaced(toml)))
+        for context in document["context"].values():
+            context["emulator"] = True
+            context["ssh_config"] = str(self._lab.folder / ".ssh" / "config")  # ssh does not look in HOME
+            for client in context.get("clients", ()):
+                installation = self._lab.installation(client["name"])  # the lab's address of /opt/cloudhsm
+                client.update(cli=str(installation.bin / "cloudhsm-cli"), config_folder=str(installation.etc))
+        self._config.write_text("".join(f"{key} = {_toml(value)}\n" for key, value in document.items()))
+
+    def type(self, line: str, code: int = 0) -> Ended:
+        """Run a command line with the page's configuration, also one that the page does not print."""
+        program, *words = shlex.split(self._replaced(line), comments=True)
+        assert program == "hsmctl", line
+        config = self._config
+        if "--profile" in words and not config.exists():  # without a file there is no place for emulator = true
+            config = config.with_name("only-emulator.toml")
+            config.write_text(_ONLY_EMULATOR)
+        return hsmctl(
+            shlex.join(words), (code,), operator=self._operator, prepare=lambda: _as_reader(config), seconds=_SECONDS
+        )
+
+    def _run(self, step: Step, code: int | None = None) -> Ended:
+        self.steps.remove(step)
+        if code is None:
+            comment = re.search(r"# exit (\d+)", step.text)
+            code = int(comment[1]) if comment else 0
+        return self.type(step.text, code)
+
+    def _step(self, text: str) -> Step:
+        matching = [step for step in self.steps if text in step.text]
+        assert matching, f"no step with {text!r} is left"
+        return matching[0]
+
+    def _replaced(self, text: str) -> str:
+        for example, replacement in self.replacements.items():
+            text = text.replace(example, replacement)
+        return text
+
+
+def prepare_reader(lab: Rehearsal) -> None:
+    """Give the reader what the pages assume: `ssh app1.internal` and so on, sudo there, and the hardware roots."""
+    entries = Path(lab.settings["ssh_config"]).read_text()
+    (lab.folder / ".ssh").mkdir()
+    (lab.folder / ".ssh" / "config").write_text(re.sub(r"(?m)^Host (\w+)$", r"Host \1.internal", entries))
+    for host in lab.hosts:
+        lab.allow_sudo(host)
+    for root in map(Path, lab.settings["hardware_roots"]):
+        (lab.folder / root.name).write_text(root.read_text())
+
+
+def _steps(page: str) -> Iterator[Step]:
+    for match in _STEP.finditer(page):
+        if match["inline"]:
+            yield Step(" ".join(match["inline"].split()))
+        elif match["language"] == "toml":
+            yield Step(match["block"], is_toml=True)
+        elif match["language"] == "console":
+            for line in match["block"].splitlines():
+                assert line.startswith("$ "), "shown output is not compared"
+                yield Step(line.removeprefix("$ "))
+
+
+def _example_ids(lab: Rehearsal) -> dict[str, str]:
+    settings = lab.settings
+    return {
+        "eu-central-1": settings["region"],
+        "111122223333": settings["account_id"],
+        "i-0a1b2c3d4e5f60718": lab.hosts["app1"].source,
+        **dict(zip(("subnet-0a1b2c3d", "subnet-1a2b3c4d"), settings["subnets"].values(), strict=False)),
+    }
+
+
+def _as_reader(config: Path) -> None:
+    """Only the page says which context and profile to use; the profile has the lab's endpoint."""
+    os.environ.update(HSMCTL_CONFIG=str(config), PAGER="cat")
+    for name in ("HSMCTL_CONTEXT", "HSMCTL_LAB_HOME", "AWS_PROFILE", "AWS_ENDPOINT_URL"):
+        del os.environ[name]
+
+
+def _merge(table: dict, added: Mapping) -> None:
+    """The source of a password replaces the old one; entries of lists are the same if their names are."""
+    for key, value in added.items():
+        if key == "passwords":
+            table.setdefault(key, {}).update(value)
+        elif isinstance(value, dict) and key != "password":
+            _merge(table.setdefault(key, {}), value)
+        elif isinstance(value, list) and value and isinstance(value[0], dict):
+            entries = {entry["name"]: entry for entry in table.get(key, ())}
+            for entry in value:
+                entries.setdefault(entry["name"], {}).update(entry)
+            table[key] = list(entries.values())
+        else:
+            table[key] = value
+
+
+def _toml(value: object) -> str:
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{json.dumps(key)} = {_toml(member)}" for key, member in value.items()) + "}"
+    if isinstance(value, list):
+        return "[" + ", ".join(map(_toml, value)) + "]"
+    return json.dumps(value)
