@@ -115,7 +115,7 @@ def _ssh_answer(data: bytes) -> None:
     list(known_hosts._matching(_SETTINGS, text, None))
     lines = [line.split(" ", 3) for line in text.splitlines()]
     _result(list, client_setup._components(lines, "/opt/cloudhsm/etc"))
-    _result(client_setup._moment, lines)
+    _result(client_setup._host_time, lines)
     ssh_certificate.plain_key(data)
     if certificate := ssh_certificate.parsed(data):
         ssh_certificate.authority(certificate)
