@@ -23,10 +23,11 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
 from hsmctl.state.known_problems import recall
-from hsmctl.state.rules.past_check import PastCheck
+from hsmctl.state.rules.past_check import Cell, KnownProblem, PastCheck, PastProblem
 from hsmctl.sync.known_problems import remember
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import (
+    COPYING,
     KEY_METRIC,
     USER_METRIC,
     ClusterEvidence,
@@ -36,18 +37,23 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
-from hsmctl.sync.rules.evidence.count_gaps import differs_throughout, latest, recent
+from hsmctl.sync.rules.evidence.count_gaps import SETTLED, latest, latest_together, recent
+from hsmctl.sync.rules.evidence.key_ages import key_ages, key_listing
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.known_problems import (
     CHECK,
     GAP,
+    INVENTORY,
     LISTING,
     check_notes,
     dated,
+    last_listing,
     listed_at,
     listing_note,
     seen_in,
 )
+from hsmctl.sync.second_listing import listed_again
+from hsmctl.token.rules.key import Identity, ObjectClass
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
@@ -79,6 +85,7 @@ class EvidenceChecks(Service):
         deadline: float | None = None,
     ) -> CoverageReport:
         """Check a cluster as `check` does, and record the verdict for `status` and `sync history`."""
+        began = self.clock.now()
         report = self.check(cluster, levels, host, deadline, every_user=True)
         now = self.clock.now()
         problems_by_subject = dict(seen_in(report))
@@ -88,8 +95,10 @@ class EvidenceChecks(Service):
         if report.evidence.keys is not None:
             problems_by_subject[LISTING] = ()
         notes = []
-        if report.evidence.missing_keys:
+        if report.evidence.overdue_keys:
             notes.append(listing_note(report.evidence, now))
+        if listing := key_listing(report.evidence, began):
+            notes.append(KnownProblem(INVENTORY, now, "", listing.to_details()))
         notes += check_notes(report, now)
         remember(self.connection.history, cluster.cluster_id, problems_by_subject, now, notes)
         try:
@@ -144,10 +153,17 @@ class EvidenceChecks(Service):
             return report
         # Only problems are worth the history, the hold and the audit logs; with these they are judged again.
         stored_problems = recall(self.connection.history, cluster.cluster_id)
-        earlier_listings = listed_at(evidence, stored_problems)
-        evidence = replace(report.evidence, listed_at=earlier_listings, on_hold=self._is_on_hold(evidence))
+        evidence = replace(report.evidence, on_hold=self._is_on_hold(evidence))
+        recent_logs: Mapping[str, Sequence[AuditEntry]] = {}
         if EvidenceLevel.CONTROL in levels and any(map(_logs_can_locate, report.findings)):
-            evidence = self._with_logs(evidence, deadline)
+            evidence = replace(evidence, logs=self._logs(evidence, evidence.active, _LOG_PERIOD, deadline))
+            if evidence.missing_keys:
+                # A day's log of a busy HSM takes too long, but its end is enough to show that a key is new.
+                unread = [hsm_id for hsm_id in evidence.active if hsm_id not in evidence.logs]
+                recent_logs = self._logs(evidence, unread, SETTLED, deadline)
+        ages = key_ages(evidence, last_listing(stored_problems), {**recent_logs, **evidence.logs})
+        evidence = replace(evidence, ages=ages)
+        evidence = replace(evidence, listed_at=listed_at(evidence, stored_problems))
         return dated(judge(evidence), stored_problems, self.clock.now())
 
     def _is_on_hold(self, evidence: ClusterEvidence) -> bool:
@@ -182,22 +198,26 @@ class EvidenceChecks(Service):
         outcomes_by_level = {levels_by_source[name]: outcome for name, outcome in outcomes}
         return {level: outcomes_by_level[level] for level in parts}
 
-    def _with_logs(self, evidence: ClusterEvidence, deadline: float | None) -> ClusterEvidence:
-        """Add the audit logs that can be read in time."""
+    def _logs(
+        self, evidence: ClusterEvidence, hsm_ids: Sequence[str], period: timedelta, deadline: float | None
+    ) -> Mapping[str, Sequence[AuditEntry]]:
+        """The audit logs of the last period that can be read in half of the remaining time."""
         now = self.clock.now()
         audit = self.use(AwsAuditLog)
         until = self.clock.monotonic() + _LOG_SECONDS
+        if deadline:
+            until = min(until, (self.clock.monotonic() + deadline) / 2)
 
         def read(hsm_id: str) -> Sequence[AuditEntry]:
-            return audit.entries(evidence.cluster_id, hsm_id, now - _LOG_PERIOD, now).entries
+            return audit.entries(evidence.cluster_id, hsm_id, now - period, now).entries
 
         logs = {}
-        for hsm_id, outcome in each(evidence.active, read, clock=self.clock, deadline=min(until, deadline or until)):
+        for hsm_id, outcome in each(hsm_ids, read, clock=self.clock, deadline=until):
             if isinstance(outcome, Ok):
                 logs[hsm_id] = outcome.value
             else:
                 _logger.info("the audit log of %s was not read: %s", hsm_id, outcome.error)
-        return replace(evidence, logs=dict(sorted(logs.items())))
+        return dict(sorted(logs.items()))
 
     def check_policies(self, cluster: Cluster) -> CoverageReport:
         """Judge users and policies without asking for a password, and store their problems for the other commands."""
@@ -271,7 +291,8 @@ class EvidenceChecks(Service):
             for login in filter(None, logins):
                 try:
                     with console.login(login, Role.CRYPTO_USER) as session:
-                        evidence = _with_keys(evidence, login.user, *session.keys())
+                        keys, total = listed_again(session, *session.keys(), self.connection)
+                        evidence = _with_keys(evidence, login.user, keys, total)
                         if anchors and not evidence.enforcement:
                             evidence = replace(evidence, enforcement=session.enforcement())
                 except Denied as error:
@@ -288,10 +309,8 @@ def _with_counts(evidence: ClusterEvidence, metrics: RecentMetrics, now: datetim
         samples = {name: metrics.samples(name, evidence.active) for name in _METRICS}
     except HsmctlError as error:
         return _failed(evidence, EvidenceLevel.CONTROL, error)
-    recent_samples = {name: recent(values, now) for name, values in samples.items()}
-    lasting = frozenset(name for name, values in recent_samples.items() if differs_throughout(values))
-    counts = {name: latest(values) for name, values in recent_samples.items()}
-    return replace(evidence, counts=counts, series=samples, lasting=lasting)
+    counts = {name: latest_together(recent(values, now)) for name, values in samples.items()}
+    return replace(evidence, counts=counts, series=samples)
 
 
 def _with_health(evidence: ClusterEvidence, metrics: RecentMetrics) -> ClusterEvidence:
@@ -320,18 +339,16 @@ def _joined(evidence: ClusterEvidence, parts: Mapping[EvidenceLevel, Outcome[Clu
         part = outcome.value
         failures = {**evidence.failures, **part.failures}
         if level is EvidenceLevel.CONTROL:
-            evidence = replace(
-                evidence, counts=part.counts, series=part.series, lasting=part.lasting, failures=failures
-            )
+            evidence = replace(evidence, counts=part.counts, series=part.series, failures=failures)
         else:
-            evidence = replace(
-                part, counts=evidence.counts, series=evidence.series, lasting=evidence.lasting, failures=failures
-            )
+            evidence = replace(part, counts=evidence.counts, series=evidence.series, failures=failures)
     return evidence
 
 
 def _past(report: CoverageReport, at: datetime) -> PastCheck:
-    """The history entry of a check; it names the worst finding."""
+    """The history entry of a check; it names the worst finding, and the keys that are being copied."""
+    new_keys = (finding.name for finding in report.findings if finding.cause == COPYING)
+    identities = (Identity(ObjectClass.OTHER, b"", name.encode(errors="replace")) for name in new_keys)
     return PastCheck(
         at=at,
         scope=report.evidence.cluster_id,
@@ -340,6 +357,7 @@ def _past(report: CoverageReport, at: datetime) -> PastCheck:
         exit=report.exit_code,
         keys=len(report.evidence.keys or ()),
         replicas=(),
+        troubles=tuple(PastProblem(identity=identity, replica="", cell=Cell.HEALING) for identity in identities),
     )
 
 

@@ -4,6 +4,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from support.sync.counts import lasting
 from support.world import CLUSTER, HSMS, NOW, three_hsms
 
 from hsmctl.aws.cluster import Backup, BackupState, ClusterState, HsmState
@@ -60,7 +61,7 @@ COMPARED = Comparison(problems=(LACKS,), at=NOW, saw_every_key=True, stores_prob
 
 def report(keys=(5, 5, 5), free=(1_020,) * 3, **more):
     counts = {KEY_METRIC: dict(zip(HSMS, keys, strict=False)), USER_METRIC: dict(zip(HSMS, free, strict=False))}
-    evidence = ClusterEvidence(cluster_id=CLUSTER, active=HSMS, at=NOW, counts=counts, lasting=frozenset(counts))
+    evidence = ClusterEvidence(cluster_id=CLUSTER, active=HSMS, **lasting(counts))
     return judge(replace(evidence, **more))
 
 
@@ -171,8 +172,10 @@ def test_counts_are_a_symptom_only_as_far_as_known_problems_explain_them(known, 
 
 def test_a_stored_problem_ends_after_a_day_or_when_its_subject_is_seen():
     day = timedelta(hours=24)
-    assert subjects(stored(KEY), at=NOW + day) == ["db-kek"]
-    assert subjects(stored(KEY), at=NOW + day + SECOND) == []
+    different = stored(replace(KEY, cause="different"))
+    assert subjects(different, at=NOW + day) == ["db-kek"]
+    assert subjects(different, at=NOW + day + SECOND) == []
+    assert subjects(stored(KEY), at=NOW + 30 * day) == ["db-kek"], "a missing key stays until a check has seen it again"
     assert subjects(stored(USER, "users"), coverage=Ok(report(users=(), connected=3))) == []
 
 

@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
+from support.sync.counts import lasting
 from support.world import CLUSTER, HSMS, NOW, three_hsms
 
 from hsmctl.aws.cluster import Backup, BackupState, ClusterState, HsmState
@@ -109,7 +110,7 @@ CROWDED = replace(three_hsms(), hsms=tuple(replace(hsm, zone="eu-central-1a") fo
         ({"unhealthy": Ok(samples(0, 1, 0))}, "hsm", "critical", "hsm-bbbbbbbbbbb is unhealthy"),
         ({"unhealthy": Ok(samples(0, None, 0))}, "hsm", "unknown", "no recent HsmUnhealthy metric"),
         ({"coverage": Ok(judge(counted((5, 4, 5))))}, "keys", "pending", "4 on hsm-bbbbbbbbbbb; 5 on the 2 others"),
-        ({"coverage": Ok(judge(counted((5, 4, 5), lasting=frozenset({KEY_METRIC}))))}, "keys", "critical", "4"),
+        ({"coverage": Ok(judge(replace(counted(), **lasting(counted((5, 4, 5)).counts))))}, "keys", "critical", "4"),
         ({"coverage": Ok(judge(counted((5, 5))))}, "keys", "unknown", "no recent count of keys for hsm-ccccccccccc"),
         ({"coverage": Ok(judge(counted(free=(1_000, 999, 1_000))))}, "users", "pending", "free user slots: 999 on"),
         ({"coverage": Ok(judge(counted((14_000,) * 3)))}, "capacity", "warning", "14,000 of 16,666 keys (84 %)"),

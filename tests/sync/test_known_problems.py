@@ -6,6 +6,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from support.sync.counts import lasting
 from support.world import NOW, three_hsms
 
 from hsmctl.base.errors import Denied, PinRefused
@@ -41,7 +42,7 @@ HEALTHY = ClusterEvidence(
 )
 MISSING_KEY = replace(HEALTHY, keys=(replace(KEY, coverage="inconsistent"),))
 LOCKED_USER = replace(HEALTHY, users=(replace(USER, locked="true"),))
-UNEQUAL_COUNTS = replace(HEALTHY, counts={KEY_METRIC: {"hsm-1": 1, "hsm-2": 2}}, lasting=frozenset({KEY_METRIC}))
+UNEQUAL_COUNTS = replace(HEALTHY, **lasting({KEY_METRIC: {"hsm-1": 1, "hsm-2": 2}}))
 SUBJECTS = {"users", "policies", "keys", "keys of ops", "login of ops"}
 
 
@@ -105,7 +106,7 @@ def test_a_problem_is_as_old_as_its_first_check_or_its_evidence():
     assert dated(report, [replace(stored[0], says="")], NOW).findings[0].since == NOW, "a note is no problem"
     older = replace(report, findings=(replace(report.findings[0], since=NOW - 30 * MINUTE),))
     assert dated(older, stored, NOW).findings[0].since == NOW - 30 * MINUTE
-    assert dated(judge(UNEQUAL_COUNTS), (), NOW).findings[0].since is None, "counts are not stored"
+    assert dated(judge(replace(UNEQUAL_COUNTS, series={})), (), NOW).findings[0].since is None, "counts are not stored"
 
 
 @pytest.mark.parametrize(

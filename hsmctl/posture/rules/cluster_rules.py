@@ -21,7 +21,7 @@ from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, or_kept, unknown
 from hsmctl.status.rules.problem import Cause, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, EvidenceKind, EvidenceSeverity
+from hsmctl.sync.rules.evidence.cluster_evidence import COPYING, KEY_METRIC, USER_METRIC, EvidenceKind, EvidenceSeverity
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.known_problems import seen_in, subject_of
 
@@ -73,7 +73,7 @@ def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
             mild=each.severity in (EvidenceSeverity.ATTRIBUTES, EvidenceSeverity.NOTE),
         )
         for each in report.findings
-        if each.cause != Trouble.LOCKED
+        if each.cause not in (Trouble.LOCKED, COPYING)
         and not (each.kind is EvidenceKind.COUNT and each.severity is EvidenceSeverity.NOTE)
     )
     counts = from_status(StatusTopic.KEYS, StatusTopic.USERS, quiet=not_applicable("AWS reports no key or user counts"))

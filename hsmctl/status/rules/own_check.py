@@ -36,6 +36,5 @@ def _from_aws(evidence: ClusterEvidence) -> ClusterEvidence:
         unhealthy=evidence.unhealthy,
         counts=evidence.counts,
         series=evidence.series,
-        lasting=evidence.lasting,
         failures={level: why for level, why in evidence.failures.items() if level is EvidenceLevel.CONTROL},
     )

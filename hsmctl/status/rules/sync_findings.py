@@ -9,12 +9,15 @@ from datetime import datetime
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.fix import Fix
+from hsmctl.base.text_format import brief as shortened
 from hsmctl.host.rules.user import Trouble
 from hsmctl.state.rules.past_check import ADDRESSES, KEYS, POLICIES, PROBE, USERS, KnownProblem
 from hsmctl.status.rules.facts import Facts, LastCheck
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age
 from hsmctl.sync.rules.evidence.cluster_evidence import (
+    COPYING,
     KEY_METRIC,
+    LASTING_GAP,
     USER_METRIC,
     ClusterEvidence,
     CoverageFinding,
@@ -23,13 +26,15 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
+from hsmctl.sync.rules.evidence.count_gaps import SETTLED
+from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING, is_newer_than_gap
 from hsmctl.sync.rules.known_problems import CLIENT, RECENT, gaps_of, is_itemized, seen_in, stored_finding
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.hsm_limits import limits
 
 LAST_CHECK = "sync check"
 """What the finding about the last sync check is about."""
+_ABSENT = (MISSING, LOST, HALF_DELETED)
 _TOPICS = {USERS: StatusTopic.USERS, POLICIES: StatusTopic.USERS, KEYS: StatusTopic.KEYS}
 """The topic of a stored problem, by the first word of its subject."""
 
@@ -40,22 +45,32 @@ def of_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageReport)
     for finding in report.findings:
         if finding.name in evidence.moving or finding.kind is EvidenceKind.HSM:
             continue  # its state or its health says so already
-        if not _counts_are_explained(finding, evidence, stored):
+        if not _counts_are_explained(finding, report, stored):
             yield _of_finding(finding, facts)
-    yield from _of_equal_counts(facts.cluster, evidence)
+    yield from _of_equal_counts(facts.cluster, report)
 
 
-def _counts_are_explained(finding: CoverageFinding, evidence: ClusterEvidence, stored: Sequence[Problem]) -> bool:
+def _counts_are_explained(finding: CoverageFinding, report: CoverageReport, stored: Sequence[Problem]) -> bool:
     """Whether counts differ by no more than the keys or users that are known to be missing."""
     if finding.kind is not EvidenceKind.COUNT or not finding.hsms:
         return False
-    earlier = [problem.details for problem in stored if problem.details]
-    if finding.name == KEY_METRIC:
-        absent = sum(len(key.references) or 1 for key in earlier if key.cause in (MISSING, LOST, HALF_DELETED))
-    else:
-        absent = sum(Trouble.COVERAGE in user.troubles for user in earlier)
-    counts = evidence.counts[finding.name].values()
-    return max(counts) - min(counts) <= absent
+    counts = report.evidence.counts.get(finding.name, {}).values()
+    gap = max(counts, default=0) - min(counts, default=0)
+    if finding.name == USER_METRIC:
+        return gap <= sum(Trouble.COVERAGE in problem.details.troubles for problem in stored if problem.details)
+    if finding.cause == LASTING_GAP:
+        gap = max(report.key_trend.lasting[hsm_id].size for hsm_id in finding.hsms)
+    return gap <= sum(_absent_keys(problem, finding) for problem in stored)
+
+
+def _absent_keys(problem: Problem, gap: CoverageFinding) -> int:
+    """How many keys of a gap a stored problem accounts for. A key that is newer than a lasting gap is not its cause."""
+    key = problem.details
+    if key is None or not (key.cause in _ABSENT or problem.cause is Cause.COPYING):
+        return 0
+    if gap.cause == LASTING_GAP and gap.since and is_newer_than_gap(key.made_after, gap.since):
+        return 0
+    return len(key.references) or 1
 
 
 def _of_finding(finding: CoverageFinding, facts: Facts, at: datetime | None = None) -> Problem:
@@ -64,11 +79,13 @@ def _of_finding(finding: CoverageFinding, facts: Facts, at: datetime | None = No
     topic = _topic_of(finding)
     cause = _cause_of(finding)
     severity = StatusSeverity.of(finding.severity)
-    if cause is Cause.CHANGING:
+    if cause in (Cause.CHANGING, Cause.COPYING):
         severity = StatusSeverity.PENDING
     brief = str(finding.kind)
     if finding.severity is EvidenceSeverity.DRIFT:
         brief = f"{topic} differ"
+    elif cause is Cause.COPYING:
+        brief = "new key"
     client = finding.name if cause is Cause.NOT_CONNECTED else ""
     return Problem(
         topic=topic,
@@ -98,6 +115,10 @@ def _cause_of(finding: CoverageFinding) -> Cause:
         return Cause.LOGIN_REFUSED if finding.listed_by else Cause.NOT_CONNECTED
     if finding.severity is EvidenceSeverity.UNSEEN:
         return Cause.NOT_SEEN
+    if finding.cause == COPYING:
+        return Cause.COPYING
+    if finding.cause == LASTING_GAP:
+        return Cause.LASTING_GAP
     if finding.severity is EvidenceSeverity.NOTE:
         # Counts differ for a while after a key was created. The other note is about too few approvers.
         return Cause.CHANGING if finding.kind is EvidenceKind.COUNT else Cause.TOO_FEW
@@ -106,16 +127,28 @@ def _cause_of(finding: CoverageFinding) -> Cause:
     return Cause.DIFFERS
 
 
-def _of_equal_counts(cluster: Cluster, evidence: ClusterEvidence) -> Iterator[Problem]:
+def _of_equal_counts(cluster: Cluster, report: CoverageReport) -> Iterator[Problem]:
     """Equal counts support only the grade inferred."""
+    evidence = report.evidence
     if not evidence.active or evidence.failures:
         return
     keys = _common_count(evidence, KEY_METRIC)
-    if keys is not None:
+    if report.gap_limit:
+        yield from _of_changing_counts(report)
+    elif keys is not None and not report.key_trend.lasting:
         yield _of_count(StatusTopic.KEYS, KEY_METRIC, keys, "token keys", evidence)
     free_users = _common_count(evidence, USER_METRIC)
     if free_users is not None:
         yield _of_count(StatusTopic.USERS, USER_METRIC, limits(cluster.hsm_type).users - free_users, "users", evidence)
+
+
+def _of_changing_counts(report: CoverageReport) -> Iterator[Problem]:
+    """Key counts that never agree exactly, and what they cannot show."""
+    if any(finding.name == KEY_METRIC for finding in report.findings):
+        return
+    keys = max(report.evidence.counts[KEY_METRIC].values())
+    problem = _of_count(StatusTopic.KEYS, KEY_METRIC, keys, "token keys", report.evidence)
+    yield replace(problem, says=f"about {problem.says}. {report.gap_limit.removesuffix('.')}")
 
 
 def _common_count(evidence: ClusterEvidence, metric: str) -> int | None:
@@ -159,6 +192,8 @@ def of_last_check(facts: Facts, troubled_clients: set[str], last: LastCheck | No
         yield finding
     elif is_itemized(last.at, facts.stored_problems):
         says = "last sync check: failed; its problems stay listed until they are fixed"
+        if last.verdict == SyncVerdict.INCOMPLETE:
+            says = "last sync check: incomplete; what it found is listed for as long as it matters"
         yield replace(finding, brief="checked", says=says)
     elif open_gaps:
         yield replace(
@@ -199,14 +234,41 @@ def of_known_problems(facts: Facts, known_problems: Sequence[KnownProblem]) -> I
     for stored in sorted(known_problems, key=lambda stored: stored.at, reverse=True):
         if not stored.says or stored.kind in (ADDRESSES, PROBE):
             continue
-        if facts.at - stored.at > RECENT or stored.subject in subjects_seen_now:
-            continue
         finding = stored_finding(stored)
+        is_absent_key = finding is not None and finding.cause in _ABSENT  # it stays until a check has seen it again
+        if stored.subject in subjects_seen_now or (facts.at - stored.at > RECENT and not is_absent_key):
+            continue
         if finding is None:
             yield _of_sentence(stored, facts)
         elif finding.identity not in listed:
             listed.add(finding.identity)
-            yield _of_finding(finding, facts, stored.at)
+            if finding.cause == COPYING:
+                yield from _of_earlier_copy(finding, facts, stored.at)
+            else:
+                yield _of_finding(finding, facts, stored.at)
+
+
+def _of_earlier_copy(finding: CoverageFinding, facts: Facts, at: datetime) -> Iterator[Problem]:
+    """A key that was being copied at an earlier check. Once it is no longer new, nobody knows whether it arrived."""
+    if isinstance(facts.coverage, Ok) and _are_equal_after(facts.coverage.value, at):
+        return
+    problem = _of_finding(finding, facts, at)
+    if finding.made_after and facts.at - finding.made_after < SETTLED:
+        yield problem
+        return
+    yield replace(
+        problem,
+        severity=StatusSeverity.UNKNOWN,
+        cause=Cause.NOT_SEEN,
+        brief="not checked",
+        says=f"Key {shortened(finding.name)} was new and not yet on every HSM at the last check",
+    )
+
+
+def _are_equal_after(report: CoverageReport, at: datetime) -> bool:
+    """Whether counts from after this time agree, and would show a single key."""
+    is_later = all(counts.at and counts.at > at for counts in report.hsms)
+    return is_later and report.smallest_gap == 1 and _common_count(report.evidence, KEY_METRIC) is not None
 
 
 def _of_sentence(stored: KnownProblem, facts: Facts) -> Problem:

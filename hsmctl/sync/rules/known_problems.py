@@ -13,6 +13,7 @@ from hsmctl.cluster.rules.client_addresses import address_problems, refusal
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS, KnownProblem, addresses_of
 from hsmctl.sync.rules.evidence.cluster_evidence import (
+    COPYING,
     ClusterEvidence,
     CoverageFinding,
     EvidenceKind,
@@ -20,6 +21,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.key_ages import KeyListing
 from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 
 RECENT = timedelta(hours=24)
@@ -36,6 +38,8 @@ GAP = "gap"
 """What kept a check from seeing everything."""
 LISTING = "listing"
 """When checks listed the same missing keys."""
+INVENTORY = "inventory"
+"""The keys that the last check listed."""
 
 _MOST_STORED = 100
 """The most problems that are stored about one subject."""
@@ -110,7 +114,7 @@ def is_kept(finding: CoverageFinding) -> bool:
         return False
     is_wrong = finding.severity in (EvidenceSeverity.DRIFT, EvidenceSeverity.ATTRIBUTES)
     is_refused_password = finding.kind is EvidenceKind.CONNECTION and bool(finding.listed_by)
-    return is_wrong or is_refused_password
+    return is_wrong or is_refused_password or finding.cause == COPYING
 
 
 def subject_of(finding: CoverageFinding) -> str:
@@ -188,7 +192,11 @@ def _dated(
     only_listed = len(finding.clues) <= 1
     if same_user_troubles and only_listed:
         finding = replace(earlier, effect=finding.effect)
-    return replace(finding, since=min(finding.since or now, earlier.since or now))
+    since = finding.since or now
+    is_of_older_key = earlier.since and finding.made_after and earlier.since < finding.made_after
+    if earlier.since and not is_of_older_key:
+        since = min(since, earlier.since)
+    return replace(finding, since=since)
 
 
 def listed_at(evidence: ClusterEvidence, stored: Sequence[KnownProblem]) -> tuple[datetime, ...]:
@@ -208,8 +216,13 @@ def listing_note(evidence: ClusterEvidence, now: datetime) -> KnownProblem:
     return KnownProblem(LISTING, now, "", encoded({"keys": _digest(evidence), "times": times}))
 
 
+def last_listing(stored: Sequence[KnownProblem]) -> KeyListing | None:
+    """What the last check listed that reached every HSM."""
+    return next((KeyListing.from_details(note.details) for note in stored if note.subject == INVENTORY), None)
+
+
 def _digest(evidence: ClusterEvidence) -> str:
-    names = (*sorted(key.reference for key in evidence.missing_keys), *sorted(evidence.active), *evidence.as_users)
+    names = (*sorted(key.reference for key in evidence.overdue_keys), *sorted(evidence.active), *evidence.as_users)
     return hashlib.sha256(" ".join(names).encode(errors="replace")).hexdigest()
 
 

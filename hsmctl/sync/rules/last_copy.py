@@ -17,7 +17,13 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.state.rules.past_check import KEYS, Cell, KnownProblem, PastCheck
-from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    COPYING,
+    CoverageFinding,
+    EvidenceKind,
+    EvidenceLevel,
+    EvidenceSeverity,
+)
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
 from hsmctl.sync.rules.known_problems import stored_finding
@@ -25,6 +31,7 @@ from hsmctl.sync.rules.known_problems import stored_finding
 LAST_COPY_WAIVER = "--allow-last-copy"
 UNCHECKED_WAIVER = "--allow-unequal"
 _ABSENT = (MISSING, LOST, HALF_DELETED)
+_LACKING = (Cell.MISSING, Cell.HEALING)
 _SAME_VALUE = ("attributes", "sharing")
 """The causes with which every HSM has the key's value."""
 _MOST_NAMED_KEYS = 3
@@ -90,15 +97,15 @@ def at_risk_in_history(
         return []
     when = f"the sync check of {instant(last.at)}"
     if not last.replicas:
-        if last.verdict == "not in sync":
+        if last.verdict == "not in sync" or last.troubles:
             return [KeyAtRisk(last.at.isoformat(), f"{when}: {last.says}")]
         return []
     troubles = [trouble for trouble in last.troubles if trouble.replica in hsm_ids]
-    lacking = {(trouble.identity, trouble.replica) for trouble in troubles if trouble.cell is Cell.MISSING}
+    lacking = {(trouble.identity, trouble.replica) for trouble in troubles if trouble.cell in _LACKING}
     names = (
         str(trouble.identity)
         for trouble in troubles
-        if trouble.cell in (Cell.MISSING, Cell.DIFFERENT)
+        if trouble.cell in (*_LACKING, Cell.DIFFERENT)
         and not all((trouble.identity, hsm_id) in lacking for hsm_id in leaving)
     )
     return [KeyAtRisk(name, f"Key {brief(name)} differed between HSMs in {when}") for name in dict.fromkeys(names)]
@@ -167,6 +174,8 @@ def with_earlier_waiver(repeated: Precondition, planned: Precondition) -> Precon
 
 
 def _is_at_risk(finding: CoverageFinding, leaving: Collection[str], remaining: Collection[str]) -> bool:
+    if finding.cause == COPYING:
+        return True  # counts and logs are too late to show where a new key is
     if finding.kind is not EvidenceKind.KEY or finding.severity is not EvidenceSeverity.DRIFT:
         return False
     if finding.cause not in _ABSENT:

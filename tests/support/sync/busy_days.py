@@ -193,15 +193,17 @@ class BusyDay:
     def checked(self, hours: int, *, every_key: bool) -> Counter[str]:
         """Check for so many hours, after one that fills CloudWatch. With `every_key` there is one crypto user."""
         service = self._service(every_key=every_key)
+        self._advance(HOUR - 5 * MINUTE)
+        # The very first check has no earlier listing, so it cannot know the age of a key that is not yet in the logs.
+        smallest_gap = service.check_and_record(self._cluster(0), frozenset(EvidenceLevel)).smallest_gap
         tally = Counter[str]()
-        smallest_gap = 1
         for number in range(hours * 12):
             now = HOUR + number * 5 * MINUTE + self.chance.uniform(0, 30)
             if number % 24 == 6:
                 self._plan_loss(now, smallest_gap, every_key=every_key)
             self._advance(now)
             report = service.check_and_record(self._cluster(now), frozenset(EvidenceLevel))
-            smallest_gap = getattr(report, "smallest_gap", 1)
+            smallest_gap = report.smallest_gap
             tally["checks"] += 1
             tally["gap sizes"] += smallest_gap
             self._compare(report, tally, every_key=every_key)

@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.sync.counts import lasting
 
 from hsmctl.base.evidence import Grade
 from hsmctl.host.rules.mtls import Anchor
@@ -99,12 +100,12 @@ def test_a_count_names_the_odd_one_first(counts: Mapping[str, int], says: str) -
 def test_counts_hint_at_once_and_accuse_only_when_they_last() -> None:
     counts = {KEY_METRIC: {"hsm-1": 1, "hsm-2": 2}}
     passing = judge(replace(HEALTHY, counts=counts))
-    lasting = judge(replace(HEALTHY, counts=counts, lasting=frozenset({KEY_METRIC})))
+    stayed = judge(replace(HEALTHY, **lasting(counts)))
     assert (passing.verdict, passing.findings[0].severity) == (
         SyncVerdict.NO_DIFFERENCE_SEEN,
         EvidenceSeverity.NOTE,
     )
-    assert (lasting.verdict, lasting.findings[0].grade) == (SyncVerdict.NOT_IN_SYNC, Grade.INFERRED)
+    assert (stayed.verdict, stayed.findings[0].grade) == (SyncVerdict.NOT_IN_SYNC, Grade.INFERRED)
 
 
 def test_the_scope_says_what_was_not_seen() -> None:

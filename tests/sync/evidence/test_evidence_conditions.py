@@ -6,6 +6,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from support.sync.counts import lasting
 from support.world import NOW
 
 from hsmctl.aws.metrics import Sample
@@ -20,7 +21,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceLevel,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
-from hsmctl.sync.rules.evidence.count_gaps import differs_throughout, recent
+from hsmctl.sync.rules.evidence.count_gaps import recent
+from hsmctl.sync.rules.evidence.lasting_gaps import gap_trend
 from hsmctl.sync.rules.known_problems import USERS, check_notes, gaps_of, is_itemized, seen_in
 
 USER = HsmUser(name="ops_cu", role="crypto-user", locked="false", coverage="full")
@@ -137,7 +139,7 @@ def test_only_the_two_halves_of_a_pair_are_one_problem(classes, problems):
 
 
 def test_the_hsm_with_fewer_keys_is_the_suspected_one():
-    report = judged(counts={KEY_METRIC: {"hsm-1": 2, "hsm-2": 1}}, lasting=frozenset({KEY_METRIC}))
+    report = judged(**lasting({KEY_METRIC: {"hsm-1": 2, "hsm-2": 1}}))
     assert [counts.hsm_id for counts in report.hsms if counts.suspected] == ["hsm-2"]
 
 
@@ -189,14 +191,15 @@ def test_the_hsm_that_locked_a_user_is_named_by_five_failed_logins_in_a_row(logs
     assert finding.hsms == hsms
 
 
-@pytest.mark.parametrize(("second", "lasting"), [((4, 4), True), ((4, 5), False), ((5, 5), False)])
-def test_counts_differ_throughout_only_if_they_never_met(second, lasting):
-    samples = {"hsm-1": [Sample(NOW, 5)], "hsm-2": [Sample(NOW, count) for count in second]}
-    assert differs_throughout(samples) is lasting
+@pytest.mark.parametrize(("second", "lasts"), [((4, 4), True), ((4, 5), False), ((5, 4), False), ((5, 5), False)])
+def test_the_first_counts_of_a_cluster_differ_only_if_they_never_met(second, lasts):
+    minutes = (NOW - timedelta(minutes=1), NOW)
+    counts = {"hsm-1": dict.fromkeys(minutes, 5), "hsm-2": dict(zip(minutes, second, strict=True))}
+    assert bool(gap_trend(counts, NOW).lasting) is lasts
 
 
 def test_hsms_without_counts_do_not_differ():
-    assert not differs_throughout({"hsm-1": [], "hsm-2": []})
+    assert not gap_trend({"hsm-1": {}, "hsm-2": {}}, NOW).lasting
 
 
 def test_recent_counts_are_those_of_the_last_15_minutes():

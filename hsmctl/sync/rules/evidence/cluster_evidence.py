@@ -24,6 +24,7 @@ from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, QuorumValues
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser, Role
+from hsmctl.sync.rules.evidence.count_gaps import SETTLED
 
 KEY_METRIC = "HsmKeysTokenOccupied"
 USER_METRIC = "HsmUsersAvailable"
@@ -33,6 +34,10 @@ _MOST_NAMED = 3
 
 SESSION = "session"
 """The coverage of a session key, which exists on one HSM only."""
+COPYING = "being copied"
+"""The cause of a finding about a key that is too new to be expected on every HSM."""
+LASTING_GAP = "lasting gap"
+"""The cause of a finding about a count that stays behind."""
 
 
 class EvidenceLevel(StrEnum):
@@ -133,7 +138,7 @@ class CoverageFinding:
     headline: str = ""
     """What is wrong and where, as a sentence; empty if the name and `says` are enough."""
     cause: str = ""
-    """For a key: missing, lost, half deleted, different, attributes or sharing."""
+    """For a key: missing, lost, half deleted, different, attributes, sharing or being copied; else lasting gap."""
     troubles: tuple[str, ...] = ()
     """For a user: the words of `Trouble` that apply."""
     hsms: tuple[str, ...] = ()
@@ -154,6 +159,8 @@ class CoverageFinding:
     """What must not be done."""
     listed_by: str = ""
     """The crypto user whose login showed it."""
+    made_after: datetime | None = None
+    """For a key: it is known not to be older than this."""
 
     @property
     def sentence(self) -> str:
@@ -207,6 +214,23 @@ def minute(moment: datetime) -> str:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class KeyAge:
+    """What is known about the past of a key that is not on every HSM."""
+
+    made_at: datetime | None = None
+    """From an audit log."""
+    made_after: datetime | None = None
+    """When a check began that did not list it."""
+    was_everywhere: bool = False
+    """Whether a check has listed it on all of these HSMs."""
+
+    @property
+    def earliest(self) -> datetime | None:
+        """The key is not older than this."""
+        return self.made_at or self.made_after
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterEvidence:
     """Everything that was read about one cluster; None if it was not asked for or not answered."""
 
@@ -226,11 +250,9 @@ class ClusterEvidence:
     unhealthy: tuple[str, ...] = ()
     """The ids of ACTIVE HSMs that CloudWatch reports as unhealthy; read only if an HSM seems to be silent."""
     counts: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
-    """The latest CloudWatch values by metric and HSM."""
+    """The latest CloudWatch values by metric and HSM; of one minute, if the HSMs have one in common."""
     series: Mapping[str, Samples] = field(default_factory=dict)
     """All values that were read, by metric."""
-    lasting: frozenset[str] = frozenset()
-    """The metrics in which two HSMs differed throughout the last 15 minutes."""
     host: str = ""
     hsms: tuple[Hsm, ...] = ()
     """All HSMs as AWS describes them."""
@@ -259,7 +281,9 @@ class ClusterEvidence:
     logs: Mapping[str, Sequence[AuditEntry]] = field(default_factory=dict)
     """The audit log of each HSM; read only if it can show which HSM causes a finding."""
     listed_at: tuple[datetime, ...] = ()
-    """When earlier checks listed the same missing keys."""
+    """When earlier checks listed the same missing keys, apart from new ones."""
+    ages: Mapping[str, KeyAge] = field(default_factory=dict)
+    """Of the missing keys, by reference."""
 
     @property
     def as_users(self) -> tuple[str, ...]:
@@ -272,6 +296,18 @@ class ClusterEvidence:
     def missing_keys(self) -> tuple[ReportedKey, ...]:
         """The token keys that are not on every connected HSM."""
         return tuple(key for key in self.keys or () if key.token and key.coverage not in (FULL, SESSION, UNKNOWN))
+
+    def is_new(self, key: ReportedKey) -> bool:
+        """Whether a missing key is known to be younger than 15 minutes, and was not yet seen on every HSM."""
+        age = self.ages.get(key.reference, KeyAge())
+        if age.was_everywhere or age.earliest is None or self.at is None:
+            return False
+        return self.at - age.earliest < SETTLED
+
+    @property
+    def overdue_keys(self) -> tuple[ReportedKey, ...]:
+        """The missing keys that are not new."""
+        return tuple(key for key in self.missing_keys if not self.is_new(key))
 
     @property
     def sees_every_hsm(self) -> bool:

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from hsmctl.base.errors import LoginBlocked, PinRefused
-from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import shell_word
 from hsmctl.cluster.rules.audit_log import missed
 from hsmctl.host.rules.mtls import MtlsEnforcement
@@ -15,7 +14,6 @@ from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser, Role
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
-    Certainty,
     ClusterEvidence,
     CoverageFinding,
     EvidenceKind,
@@ -24,12 +22,12 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     NextStep,
     StepAction,
 )
-from hsmctl.sync.rules.evidence.count_gaps import count_gaps, odd_ones
+from hsmctl.sync.rules.evidence.count_findings import COUNTED, key_count_finding, user_count_finding
+from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.key_findings import key_findings
 from hsmctl.sync.rules.evidence.key_location import KeyLocator
-from hsmctl.sync.rules.evidence.user_findings import explains_user_counts, missed_clue, user_findings
+from hsmctl.sync.rules.evidence.user_findings import missed_clue, user_findings
 
-_COUNTED = {KEY_METRIC: "keys", USER_METRIC: "free user slots"}
 _UNREAD = {
     EvidenceLevel.CONTROL: "The counts of the HSMs were not read",
     EvidenceLevel.HOST: "The check through the client host is incomplete",
@@ -37,21 +35,22 @@ _UNREAD = {
 }
 
 
-def cluster_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+def cluster_findings(evidence: ClusterEvidence, key_counts: CountHistory) -> Iterator[CoverageFinding]:
     """One finding for each cause, in the order of the checks. Counts that a key or user explains are its evidence."""
-    locator = KeyLocator(evidence)
+    locator = KeyLocator(evidence, key_counts)
     yield from _connections(evidence)
     yield from _logins(evidence)
     yield from _sick_hsms(evidence)
     yield from _silent_counts(evidence)
-    for metric, explained in ((KEY_METRIC, locator.explains_counts), (USER_METRIC, explains_user_counts(evidence))):
-        if not explained:
-            yield _counts(evidence, metric)
+    if user_counts := user_count_finding(evidence):
+        yield user_counts
     yield from user_findings(evidence)
     if evidence.users is not None and evidence.values:
         yield from _quorum(evidence, evidence.users, evidence.values)
     yield from _mtls(evidence)
     yield from key_findings(evidence, locator)
+    if unexplained_counts := key_count_finding(evidence, key_counts, locator):
+        yield unexplained_counts
 
 
 def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
@@ -135,50 +134,10 @@ def _silent_counts(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
         silent = sorted({*evidence.active} - {*counts, *evidence.unhealthy})
         if silent and not (connected and reported.get(metric)):
             says = f"{', '.join(silent)} did not publish the metric recently"
-            headline = f"CloudWatch has no recent count of {_COUNTED[metric]} for {', '.join(silent)}"
+            headline = f"CloudWatch has no recent count of {COUNTED[metric]} for {', '.join(silent)}"
             severity = EvidenceSeverity.UNSEEN
             level = EvidenceLevel.CONTROL
             yield CoverageFinding(EvidenceKind.COUNT, metric, says, severity, level, headline=headline)
-
-
-def _counts(evidence: ClusterEvidence, metric: str) -> CoverageFinding:
-    """Counts that differ between HSMs. They are minutes old, so they are a hint and not a proof."""
-    counts = evidence.counts[metric]
-    if metric == KEY_METRIC:
-        fullest = max(counts.values())
-        were_listed = evidence.keys is not None
-    else:
-        fullest = min(counts.values())  # the metric counts free slots
-        were_listed = evidence.users is not None
-    if were_listed:
-        effect = "The listed keys do not explain this: the metrics lag, or keys of other crypto users differ."
-        advice = "After adding the other crypto users to crypto_users."
-    else:
-        effect = "A key or user is not on every HSM; removing an HSM can destroy its last copy."
-        advice = "It shows which key or user differs."
-    severity = EvidenceSeverity.DRIFT
-    headline = f"The HSMs have different numbers of {_COUNTED[metric]}: {odd_ones(counts)}"
-    if metric not in evidence.lasting:
-        severity = EvidenceSeverity.NOTE
-        headline += "; a copy may be in progress"
-    since = None
-    gaps = count_gaps(evidence.series.get(metric, {}), evidence.active)
-    if gaps and any(gaps.gaps.values()):
-        since = gaps.since
-    return CoverageFinding(
-        EvidenceKind.COUNT,
-        metric,
-        odd_ones(counts),
-        severity,
-        EvidenceLevel.CONTROL,
-        Grade.INFERRED,
-        headline=headline,
-        hsms=tuple(sorted(hsm_id for hsm_id, count in counts.items() if count != fullest)),
-        certainty=Certainty.PROBABLE,
-        since=since,
-        effect=effect,
-        steps=(NextStep(StepAction.CHECK, "Run a sync check", advice, f"hsmctl sync check {evidence.cluster_id}"),),
-    )
 
 
 def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumValues) -> Iterator[CoverageFinding]:

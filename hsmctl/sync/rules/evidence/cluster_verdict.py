@@ -6,13 +6,14 @@ A known error counts more than missing evidence. Reported evidence alone never l
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.text_format import counted, user_names
 from hsmctl.sync.rules.evidence.cluster_evidence import (
+    COPYING,
     KEY_METRIC,
     USER_METRIC,
     ClusterEvidence,
@@ -22,6 +23,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_findings import cluster_findings
 from hsmctl.sync.rules.evidence.count_gaps import gap_series
+from hsmctl.sync.rules.evidence.count_history import CountHistory
+from hsmctl.sync.rules.evidence.lasting_gaps import GapTrend
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.hsm_limits import limits
 
@@ -61,6 +64,19 @@ class CoverageReport:
     scope: str
     """How much the check could see, in one line."""
     full_scope: bool
+    key_trend: GapTrend = field(default_factory=GapTrend)
+
+    @property
+    def smallest_gap(self) -> int:
+        """The fewest keys whose loss the counts would show."""
+        return self.key_trend.smallest
+
+    @property
+    def gap_limit(self) -> str:
+        """What counts that change quickly cannot show, as a sentence; empty if they would show a single key."""
+        if self.smallest_gap == 1:
+            return ""
+        return f"The counts change so quickly that they can miss a gap of fewer than {self.smallest_gap:,} keys."
 
     @property
     def exit_code(self) -> ExitCode:
@@ -70,7 +86,11 @@ class CoverageReport:
     @property
     def problems(self) -> tuple[CoverageFinding, ...]:
         """The findings that decide the verdict, worst first."""
-        return tuple(finding for finding in self.findings if finding.severity is not EvidenceSeverity.NOTE)
+        return tuple(
+            finding
+            for finding in self.findings
+            if finding.severity is not EvidenceSeverity.NOTE or finding.cause == COPYING
+        )
 
     @property
     def headline(self) -> str:
@@ -87,7 +107,7 @@ class CoverageReport:
             if part is not None
         ]
         what = " and ".join(listed) or "the counts of keys and users"
-        if not listed and self.findings:
+        if not listed and (self.findings or self.gap_limit):
             return f"No lasting differences found in {what}"
         return f"No differences found in {what} on {counted(len(evidence.active), 'HSM')}"
 
@@ -116,11 +136,11 @@ class CoverageReport:
         if evidence.keys is None:
             what = "Keys" if evidence.users is not None else "Keys, users and policies"
             if evidence.counts.get(KEY_METRIC):
-                return f"{what} were not listed, only counted."
+                return f"{what} were not listed, only counted. {self.gap_limit}".strip()
             return f"{what} were not listed."
         if hidden := _hidden_keys(evidence):
             verb = "was" if hidden == 1 else "were"
-            return f"{counted(hidden, 'key')} of other users {verb} compared by count only."
+            return f"{counted(hidden, 'key')} of other users {verb} compared by count only. {self.gap_limit}".strip()
         return ""
 
     @property
@@ -182,10 +202,17 @@ def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) ->
 def judge(evidence: ClusterEvidence) -> CoverageReport:
     """The findings and the verdict that the evidence leads to."""
     order = list(EvidenceSeverity)
-    ranked = tuple(sorted(cluster_findings(evidence), key=lambda finding: order.index(finding.severity)))
+    key_counts = CountHistory(evidence, KEY_METRIC)
+    findings = cluster_findings(evidence, key_counts)
+    ranked = tuple(sorted(findings, key=lambda finding: (order.index(finding.severity), finding.cause != COPYING)))
     scope, full = _scope(evidence)
     return CoverageReport(
-        evidence=evidence, findings=ranked, verdict=_verdict(evidence, ranked), scope=scope, full_scope=full
+        evidence=evidence,
+        findings=ranked,
+        verdict=_verdict(evidence, ranked),
+        scope=scope,
+        full_scope=full,
+        key_trend=key_counts.trend,
     )
 
 
@@ -216,6 +243,6 @@ def _verdict(evidence: ClusterEvidence, findings: Sequence[CoverageFinding]) -> 
         return SyncVerdict.ATTRIBUTES_DIFFER
     if evidence.users is None and evidence.keys is None and (evidence.failures or not evidence.active):
         return SyncVerdict.UNKNOWN
-    if EvidenceSeverity.UNSEEN in severities:
+    if EvidenceSeverity.UNSEEN in severities or any(finding.cause == COPYING for finding in findings):
         return SyncVerdict.INCOMPLETE
     return SyncVerdict.NO_DIFFERENCE_SEEN

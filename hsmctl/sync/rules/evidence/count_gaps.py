@@ -5,11 +5,19 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from itertools import pairwise
 
 from hsmctl.aws.metrics import Sample, Samples
 
 SETTLED = timedelta(minutes=15)
 """How long a difference must last until it is no copy in progress; AWS documents no time."""
+_QUIET_CHANGES = 4
+"""The most minutes of an hour in which the counts of a quiet cluster change."""
+
+CountsByMinute = Mapping[datetime, int]
+"""The counts of one HSM, oldest first."""
+Minute = tuple[datetime, Mapping[str, int]]
+"""A minute with the count of each HSM."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,7 +33,7 @@ class CountGaps:
     before: Mapping[str, int] | None
     """The counts just before that; None if the gaps were there from the first value that was read."""
     steady_since: datetime
-    """No count has changed since then."""
+    """The gaps have had these sizes since then."""
 
     @property
     def at_once(self) -> bool:
@@ -37,14 +45,13 @@ class CountGaps:
         return self.before is not None and self.counts[hsm_id] < self.before[hsm_id]
 
 
-def count_gaps(samples: Samples, hsm_ids: Sequence[str]) -> CountGaps | None:
-    """The gaps between these HSMs; None if there is no minute for which each has a value."""
-    minutes = _common_minutes(samples, hsm_ids)
+def count_gaps(minutes: Sequence[Minute]) -> CountGaps | None:
+    """The gaps in the last of these minutes; None if there is none."""
     if not minutes:
         return None
     at, counts = minutes[-1]
-    gaps = _behind(counts)
-    first = _start_of_last_run([_behind(minute_counts) for _, minute_counts in minutes])
+    gaps = behind(counts)
+    first = _start_of_last_run([behind(minute_counts) for _, minute_counts in minutes])
     before = None
     if first > 0:
         _, before = minutes[first - 1]
@@ -54,13 +61,13 @@ def count_gaps(samples: Samples, hsm_ids: Sequence[str]) -> CountGaps | None:
         gaps=gaps,
         since=minutes[first][0],
         before=before,
-        steady_since=max(_unchanged_since(samples[hsm_id]) for hsm_id in hsm_ids),
+        steady_since=minutes[first][0],
     )
 
 
 def gap_series(samples: Samples, hsm_ids: Sequence[str]) -> Mapping[str, tuple[Sample, ...]]:
     """The gap of each HSM in every minute for which all have a value, oldest first."""
-    minutes = [(at, _behind(counts)) for at, counts in _common_minutes(samples, hsm_ids)]
+    minutes = [(at, behind(counts)) for at, counts in common_minutes(by_minute(samples, hsm_ids))]
     return {hsm_id: tuple(Sample(at, gaps[hsm_id]) for at, gaps in minutes) for hsm_id in hsm_ids}
 
 
@@ -74,10 +81,19 @@ def latest(samples: Samples) -> Mapping[str, int]:
     return {hsm_id: int(values[-1].value) for hsm_id, values in samples.items() if values}
 
 
-def differs_throughout(samples: Samples) -> bool:
-    """Whether two HSMs differed during the whole period. A short difference is normal after a key was created."""
-    spans = [[sample.value for sample in values] for values in samples.values() if values]
-    return bool(spans) and max(min(span) for span in spans) > min(max(span) for span in spans)
+def latest_together(samples: Samples) -> Mapping[str, int]:
+    """The values of the last minute that all HSMs with values share; if there is none, the latest of each."""
+    latest_counts = latest(samples)
+    minutes = common_minutes(by_minute(samples, tuple(latest_counts)))
+    if not minutes:
+        return latest_counts
+    _, counts = minutes[-1]
+    return counts
+
+
+def is_quiet(minutes: Sequence[Minute]) -> bool:
+    """Whether the counts change so rarely that the gaps of a single minute mean something."""
+    return sum(earlier != later for (_, earlier), (_, later) in pairwise(minutes)) <= _QUIET_CHANGES
 
 
 def odd_ones(counts: Mapping[str, int]) -> str:
@@ -95,22 +111,29 @@ def odd_ones(counts: Mapping[str, int]) -> str:
     return "; ".join(parts)
 
 
-def _common_minutes(samples: Samples, hsm_ids: Sequence[str]) -> list[tuple[datetime, Mapping[str, int]]]:
+def by_minute(samples: Samples, hsm_ids: Sequence[str]) -> Mapping[str, CountsByMinute]:
+    """The counts of each of these HSMs."""
+    return {hsm_id: {_minute_of(sample): int(sample.value) for sample in samples.get(hsm_id, ())} for hsm_id in hsm_ids}
+
+
+def common_minutes(counts: Mapping[str, CountsByMinute]) -> list[Minute]:
     """Values arrive late, and not at once. Only those of the same minute can be compared."""
-    minutes: dict[datetime, dict[str, int]] = {}
-    for hsm_id in hsm_ids:
-        for sample in samples.get(hsm_id, ()):
-            minutes.setdefault(sample.at.replace(second=0, microsecond=0), {})[hsm_id] = int(sample.value)
-    return [(at, minutes[at]) for at in sorted(minutes) if len(minutes[at]) == len(hsm_ids)]
+    if not counts:
+        return []
+    minutes = sorted(set.intersection(*map(set, counts.values())))
+    return [(at, {hsm_id: values[at] for hsm_id, values in counts.items()}) for at in minutes]
 
 
-def _behind(counts: Mapping[str, int]) -> Mapping[str, int]:
+def behind(counts: Mapping[str, int]) -> Mapping[str, int]:
+    """The highest count minus that of each HSM."""
     highest = max(counts.values())
     return {hsm_id: highest - count for hsm_id, count in counts.items()}
 
 
-def _unchanged_since(samples: Sequence[Sample]) -> datetime:
-    return samples[_start_of_last_run([sample.value for sample in samples])].at
+def _minute_of(sample: Sample) -> datetime:
+    if sample.at.second or sample.at.microsecond:
+        return sample.at.replace(second=0, microsecond=0)
+    return sample.at
 
 
 def _start_of_last_run(values: Sequence[object]) -> int:

@@ -9,6 +9,7 @@ from hsmctl.base.text_format import brief, shell_word
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT, UNKNOWN
 from hsmctl.sync.rules.evidence.cluster_evidence import (
+    COPYING,
     REPAIRABLE,
     SESSION,
     Certainty,
@@ -18,11 +19,13 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceKind,
     EvidenceLevel,
     EvidenceSeverity,
+    KeyAge,
     NextStep,
     StepAction,
+    minute,
     some_hsms,
 )
-from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, KeyLocation, KeyLocator
+from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, MISSING, KeyLocation, KeyLocator
 
 _MATERIAL = frozenset(
     {"check-value", "modulus", "public-exponent", "ec-point", "curve", "key-type", "class", "key-length-bytes"}
@@ -91,11 +94,15 @@ def _base_finding(
 
 
 def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence) -> CoverageFinding:
+    age = evidence.ages.get(key.reference, KeyAge())
+    if evidence.is_new(key) and location.cause == MISSING and not _differing_value(key):
+        return _being_copied(key, age, location, evidence)
     half_deleted = location.cause == HALF_DELETED
     says = _where_missing(location)
     if material := _differing_value(key):
         says += f", and its {material} differs"
-    if not location.settled and not half_deleted:
+    may_be_new = location.cause == MISSING and not (age.was_everywhere or age.made_at)
+    if may_be_new and not location.settled:
         says += "; AWS may still be copying it"
     finding = _base_finding(key, evidence, says, EvidenceSeverity.DRIFT)
     if half_deleted:
@@ -105,8 +112,6 @@ def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence)
         wait = NextStep(StepAction.WAIT, "Wait 15 minutes", "AWS copies keys in the background.", done=location.settled)
         steps = _protect(finding, evidence, wait)
         caution = _KEEP
-    reached = f"{evidence.host} was connected to {evidence.connected} of {len(evidence.active)} HSMs."
-    listing_clue = Clue("The key is not on every HSM", f'Its cluster-coverage is "{key.coverage}". {reached}', _CLI)
     return replace(
         finding,
         cause=location.cause,
@@ -115,10 +120,42 @@ def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence)
         certainty=location.certainty,
         since=location.since,
         effect="Operations with the key can fail, and removing an HSM can destroy its last copy.",
-        clues=(listing_clue, *location.clues, _conclusion(location, evidence)),
+        made_after=age.earliest,
+        clues=(_listing_clue(key, age, evidence), *location.clues, _conclusion(location, evidence)),
         steps=steps,
         caution=caution,
     )
+
+
+def _being_copied(key: ReportedKey, age: KeyAge, location: KeyLocation, evidence: ClusterEvidence) -> CoverageFinding:
+    """Counts and logs are older than a new key, so they name no HSM that lacks it."""
+    says = "is new and not yet on every HSM; it is probably being copied"
+    candidates = tuple(sorted({*location.hsms, *location.candidates}))
+    clues = [_listing_clue(key, age, evidence)]
+    if age.made_at:
+        clues.append(Clue("The key is new", f"It was made at {minute(age.made_at)}.", "audit log"))
+    elif age.made_after:
+        clues.append(Clue("The key is new", f"The check of {minute(age.made_after)} did not list it.", _CLI))
+    advice = "It fails if the key is still not on every HSM 15 minutes after it was made."
+    return replace(
+        _base_finding(key, evidence, says, EvidenceSeverity.NOTE),
+        cause=COPYING,
+        candidates=candidates,
+        certainty=Certainty.CANDIDATES if candidates else Certainty.UNKNOWN,
+        since=age.made_at,
+        made_after=age.earliest,
+        effect="Until it is copied, operations with the key can fail, and removing an HSM can destroy its last copy.",
+        clues=tuple(clues),
+        steps=(NextStep(StepAction.CHECK, "Check again", advice, f"hsmctl sync check {evidence.cluster_id}"),),
+    )
+
+
+def _listing_clue(key: ReportedKey, age: KeyAge, evidence: ClusterEvidence) -> Clue:
+    reached = f"{evidence.host} was connected to {evidence.connected} of {len(evidence.active)} HSMs."
+    says = f'Its cluster-coverage is "{key.coverage}". {reached}'
+    if age.was_everywhere:
+        says += " An earlier check listed it on every HSM."
+    return Clue("The key is not on every HSM", says, _CLI)
 
 
 def _where_missing(location: KeyLocation) -> str:
@@ -144,7 +181,7 @@ def _conclusion(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
     if location.candidates:
         others = f" {some_hsms(location.candidates)} may lack it too."
     if location.certainty is Certainty.CERTAIN:
-        says = f"The key counts have been stable for 15 minutes and have no other explanation.{others}"
+        says = f"The gap in the key counts has been steady for 15 minutes and has no other explanation.{others}"
         return Clue(f"The key is missing on {some_hsms(location.hsms)}", says, source)
     if not evidence.sees_every_hsm:
         why = "An HSM is joining, leaving, degraded or not connected."

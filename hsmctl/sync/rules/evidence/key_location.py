@@ -2,35 +2,34 @@
 
 cloudhsm-cli names the keys that are not on every HSM, CloudWatch counts the keys of each HSM, and each HSM logs the
 keys that it created or deleted. Counts and logs arrive minutes late, gaps in counts can cancel, and copies that AWS
-makes are not logged. So an HSM is certain only if nothing has changed for 15 minutes and no other reading is possible.
+makes are not logged. So an HSM is certain only after a gap was steady for 15 minutes and has no other explanation.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterator
+from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from hsmctl.base.text_format import counted
-from hsmctl.cluster.rules.audit_log import OPCODES, SUCCESS, AuditEntry, gaps
+from hsmctl.cluster.rules.audit_log import OPCODES, gaps
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Certainty, Clue, ClusterEvidence, minute
-from hsmctl.sync.rules.evidence.count_gaps import SETTLED, CountGaps, count_gaps, odd_ones
+from hsmctl.sync.rules.evidence.cluster_evidence import Certainty, Clue, ClusterEvidence, KeyAge, minute
+from hsmctl.sync.rules.evidence.count_gaps import SETTLED, CountGaps, odd_ones
+from hsmctl.sync.rules.evidence.count_history import CountHistory
+from hsmctl.sync.rules.evidence.key_events import LoggedKey, logged_keys
+from hsmctl.sync.rules.evidence.lasting_gaps import LastingGap
 
 MISSING = "missing"
 LOST = "lost"
 HALF_DELETED = "half deleted"
-_CREATES = frozenset({"CN_GENERATE_KEY", "CN_GENERATE_KEY_PAIR", "CN_UNWRAP_KEY", "CN_CREATE_OBJECT", "CN_DERIVE_KEY"})
-_INSERT = "CN_INSERT_MASKED_OBJECT_USER"
-_TOMBSTONE = "CN_TOMBSTONE_OBJECT"
 _FRESH = timedelta(minutes=5)
 """The age up to which counts describe the present."""
 _SAME_TIME = timedelta(minutes=5)
 """How far the minute of a count can be from the time of the log entry about the same change."""
-
-_Events = Sequence[tuple[str, AuditEntry]]
-"""Entries about one key with the HSMs that logged them, oldest first."""
+_COUNTED_WITHIN = timedelta(minutes=2)
+"""How long after the start of a minute a key can be made that its count includes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,27 +49,21 @@ class KeyLocation:
     clues: tuple[Clue, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Logged:
-    """What the audit logs show about one key since its handle was last given to a key."""
-
-    created: tuple[str, AuditEntry] | None = None
-    holders: frozenset[str] = frozenset()
-    deleted: Mapping[str, datetime] = field(default_factory=dict)
-    failed: frozenset[str] = frozenset()
-    """The HSMs on which a copy failed."""
-
-
 class KeyLocator:
     """Joins the evidence about the keys that are not on every HSM."""
 
-    def __init__(self, evidence: ClusterEvidence) -> None:
+    def __init__(self, evidence: ClusterEvidence, history: CountHistory) -> None:
         self._evidence = evidence
-        self._missing = len(evidence.missing_keys)
-        self._counts = _recent_counts(evidence)
+        self._history = history
+        self._counts = history.settled()
+        # The counts of a busy cluster are reduced to the gaps that stay, which new keys do not cause.
+        counted_keys = evidence.missing_keys if history.is_quiet else evidence.overdue_keys
+        self._counted = {key.reference for key in counted_keys}
+        self._missing = len(counted_keys)
+        self._has_new_keys = len(evidence.overdue_keys) < len(evidence.missing_keys)
         self._whole_logs = {name: log for name, log in evidence.logs.items() if not any(gaps(log))}
-        events = _events(self._whole_logs)
-        self._logged = {key.reference: _replayed(events.get(_handle(key), ())) for key in evidence.missing_keys}
+        made_after = {reference: age.made_after for reference, age in evidence.ages.items() if age.made_after}
+        self._logged = logged_keys(evidence.missing_keys, self._whole_logs, made_after)
         deletions = Counter(hsm_id for logged in self._logged.values() for hsm_id in logged.deleted)
         self._deletions_fit = (
             self._counts is not None
@@ -78,16 +71,24 @@ class KeyLocator:
             and all(gap == deletions[hsm_id] for hsm_id, gap in self._counts.gaps.items())
         )
 
-    @property
-    def explains_counts(self) -> bool:
-        """Whether the listed keys are enough to explain every difference in the latest counts."""
-        counts = self._evidence.counts.get(KEY_METRIC, {}).values()
-        return max(counts, default=0) - min(counts, default=0) <= self._missing
+    def explains(self, gap: LastingGap) -> bool:
+        """Whether the listed keys are enough to explain a gap.
+
+        A key that is newer than the gap counts only if all keys were listed: then the copies follow one another.
+        """
+        evidence = self._evidence
+        causes = 0
+        for key in evidence.missing_keys:
+            earliest = evidence.ages.get(key.reference, KeyAge()).earliest
+            if evidence.sees_every_key or not is_newer_than_gap(earliest, gap.since):
+                causes += 1
+        return gap.size <= causes
 
     def locate(self, key: ReportedKey) -> KeyLocation:
         """What the evidence says about a key that is not on every HSM."""
         logged = self._logged[key.reference]
-        counts = self._counts_about(logged)
+        age = self._evidence.ages.get(key.reference, KeyAge())
+        counts = self._counts_about(key, logged)
         hsms, candidates, certain = self._suspects(logged, counts)
         cause = MISSING
         losers: set[str] = set()
@@ -107,23 +108,22 @@ class KeyLocator:
             candidates=tuple(sorted(candidates - hsms)),
             certainty=_certainty(hsms, candidates, certain=certain),
             cause=cause,
-            since=min(logged.deleted.values(), default=gap_since),
+            since=min(logged.deleted.values(), default=_not_before_creation(gap_since, logged, age)),
             settled=settled,
             clues=(self._count_clue(counts), *self._log_clues(logged, losers)),
         )
 
-    def _counts_about(self, logged: _Logged) -> CountGaps | None:
+    def _counts_about(self, key: ReportedKey, logged: LoggedKey) -> CountGaps | None:
         """The counts, if their gaps can be those of this key: not too large, and not older than the key."""
         counts = self._counts
-        if counts is None or not 0 < max(counts.gaps.values()) <= self._missing:
+        if counts is None or key.reference not in self._counted or not 0 < max(counts.gaps.values()) <= self._missing:
             return None
-        if logged.created:
-            _, creation = logged.created
-            if creation.at > counts.since + _SAME_TIME:
-                return None
+        earliest = logged.created_at or self._evidence.ages.get(key.reference, KeyAge()).earliest
+        if earliest and earliest > counts.since + _SAME_TIME:
+            return None
         return counts
 
-    def _suspects(self, logged: _Logged, counts: CountGaps | None) -> tuple[set[str], set[str], bool]:
+    def _suspects(self, logged: LoggedKey, counts: CountGaps | None) -> tuple[set[str], set[str], bool]:
         """The HSMs that lack the key, the candidates, and whether the first are certain."""
         evidence = self._evidence
         deleted = set(logged.deleted)
@@ -152,7 +152,7 @@ class KeyLocator:
             return by_logs, behind, False
         return set(), behind | by_logs | logged.failed, False
 
-    def _has_lost(self, hsm_id: str, logged: _Logged, counts: CountGaps | None) -> bool:
+    def _has_lost(self, hsm_id: str, logged: LoggedKey, counts: CountGaps | None) -> bool:
         """Whether the HSM had the key and logged no deletion."""
         fell = counts is not None and counts.fell(hsm_id) and self._missing == counts.gaps[hsm_id]
         return not logged.deleted and hsm_id in self._whole_logs and (fell or hsm_id in logged.holders)
@@ -164,11 +164,13 @@ class KeyLocator:
         return any(not self._is_new(at) for at in self._evidence.listed_at)
 
     def _is_steady(self) -> bool:
-        """Whether a check of 15 minutes ago or more listed the same keys, and no count has changed since."""
+        """Whether a check of 15 minutes ago or more listed the same keys, and the gaps have been steady since."""
         counts = self._counts
         now = self._evidence.at
         if counts is None or now is None or now - counts.at > _FRESH:
             return False
+        if self._history.trend.smallest > 1 or (self._has_new_keys and sum(map(bool, counts.gaps.values())) > 1):
+            return False  # a gap may be that of keys on their way
         return any(counts.steady_since < at and not self._is_new(at) for at in self._evidence.listed_at)
 
     def _count_clue(self, key_counts: CountGaps | None) -> Clue:
@@ -177,6 +179,8 @@ class KeyLocator:
         if counts is None:
             return Clue("The counts are incomplete", "Not every HSM has a recent key count.", source)
         behind = [gap for gap in counts.gaps.values() if gap]
+        if not self._history.is_quiet:
+            return _busy_count_clue(counts, is_about_key=key_counts is not None)
         if not behind:
             says = f"Each HSM had {counted(max(counts.counts.values()), 'key')} at {minute(counts.at)}."
             return Clue(
@@ -193,15 +197,15 @@ class KeyLocator:
         verb = "has" if len(behind) == 1 else "have"
         return Clue(f"{counted(len(behind), 'HSM')} {verb} fewer keys", says, source)
 
-    def _log_clues(self, logged: _Logged, losers: set[str]) -> Iterator[Clue]:
+    def _log_clues(self, logged: LoggedKey, losers: set[str]) -> Iterator[Clue]:
         source = "audit log"
         if logged.deleted:
             when = minute(min(logged.deleted.values()))
             says = f"{', '.join(sorted(logged.deleted))} logged its deletion at {when}. Other HSMs still have it."
             yield Clue("The key was deleted on some HSMs", says, source)
         elif losers:
-            says = f"{', '.join(sorted(losers))} had the key and has logged no deletion."
-            yield Clue("The key was lost", says, source)
+            says = f"{', '.join(sorted(losers))} seems to have had the key, and has logged no deletion."
+            yield Clue("The key was probably lost", says, source)
         elif logged.holders or logged.failed:
             sentences = []
             if logged.created:
@@ -217,11 +221,31 @@ class KeyLocator:
             yield Clue("The audit logs were not read", "The key may have been deleted on some HSMs only.", source)
 
 
-def _recent_counts(evidence: ClusterEvidence) -> CountGaps | None:
-    counts = count_gaps(evidence.series.get(KEY_METRIC, {}), evidence.active)
-    if counts and evidence.at and evidence.at - counts.at <= SETTLED:
-        return counts
-    return None
+def is_newer_than_gap(made_after: datetime | None, gap_since: datetime) -> bool:
+    """Whether a key is known to have been made after a gap in the counts began."""
+    return made_after is not None and made_after > gap_since + _COUNTED_WITHIN
+
+
+def _busy_count_clue(counts: CountGaps, *, is_about_key: bool) -> Clue:
+    source = "CloudWatch"
+    gap_texts = [f"{counted(gap, 'key')} on {hsm_id}" for hsm_id, gap in sorted(counts.gaps.items()) if gap]
+    if not gap_texts:
+        return Clue("No count stays behind", "The key counts keep changing, and no HSM stays behind.", source)
+    says = f"The key counts keep changing, but a gap has stayed since {minute(counts.since)}: {'; '.join(gap_texts)}."
+    if is_about_key:
+        return Clue("A count stays behind", says, source)
+    return Clue("The counts point to other keys", f"{says} This key does not explain that.", source)
+
+
+def _not_before_creation(gap_since: datetime | None, logged: LoggedKey, age: KeyAge) -> datetime | None:
+    """The beginning of a gap, as far as the key is known to have existed then."""
+    if gap_since is None:
+        return None
+    if made_at := logged.created_at or age.made_at:
+        return max(gap_since, made_at)
+    if age.made_after:
+        return None
+    return gap_since
 
 
 def _certainty(hsms: set[str], candidates: set[str], *, certain: bool) -> Certainty:
@@ -230,46 +254,3 @@ def _certainty(hsms: set[str], candidates: set[str], *, certain: bool) -> Certai
     if candidates:
         return Certainty.CANDIDATES
     return Certainty.UNKNOWN
-
-
-def _handle(key: ReportedKey) -> int:
-    """The audit log's handle is the key reference in decimal."""
-    try:
-        return int(key.reference, 16)
-    except ValueError:
-        return 0
-
-
-def _events(logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[int, _Events]:
-    """The creations, copies and deletions, by handle."""
-    events: dict[int, list[tuple[str, AuditEntry]]] = {}
-    wanted = {*_CREATES, _INSERT, _TOMBSTONE}
-    entries = [(hsm_id, entry) for hsm_id, log in logs.items() for entry in log if entry.opcode in wanted]
-    for hsm_id, entry in sorted(entries, key=_in_time_order):
-        for handle in entry.handles:
-            events.setdefault(handle, []).append((hsm_id, entry))
-    return events
-
-
-def _in_time_order(event: tuple[str, AuditEntry]) -> tuple[datetime, int]:
-    _, entry = event
-    return entry.at, entry.sequence
-
-
-def _replayed(events: _Events) -> _Logged:
-    created = None
-    last_entries = dict[str, AuditEntry]()
-    failed = set[str]()
-    for hsm_id, entry in events:
-        if entry.code != SUCCESS:
-            if entry.opcode == _INSERT:
-                failed.add(hsm_id)
-            continue
-        if entry.opcode in _CREATES:  # handles are used again
-            created = (hsm_id, entry)
-            last_entries = {}
-            failed = set()
-        last_entries[hsm_id] = entry
-    deleted = {hsm_id: entry.at for hsm_id, entry in last_entries.items() if entry.opcode == _TOMBSTONE}
-    holders = frozenset(last_entries.keys() - deleted.keys())
-    return _Logged(created=created, holders=holders, deleted=deleted, failed=frozenset(failed - holders))

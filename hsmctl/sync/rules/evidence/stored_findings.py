@@ -49,6 +49,7 @@ def to_details(finding: CoverageFinding) -> object:
             "steps": [_step_details(step) for step in finding.steps],
             "caution": finding.caution,
             "listed_by": finding.listed_by,
+            "made_after": finding.made_after,
         }
     )
 
@@ -78,6 +79,7 @@ def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
             steps=tuple(_step(step) for step in details["steps"]),
             caution=details["caution"],
             listed_by=details["listed_by"],
+            made_after=_time(details.get("made_after")),
         )
     except (KeyError, TypeError, ValueError):
         return None

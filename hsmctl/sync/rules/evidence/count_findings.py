@@ -1,0 +1,100 @@
+"""Counts that differ between HSMs by more than the listed keys and users explain. They are a hint and not a proof."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from hsmctl.base.evidence import Grade
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    KEY_METRIC,
+    LASTING_GAP,
+    USER_METRIC,
+    Certainty,
+    ClusterEvidence,
+    CoverageFinding,
+    EvidenceKind,
+    EvidenceLevel,
+    EvidenceSeverity,
+    NextStep,
+    StepAction,
+)
+from hsmctl.sync.rules.evidence.count_gaps import odd_ones
+from hsmctl.sync.rules.evidence.count_history import CountHistory
+from hsmctl.sync.rules.evidence.key_location import KeyLocator
+from hsmctl.sync.rules.evidence.lasting_gaps import LastingGap
+from hsmctl.sync.rules.evidence.user_findings import explains_user_counts
+
+COUNTED = {KEY_METRIC: "keys", USER_METRIC: "free user slots"}
+
+
+def key_count_finding(evidence: ClusterEvidence, history: CountHistory, locator: KeyLocator) -> CoverageFinding | None:
+    """The gaps that last; else those of the latest counts, if they are larger than what is usual on this cluster."""
+    gaps = {hsm_id: gap for hsm_id, gap in history.trend.lasting.items() if not locator.explains(gap)}
+    if gaps:
+        return _lasting(evidence, KEY_METRIC, history, gaps)
+    explained = max(len(evidence.missing_keys), history.trend.smallest - 1)
+    if max(history.latest_gaps.values(), default=0) > explained:
+        return _passing(evidence, KEY_METRIC, history)
+    return None
+
+
+def user_count_finding(evidence: ClusterEvidence) -> CoverageFinding | None:
+    """The same for users."""
+    if explains_user_counts(evidence):
+        return None
+    history = CountHistory(evidence, USER_METRIC)
+    if history.trend.lasting:
+        return _lasting(evidence, USER_METRIC, history, history.trend.lasting)
+    if history.latest_gaps:
+        return _passing(evidence, USER_METRIC, history)
+    return None
+
+
+def _lasting(
+    evidence: ClusterEvidence, metric: str, history: CountHistory, gaps: Mapping[str, LastingGap]
+) -> CoverageFinding:
+    sizes = {hsm_id: gap.size for hsm_id, gap in sorted(gaps.items())}
+    if sizes == history.latest_gaps:
+        says = odd_ones(evidence.counts[metric])
+    else:
+        says = "; ".join(f"{hsm_id} stays about {size:,} behind" for hsm_id, size in sizes.items())
+    return replace(
+        _finding(evidence, metric, says, EvidenceSeverity.DRIFT),
+        cause=LASTING_GAP,
+        hsms=tuple(sizes),
+        since=min(gap.since for gap in gaps.values()),
+    )
+
+
+def _passing(evidence: ClusterEvidence, metric: str, history: CountHistory) -> CoverageFinding:
+    finding = _finding(evidence, metric, odd_ones(evidence.counts[metric]), EvidenceSeverity.NOTE)
+    last_minute = history.last_minute()
+    return replace(
+        finding,
+        headline=f"{finding.headline}; a copy may be in progress",
+        hsms=tuple(sorted(history.latest_gaps)),
+        since=last_minute.since if last_minute else None,
+    )
+
+
+def _finding(evidence: ClusterEvidence, metric: str, says: str, severity: EvidenceSeverity) -> CoverageFinding:
+    listing = evidence.keys if metric == KEY_METRIC else evidence.users
+    if listing is None:
+        effect = "A key or user is probably not on every HSM; removing an HSM can destroy its last copy."
+        advice = "It shows which key or user differs."
+    else:
+        effect = "The listed keys do not explain this: the metrics lag, or keys of other crypto users differ."
+        advice = "After adding the other crypto users to crypto_users."
+    return CoverageFinding(
+        EvidenceKind.COUNT,
+        metric,
+        says,
+        severity,
+        EvidenceLevel.CONTROL,
+        Grade.INFERRED,
+        headline=f"The HSMs have different numbers of {COUNTED[metric]}: {says}",
+        certainty=Certainty.PROBABLE,
+        effect=effect,
+        steps=(NextStep(StepAction.CHECK, "Run a sync check", advice, f"hsmctl sync check {evidence.cluster_id}"),),
+    )
