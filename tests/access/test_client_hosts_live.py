@@ -3,7 +3,6 @@
 import json
 from collections.abc import Iterator
 
-import boto3
 import pytest
 from support.forked_runs import data, hsmctl
 from support.lab.rehearsal import Rehearsal, rehearsal
@@ -16,10 +15,7 @@ def lab() -> Iterator[Rehearsal]:
 
 
 def test_a_host_is_added_from_nothing_and_only_that_rule_is_taken_back(lab: Rehearsal) -> None:
-    hsmctl("client remove app2", (5,), "hsmctl did not add the rule")
-    network = data("hsm list", "[0].address").rsplit(".", 2)[0]
-    rule = {"IpProtocol": "tcp", "FromPort": 2223, "ToPort": 2225, "CidrIp": f"{network}.130.5/32"}
-    boto3.Session().client("ec2").revoke_security_group_ingress(GroupId=data("cluster show", "security_group"), **rule)
+    hsmctl("client remove app2")
     lab.installation("app2").customer_ca.unlink()
     path = lab.installation("app2").configuration("cli")
     configuration = json.loads(path.read_text())
@@ -31,7 +27,8 @@ def test_a_host_is_added_from_nothing_and_only_that_rule_is_taken_back(lab: Rehe
     assert plan["warnings"] == []
     hsmctl("client add app2", says="connected to")
     assert data("client add app2 --dry-run", "steps[].action") == ["connect-host"]
-    hsmctl("client remove app2", says=rule["CidrIp"])
+    hsmctl("client remove app2", says=".130.5/32")
+    hsmctl("client remove app2", (5,), "no rule to take back")
     hsmctl("client check app2", (1,), "cannot connect")
 
 
