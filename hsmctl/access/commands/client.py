@@ -135,8 +135,8 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
 
 @verb(
     "add",
-    "hsmctl -c prod client add app3 --dry-run",
-    "hsmctl -c prod client add app3 --cluster orders --admit 192.168.4.0/24",
+    "hsmctl -c prod client add app2 --dry-run",
+    "hsmctl -c prod client add app2 --cluster orders --admit 192.168.4.0/24",
 )
 @click.argument("host", type=Completed("client"))
 @click.option(
@@ -177,7 +177,7 @@ def add(
     )
 
 
-@verb("remove", "hsmctl -c prod client remove app3 --dry-run", "hsmctl -c prod client remove app3 --cluster orders")
+@verb("remove", "hsmctl -c prod client remove app2 --dry-run", "hsmctl -c prod client remove app2 --cluster orders")
 @click.argument("host", type=Completed("client"))
 @_cluster_option
 @changes
