@@ -327,11 +327,13 @@ class ClientSetups(Service):
             Conflict: the host serves another cluster, or for the reasons of `plan_configure` and `plan_install_ca`.
         """
         state = self.connection.clients.look(host)
-        cluster_ids = self.ownership().clusters_of(state)
-        if cluster_ids and cluster.cluster_id not in cluster_ids:
+        owners = self.ownership()
+        if owners.serves_only_others(state, cluster.cluster_id):
             switch = f"hsmctl client configure {shell_word(host)} --cluster {cluster.cluster_id}"
             why = "its applications would lose that cluster"
-            raise Conflict(f"{host} serves {some(sorted(cluster_ids))}", why, f"to switch it first: {switch}")
+            raise Conflict(
+                f"{host} serves {some(sorted(owners.clusters_of(state)))}", why, f"to switch it first: {switch}"
+            )
         ca_paths = dict.fromkeys(
             path for component in state.components for path in _ca_files(component, cluster.cluster_id)
         )
@@ -363,10 +365,8 @@ class ClientSetups(Service):
         owners = self.ownership()
 
         def plan_unless_foreign(host: str) -> Plan | None:
-            if not hosts:
-                cluster_ids = owners.clusters_of(self.connection.clients.look(host))
-                if cluster_ids and cluster.cluster_id not in cluster_ids:
-                    return None
+            if not hosts and owners.serves_only_others(self.connection.clients.look(host), cluster.cluster_id):
+                return None
             return plan_one(host)
 
         deadline = self.clock.monotonic() + _PLAN_SECONDS

@@ -133,10 +133,10 @@ def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:
     return connection.use(ClientUpdates).choice(plan)
 
 
-def with_clients(connection: Connection, plan: Plan, options: ClientOptions | None) -> Plan:
+def with_clients(connection: Connection, plan: Plan, options: ClientOptions) -> Plan:
     """The plan with the updates of client hosts if the options or the context ask for them, else with warnings."""
     choice = client_choice(connection, plan)
-    if choice is None or options is None:
+    if choice is None:
         return plan
     if options.update or (options.update is None and connection.context.update_clients):
         return choice.updating.waiving({ALLOW_STALE: options.allow_stale})

@@ -117,7 +117,10 @@ def run_change(
     if session.hand_over is not None:
         session.hand_over(plan)
         return ExitCode.OK
-    plan = connection.operations.with_preconditions(session.with_warnings(connection, plan))
+    plan = session.with_warnings(connection, plan)
+    if options.clients is not None:
+        plan = session.with_clients(connection, plan, options.clients)
+    plan = connection.operations.with_preconditions(plan)
     if options.dry_run:
         code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
         return session.show(PLAN, plan_document(plan), region=plan.region, code=code)

@@ -54,7 +54,7 @@ class Session:
     """Adds what other areas have to say about a plan."""
     with_key_check: Callable[[Connection, Plan, Mapping[SafetyCheck, str]], Plan]
     """Adds the check for last copies of keys to a plan that deletes HSMs, with the operator's waivers."""
-    with_clients: Callable[[Connection, Plan, ClientOptions | None], Plan] = lambda _, plan, __: plan
+    with_clients: Callable[[Connection, Plan, ClientOptions], Plan] = lambda _, plan, __: plan
     """Adds the client hosts to a plan that adds or deletes HSMs."""
     complete: Callable[[click.Context, str, str], list[CompletionItem]] = lambda *_: []
     """Finds the names of a kind that begin with a text, for the shell."""

@@ -19,6 +19,7 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.client_ownership import ownership
 from hsmctl.cluster.rules.hsm_steps import (
     HsmCreation,
     HsmDeletion,
@@ -391,12 +392,15 @@ class Hsms(Service):
         clients = self.connection.clients
         deadline = self.clock.monotonic() + _CLIENT_SECONDS
         advice_by_host = {}
+        owners = ownership(self.account.described(), self.connection.operations.all())
         hosts = self.connection.host_names(cluster, clients.names())
         for host, state in in_parallel(hosts, clients.look, clock=self.clock, deadline=deadline):
             if isinstance(state, Failed):
                 advice_by_host[f"client {host}"] = (
                     f"not checked ({state.error}): hsmctl client check {shell_word(host)}"
                 )
+            elif owners.serves_only_others(state.value, cluster.cluster_id):
+                continue
             elif advice := address_advice(cluster, state.value):
                 advice_by_host[f"client {host}"] = advice
         addresses = ", ".join(hsm.address for hsm in cluster.active_hsms if hsm.address)

@@ -236,8 +236,7 @@ def scale(
         scaling = hsms.plan_scale(
             selected, wanted_counts(selected, total, per_zone, hsms.old_addresses(selected)), waivers
         )
-        checked = session.with_key_check(session.connection, scaling, waivers)
-        return session.with_clients(session.connection, checked, options.clients)
+        return session.with_key_check(session.connection, scaling, waivers)
 
     return run_change(session, options, plan)
 

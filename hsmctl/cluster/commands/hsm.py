@@ -67,8 +67,9 @@ def add_hsms(
     def plan() -> Plan:
         selected = session.connection.account.only(cluster)
         hsms = session.connection.use(Hsms)
-        new_zones = zones or emptiest_zones(selected, count or 1, hsms.old_addresses(selected))
-        return session.with_clients(session.connection, hsms.plan_add(selected, new_zones, waivers), options.clients)
+        return hsms.plan_add(
+            selected, zones or emptiest_zones(selected, count or 1, hsms.old_addresses(selected)), waivers
+        )
 
     return run_change(session, options, plan, reads_ahead=True)
 
@@ -95,8 +96,7 @@ def remove_hsms(
     def plan() -> Plan:
         connection = session.connection
         removal = connection.use(Hsms).plan_remove(connection.account.only(cluster), hsms, waivers)
-        checked = session.with_key_check(connection, removal, waivers)
-        return session.with_clients(connection, checked, options.clients)
+        return session.with_key_check(connection, removal, waivers)
 
     return run_change(session, options, plan, reads_ahead=True)
 
@@ -125,8 +125,7 @@ def replace_hsm(
     def plan() -> Plan:
         selected = session.connection.account.only(cluster)
         replacement = session.connection.use(Hsms).plan_replace(selected, hsm, waivers, keep_ip=keep_ip)
-        checked = session.with_key_check(session.connection, replacement, waivers)
-        return session.with_clients(session.connection, checked, options.clients)
+        return session.with_key_check(session.connection, replacement, waivers)
 
     return run_change(session, options, plan, reads_ahead=True)
 

@@ -57,6 +57,11 @@ class Ownership:
         entries = [entry for configuration in configurations for entry in configuration.clusters]
         return {cluster_id for entry in entries for cluster_id in self._owners(entry)}
 
+    def serves_only_others(self, state: ClientState, cluster_id: str) -> bool:
+        """Whether a host is configured for other clusters, and not for this one."""
+        cluster_ids = self.clusters_of(state)
+        return bool(cluster_ids) and cluster_id not in cluster_ids
+
     def _owners(self, entry: ConfiguredCluster) -> set[str]:
         """An id decides, unless the entry was pointed at HSMs whose addresses that cluster never had."""
         current_owners = {self.current[address] for address in entry.addresses if address in self.current}

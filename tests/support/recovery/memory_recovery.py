@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from hsmctl.cluster.rules.admission import InboundRule
 from hsmctl.cluster.rules.creation_checks import Quota
 from hsmctl.recovery.rules.capacity import RegionQuotas
 
@@ -38,6 +39,9 @@ class MemoryRecovery:
 
     def sources(self, cluster):
         return tuple(self.admitted.get(cluster.cluster_id, ()))
+
+    def inbound(self, cluster):
+        return tuple(InboundRule(peer=peer) for peer in self.sources(cluster))
 
     def admit(self, cluster, peers):
         self.admitted[cluster.cluster_id] = list(peers)
