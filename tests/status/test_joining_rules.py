@@ -163,7 +163,7 @@ def test_counts_are_equal_only_if_every_hsm_and_source_answered(change, called_e
         (stored(replace(KEY, cause="different")), {"keys": (5, 4, 5)}, [KEY_METRIC, "db-kek"]),
         (stored(KEY), {"keys": (5, 5)}, ["db-kek", KEY_METRIC]),
         (stored(USER, "users"), {"free": (999, 1_000, 999)}, ["bob"]),
-        (stored(replace(USER, says="locked"), "users"), {"free": (999, 1_000, 999)}, [USER_METRIC, "bob"]),
+        (stored(replace(USER, troubles=("locked",)), "users"), {"free": (999, 1_000, 999)}, [USER_METRIC, "bob"]),
     ],
 )
 def test_counts_are_a_symptom_only_as_far_as_known_problems_explain_them(known, counts, listed):

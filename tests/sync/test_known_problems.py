@@ -113,7 +113,7 @@ def test_a_problem_is_as_old_as_its_first_check_or_its_evidence():
     ("evidence", "changes", "hsms"),
     [
         (LOCKED_USER, {}, ("hsm-2",)),
-        (LOCKED_USER, {"says": "role"}, ()),
+        (LOCKED_USER, {"troubles": ("role",)}, ()),
         (LOCKED_USER, {"clues": (Clue("listed", "", ""), Clue("counted", "", ""))}, ()),
         (MISSING_KEY, {"clues": ()}, ()),
     ],
