@@ -39,6 +39,8 @@ class Context:
     """Whether the endpoint of an ordinary context is a lab on this machine."""
     closed_groups: bool = False
     """Whether the lab was created with --closed-groups; only the lab's own context has it."""
+    workload: bool = False
+    """Whether the lab was created with --workload; only the lab's own context has it."""
     profile: str | None = None
     region: str | None = None
     endpoint_url: str | None = None
@@ -93,9 +95,14 @@ class Context:
         """Those of the lab for its own context; an ordinary context has none, whatever its endpoint is."""
         if self.kind is ContextKind.AWS:
             return ORDINARY
+        conveniences = OF_THE_LAB
         if self.closed_groups:
-            return replace(OF_THE_LAB, joins_groups=False)
-        return OF_THE_LAB
+            conveniences = replace(conveniences, joins_groups=False)
+        if self.workload:  # copies take time, and counts can be late
+            conveniences = replace(
+                conveniences, counts_span=ORDINARY.counts_span, replication_grace=ORDINARY.replication_grace
+            )
+        return conveniences
 
     def password_source(self, user: str) -> Source | None:
         """Where changes find a user's password: under `passwords`, or as `password` if that is in AWS."""

@@ -293,6 +293,7 @@ _LAB_KEYS: Mapping[str, _Parser] = {
     "access_key_id": _string,
     "secret_access_key_file": _file_source,
     "closed_groups": _flag,
+    "workload": _flag,
 }
 _TOKEN_KEYS: Mapping[str, _Parser] = {
     "name": _string,

@@ -83,6 +83,8 @@ def _parser() -> argparse.ArgumentParser:
             each.add_argument("--mode", choices=("FIPS", "NON_FIPS"), default="FIPS")
             each.add_argument("--clients", type=int, default=1)
             each.add_argument("--closed-groups", choices=("True", "False"), default="False")
+            each.add_argument("--key-changes", type=int, default=0)
+            each.add_argument("--copy-time", type=float, default=0.0)
         if name in ("activate", "equip"):
             each.add_argument("cluster_id")
         if name == "seed":
@@ -133,6 +135,8 @@ def _options(arguments: argparse.Namespace) -> Options:
         mode=arguments.mode,
         clients=arguments.clients,
         closed_groups=arguments.closed_groups == "True",
+        key_changes=arguments.key_changes,
+        copy_time=arguments.copy_time,
     )
 
 

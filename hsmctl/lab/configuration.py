@@ -47,6 +47,10 @@ class Options:
     """The number of client hosts."""
     closed_groups: bool = False
     """Whether the security group of a new cluster admits nobody, as on AWS."""
+    key_changes: int = 0
+    """Token keys that the lab's applications create or delete in an hour; 0 for a lab without applications."""
+    copy_time: float = 0.0
+    """The most seconds that a new key takes to reach another HSM."""
 
     def check(self) -> None:
         """Check the options."""

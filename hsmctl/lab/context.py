@@ -12,6 +12,8 @@ from hsmctl.lab.folder import LabFolder, write_private
 
 CRYPTO_USER = "ops_cu"
 """The crypto user of every lab cluster; its password is in the lab's secrets folder."""
+OTHER_USER = "batch_cu"
+"""The second crypto user of a lab with applications; no context lists its keys."""
 _ROOTS = ("aws-root.pem", "manufacturer-root.pem")
 
 
@@ -34,6 +36,8 @@ def write_context(lab: LabFolder, configuration: LabConfiguration, hosts: Sequen
     }
     if configuration.options.closed_groups:
         values["closed_groups"] = True
+    if configuration.options.key_changes:
+        values["workload"] = True
     lines = [
         "# Written by the lab each time it starts.",
         *_table("[context.lab]", values),

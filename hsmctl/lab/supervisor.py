@@ -23,6 +23,7 @@ from hsmctl.lab.aws.group_rules import GroupRules
 from hsmctl.lab.aws.kms import EmulatedKms
 from hsmctl.lab.aws.kms_session import ClusterSession
 from hsmctl.lab.aws.kms_state import KmsSurroundings
+from hsmctl.lab.aws.metric_sampler import MetricSampler
 from hsmctl.lab.aws.network_operations import network_gaps
 from hsmctl.lab.aws.services import LabData, create_event_history, create_moto, create_router, import_moto_when_idle
 from hsmctl.lab.client.host import EmulatedHost, client_hosts, start_hosts
@@ -32,7 +33,7 @@ from hsmctl.lab.context import CRYPTO_USER, write_context
 from hsmctl.lab.faults.backup import BackupFaults
 from hsmctl.lab.faults.certificate import CertificateFaults
 from hsmctl.lab.faults.client import ClientFaults
-from hsmctl.lab.faults.control_plane import AwsFaults, TamperedService
+from hsmctl.lab.faults.control_plane import AwsFaults, TamperedService, metric_distortion
 from hsmctl.lab.faults.effect import Effects
 from hsmctl.lab.faults.fault import ActiveFaults, Family
 from hsmctl.lab.faults.injection import FaultInjector, Handler
@@ -48,12 +49,13 @@ from hsmctl.lab.hsm.audit_log import AuditTrail
 from hsmctl.lab.hsm.fleet import Fleet
 from hsmctl.lab.lab_network import LabNetwork
 from hsmctl.lab.supervisor_calls import SETTLE_SECONDS, SupervisorCalls
+from hsmctl.lab.workload import Workload
 
 if TYPE_CHECKING:
     from werkzeug.serving import BaseWSGIServer
 
 _LOOK_SECONDS = 0.25
-"""How often the supervisor checks for faults to clear, and whether its folder still exists."""
+"""How often the supervisor checks for faults to clear and HSMs to measure, and whether its folder still exists."""
 _POLL_SECONDS = 0.1
 """How often the gateway checks whether it must stop."""
 
@@ -108,7 +110,7 @@ class _Parts:
 
     def __init__(self, lab: LabFolder, configuration: LabConfiguration) -> None:
         active = ActiveFaults(lab.faults)
-        effects = Effects(lab, active)
+        effects = Effects(lab, active, configuration.options.copy_time)
         vpc = _vpc(configuration)
         self.audit = AuditTrail(lab.audit, time.time)
         self.fleet = Fleet(lab, configuration.zones, effects, self.audit)
@@ -116,8 +118,20 @@ class _Parts:
         self.service = CloudHsm(lab, vpc, self.fleet, time.time, configuration.options.delay)
         self.clients = client_hosts(lab, configuration.network_plan)
         client_groups = tuple(host.plan.client_id("sg") for host in self.clients if not host.plan.topology.on_premises)
+        self.workload = Workload(lab, self.fleet, configuration.options)
+        self.sampler = MetricSampler(
+            self.service.clusters,
+            self.fleet.counts,
+            partial(metric_distortion, active),
+            time.time,
+            is_busy=lambda: self.workload.is_running,
+        )
+        self.key_faults = KeyFaults(
+            lab=lab, active=active, siblings=self.fleet.siblings, replicator=self.fleet.replicator
+        )
+        self.fleet.on_faulty_clone = self.key_faults.inherit
         sources = LabData(
-            vpc=vpc, cloudhsm=self.service, counts=self.fleet.counts, audit=self.audit, client_groups=client_groups
+            vpc=vpc, cloudhsm=self.service, sampler=self.sampler, audit=self.audit, client_groups=client_groups
         )
         self.rest = create_moto(lab, configuration.access_key_id, sources, time.time)
         self.network = LabNetwork(lab, configuration, active, self.service.clusters, self.fleet.running)
@@ -175,9 +189,7 @@ class _Parts:
             Family.SERVICE: ServiceFaults(
                 active=active, run=self.service.run_lab_operation, replace_hsm=self.fleet.replace_hsm
             ),
-            Family.KEYS: KeyFaults(
-                lab=lab, active=active, siblings=self.fleet.siblings, replicator=self.fleet.replicator
-            ),
+            Family.KEYS: self.key_faults,
             Family.BACKUP: BackupFaults(lab=lab, active=active, run=self.service.run_lab_operation),
             Family.REPLICATION: ReplicationFaults(self.fleet.replicator),
             Family.USERS: UserFaults(
@@ -215,7 +227,7 @@ def _serve(
     announce: Callable[[], None],
 ) -> None:
     """Run the lab until `stopping` is set or the locked folder is deleted."""
-    control = SupervisorCalls(lab, parts.fleet, parts.service, parts.clients, parts.injector, stopping)
+    control = SupervisorCalls(lab, parts.fleet, parts.service, parts.clients, parts.injector, parts.workload, stopping)
     credentials = GatewayCredentials(
         access_key_id=configuration.access_key_id, control_token=configuration.control_token
     )
@@ -239,8 +251,10 @@ def _serve(
         import_moto_when_idle(parts.rest, lambda: gateway.last_call, stopping)
         while still_owned(held, lab.lock) and not stopping.wait(_LOOK_SECONDS):
             parts.injector.heal()
+            parts.sampler.sample_due()
     finally:
         stopping.set()
+        parts.workload.stop()
         server.shutdown()
         thread.join()
         for host in parts.clients:

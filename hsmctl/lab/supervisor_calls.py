@@ -21,6 +21,7 @@ from hsmctl.lab.hsm.fleet import Fleet
 from hsmctl.lab.hsm.managed_hsm import ManagedHsm
 from hsmctl.lab.hsm.program_clone import CloneOrder
 from hsmctl.lab.hsm.seed_keys import write_seed_keys
+from hsmctl.lab.workload import Workload
 
 SETTLE_SECONDS = 60.0
 _PASSWORD_BYTES = 18
@@ -37,6 +38,7 @@ class SupervisorCalls:
         service: CloudHsm,
         clients: Sequence[EmulatedHost],
         injector: FaultInjector,
+        workload: Workload,
         stopping: threading.Event,
     ) -> None:
         self._clients = clients
@@ -44,6 +46,7 @@ class SupervisorCalls:
         self._fleet = fleet
         self._service = service
         self._injector = injector
+        self._workload = workload
         self._stopping = stopping
 
     def calls(self) -> Mapping[str, ControlCall]:
@@ -83,7 +86,8 @@ class SupervisorCalls:
     def _activate(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
         """Activate the HSMs as `cloudhsm-cli cluster activate` does, then the cluster."""
         cluster_id = str(wanted["cluster_id"])
-        self._fleet.activate(cluster_id, self._password("admin"), {CRYPTO_USER: self._password(CRYPTO_USER)})
+        passwords = {user: self._password(user) for user in (CRYPTO_USER, *self._workload.users)}
+        self._fleet.activate(cluster_id, self._password("admin"), passwords)
         self._service.activate(cluster_id)
         return {}
 
@@ -91,12 +95,12 @@ class SupervisorCalls:
         hsm = self._fleet.hsm(wanted["hsm_id"])
         made = write_seed_keys(hsm.folder, CRYPTO_USER, wanted["count"])
         try:
-            return {"made": self._fleet.events.report_created(hsm.place, CRYPTO_USER, made)}
+            return {"made": self._fleet.events.report_seeded(hsm.place, CRYPTO_USER, made)}
         except OSError as error:
             raise DeviceError("cannot write the seed keys", str(error), "hsmctl lab status") from error
 
     def _equip(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Configure HSM addresses and customer CA on the client hosts."""
+        """Configure HSM addresses and customer CA on the client hosts, and start the applications."""
         cluster_id = str(wanted["cluster_id"])
         places = [hsm.place for hsm in self._fleet.hsms()]
         addresses = sorted(place.address for place in places if place.cluster_id == cluster_id)
@@ -104,6 +108,7 @@ class SupervisorCalls:
         if addresses and authority.exists():
             for host in self._clients:
                 configure(host.installation, cluster_id, addresses, authority.read_bytes())
+            self._workload.start(cluster_id, authority)
         return {}
 
     def _stop(self, _: Mapping[str, Any]) -> Mapping[str, Any]:

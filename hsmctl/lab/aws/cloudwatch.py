@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from hsmctl.aws.cluster import HsmState
 from hsmctl.lab.aws.cloudhsm_request import LabVpc
-from hsmctl.lab.aws.ec2_mirror import Clusters
+from hsmctl.lab.aws.metric_sampler import Measurement, MetricSampler
 from hsmctl.lab.hsm.audit_log import AuditTrail
 
 NAMESPACE = "AWS/CloudHSM"
@@ -17,10 +15,6 @@ USERS_MAX = 1_024
 """The maximum number of users of an hsm2m.medium (user guide, limits)."""
 
 _KEPT = timedelta(hours=3)
-_ASKED_AT_ONCE = 8
-
-Counts = Callable[[str], Mapping[str, Any] | None]
-"""The HSM's number of `objects` and `sessions`, and its `users`; None if it does not answer."""
 
 
 class MetricMirror:
@@ -30,52 +24,50 @@ class MetricMirror:
     HsmUnhealthy; its other metrics are missing, not zero.
     """
 
-    def __init__(self, vpc: LabVpc, clusters: Clusters, counts: Counts, clock: Callable[[], float]) -> None:
+    def __init__(self, vpc: LabVpc, sampler: MetricSampler, clock: Callable[[], float]) -> None:
         self._vpc = vpc
-        self._clusters = clusters
-        self._counts = counts
+        self._sampler = sampler
         self._clock = clock
 
     def __call__(self, region: str) -> None:
-        """Measure every HSM of the lab's region; replaces earlier values of the same minute."""
+        """Add the values that have arrived. Without regular sampling, measure now and replace those of this minute."""
         if region != self._vpc.region:
             return
         from moto.cloudwatch.models import cloudwatch_backends
 
         backend = cloudwatch_backends[self._vpc.account_id][region]
-        minute = _minute(self._clock())
-        oldest = minute - _KEPT
+        last_minute = _minute(self._clock())
+        if self._sampler.is_regular:
+            measurements = self._sampler.take_arrived()
+        else:
+            measurements = self._sampler.measure_all(last_minute.replace(tzinfo=UTC).timestamp())
+        replaced = {_in_moto(measurement.minute) for measurement in measurements if not self._sampler.is_regular}
         backend.metric_data[:] = [
-            datum for datum in backend.metric_data if datum.namespace != NAMESPACE or oldest < datum.timestamp < minute
+            datum
+            for datum in backend.metric_data
+            if datum.namespace != NAMESPACE
+            or (datum.timestamp > last_minute - _KEPT and datum.timestamp not in replaced)
         ]
-        backend.put_metric_data(NAMESPACE, self._measured(minute))
+        backend.put_metric_data(NAMESPACE, [datum for measurement in measurements for datum in self._data(measurement)])
 
-    def _measured(self, minute: datetime) -> list[dict[str, Any]]:
-        """All values of all HSMs, for each set of dimensions that CloudHSM uses."""
-        hsms = [
-            (cluster.cluster_id, hsm.hsm_id)
-            for cluster in self._clusters()
-            for hsm in cluster.hsms.values()
-            if hsm.state in (HsmState.ACTIVE, HsmState.DEGRADED)
-        ]
-        with ThreadPoolExecutor(_ASKED_AT_ONCE) as pool:
-            counts = list(pool.map(self._counts, (hsm_id for _, hsm_id in hsms)))
+    def _data(self, measurement: Measurement) -> list[dict[str, Any]]:
+        """All values of an HSM, for each set of dimensions that CloudHSM uses."""
+        minute = _in_moto(measurement.minute)
         return [
             {"MetricName": name, "Dimensions": dimensions, "Timestamp": minute, "Value": value, "Unit": "Count"}
-            for (cluster_id, hsm_id), count in zip(hsms, counts, strict=True)
-            for name, value in _values(count).items()
-            for dimensions in _levels(self._vpc.region, cluster_id, hsm_id)
+            for name, value in _values(measurement.counts).items()
+            for dimensions in _levels(self._vpc.region, measurement.cluster_id, measurement.hsm_id)
         ]
 
 
 def _values(counts: Mapping[str, Any] | None) -> Mapping[str, float]:
-    """The metrics of an HSM; the lab has no session keys."""
+    """The metrics of an HSM."""
     if counts is None:
         return {"HsmUnhealthy": 1.0}
     return {
         "HsmUnhealthy": 0.0,
         "HsmKeysTokenOccupied": float(counts["objects"]),
-        "HsmKeysSessionOccupied": 0.0,
+        "HsmKeysSessionOccupied": float(counts.get("session_keys", 0)),
         "HsmSessionCount": float(counts["sessions"]),
         "HsmUsersAvailable": float(USERS_MAX - len(counts["users"])),
     }
@@ -89,7 +81,11 @@ def _levels(region: str, cluster_id: str, hsm_id: str) -> list[list[dict[str, st
 
 def _minute(now: float) -> datetime:
     """The last complete minute, in moto's naive UTC, so that a query sent up to a minute ago still includes it."""
-    return datetime.fromtimestamp(now // 60 * 60 - 60, UTC).replace(tzinfo=None)
+    return _in_moto(now // 60 * 60 - 60)
+
+
+def _in_moto(moment: float) -> datetime:
+    return datetime.fromtimestamp(moment, UTC).replace(tzinfo=None)
 
 
 class AuditMirror:

@@ -14,8 +14,9 @@ from types import MappingProxyType
 from hsmctl.lab.aws.cloudhsm import CloudHsm
 from hsmctl.lab.aws.cloudhsm_request import LabVpc
 from hsmctl.lab.aws.cloudtrail import EventHistory
-from hsmctl.lab.aws.cloudwatch import AuditMirror, Counts, MetricMirror
+from hsmctl.lab.aws.cloudwatch import AuditMirror, MetricMirror
 from hsmctl.lab.aws.ec2_mirror import NetworkMirror
+from hsmctl.lab.aws.metric_sampler import MetricSampler
 from hsmctl.lab.aws.moto_journal import MotoJournal
 from hsmctl.lab.aws.moto_overrides import caller_arn, gaps
 from hsmctl.lab.aws.moto_service import MotoService
@@ -37,7 +38,7 @@ class LabData:
 
     vpc: LabVpc
     cloudhsm: CloudHsm
-    counts: Counts
+    sampler: MetricSampler
     audit: AuditTrail
     client_groups: tuple[str, ...] = ()
     """The ids of the client hosts' security groups."""
@@ -55,7 +56,7 @@ def create_moto(folder: LabFolder, access_key_id: str, sources: LabData, clock: 
             "ec2": NetworkMirror(vpc, clusters, sources.client_groups),
             "s3": partial(create_state_bucket, vpc),
             "logs": AuditMirror(vpc, sources.audit),
-            "monitoring": MetricMirror(vpc, clusters, sources.counts, clock),
+            "monitoring": MetricMirror(vpc, sources.sampler, clock),
         },
     )
 

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
+from hsmctl.lab.aws.metric_sampler import Distortion
 from hsmctl.lab.aws.protocol import Answer, AwsError, AwsService, Call
 from hsmctl.lab.faults.fault import ActiveFaults, Family
 
@@ -82,3 +83,14 @@ def _throttled(service: str, operation: str) -> AwsError:
         return AwsError(_THROTTLING[service], "Request limit exceeded.", 503)
     code = "Throttling" if service in _XML_SERVICES else "ThrottlingException"
     return AwsError(code, f"Rate exceeded for {operation}.", 400)
+
+
+def metric_distortion(active: ActiveFaults, hsm_id: str | None) -> Distortion:
+    """What the active faults do to the metrics of an HSM; for None, to those of any HSM."""
+    faults = [fault for fault in active.all() if hsm_id is None or fault.hsm in (None, hsm_id)]
+    names = {fault.name for fault in faults}
+    return Distortion(
+        late_seconds=max((fault.seconds or 0.0 for fault in faults if fault.name == "metrics-late"), default=0.0),
+        is_skewed="metrics-skewed" in names,
+        has_gaps="metrics-gaps" in names,
+    )

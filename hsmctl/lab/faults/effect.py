@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import zlib
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -18,6 +19,8 @@ class Effects:
 
     lab: LabFolder
     active: ActiveFaults
+    copy_time: float = 0.0
+    """The most seconds that replication takes without a fault."""
 
     def keeps_stopped(self, hsm_id: str) -> bool:
         """Whether a fault keeps the HSM stopped."""
@@ -41,7 +44,13 @@ class Effects:
         """Seconds by which replication from source to target is delayed; infinite if it is cut."""
         if any(self.active.of("replication-cut", hsm=each) for each in (source, target)):
             return math.inf
-        return max((fault.seconds or 0 for fault in self.active.of("replication-slow", hsm=target)), default=0.0)
+        # The same for all changes to one HSM, so that they arrive in order.
+        usual_delay = self.copy_time * (1 - zlib.crc32(target.encode()) % 100 / 200)
+        return max([usual_delay, *(fault.seconds or 0 for fault in self.active.of("replication-slow", hsm=target))])
+
+    def clone_sources(self) -> list[str]:
+        """The HSMs from whose backups new HSMs of their clusters are restored."""
+        return [str(fault.hsm) for fault in self.active.of("clone-source")]
 
     def is_held(self, target: str, change: ObjectChange, name: str) -> bool:
         """Whether a fault keeps an object unchanged on the target; a deleted key is not restored by clearing."""

@@ -1,7 +1,8 @@
 """Faults of keys: changes to stored objects that are not reported to the other HSMs.
 
 The original objects are kept in the HSM's folder `held`. Replication changes only these, and the token gets them with
-all active faults applied, oldest first. So faults can be combined and cleared in any order. Clones get the originals.
+all active faults applied, oldest first. So faults can be combined and cleared in any order. Clones get the originals,
+except under the fault `clone-source`.
 """
 
 from __future__ import annotations
@@ -100,6 +101,14 @@ class KeyFaults:
         """
         for hsm in fault.detail["edits"]:
             self.replicator.in_order(partial(self._settle, hsm)).result()
+
+    def inherit(self, origin: str, clone: str) -> None:
+        """Give a new HSM the key faults of the HSM that it was cloned from; must run in the order of replication."""
+        for fault in self.active.family(Family.KEYS):
+            edits_by_hsm = fault.detail["edits"]
+            if origin in edits_by_hsm:
+                self.active.put(replace(fault, detail={"edits": {**edits_by_hsm, clone: edits_by_hsm[origin]}}))
+        self._settle(clone)
 
     def _found(self, hsm: str, label: str) -> tuple[dict[str, StoredObject], bytes]:
         """The original objects of a key on an HSM, and the token key."""

@@ -109,7 +109,8 @@ def _run_command(
                 listener.apply_network_faults()
             case "counts":
                 users = [user.name for user in node.users.all()]
-                return {"ok": {"objects": node.total(), "users": users, "sessions": listener.connections}}
+                keys = {"objects": node.total(), "session_keys": node.library.session_keys}
+                return {"ok": {**keys, "users": users, "sessions": listener.connections}}
             case _:
                 return {"error": f"unknown command {name}"}
     except OSError as error:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import os
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -31,6 +31,10 @@ _TYPES: Mapping[str, str] = {
     UserRole.APPLIANCE: _APPLIANCE,
     UserRole.UNACTIVATED: _UNACTIVATED,
 }
+_THIS_BOOT = "Reboot counter : 0x1"
+_EARLIER_BOOT = "Reboot counter : 0x0"
+"""Marks the entries that are dated back. They are numbered by themselves, so that no period of the log has a gap."""
+_DAY = 86_400
 _SUCCESS = "0:HSM Return: SUCCESS"
 _RESPONSES: Mapping[str, str] = {
     "CKR_OK": _SUCCESS,
@@ -76,7 +80,7 @@ class AuditTrail:
         self._folder = folder
         self._clock = clock
         self._lock = threading.Lock()
-        self._next: dict[Path, int] = {}
+        self._next: dict[tuple[Path, str], int] = {}
 
     def streams(self) -> Iterator[tuple[str, str]]:
         """The cluster id and HSM id of every log."""
@@ -84,7 +88,7 @@ class AuditTrail:
             yield path.parent.name, path.stem
 
     def entries(self, cluster_id: str, hsm_id: str) -> list[HsmLogEntry]:
-        """The entries of an HSM's log, oldest first."""
+        """The entries of an HSM's log, in the order in which they were written."""
         with self._lock:
             lines = self._path(cluster_id, hsm_id).read_text().splitlines()
         return [HsmLogEntry(**json.loads(line)) for line in lines]
@@ -103,6 +107,10 @@ class AuditTrail:
         for user in users:
             self._append(place, _OPCODES["create user"], _user(user, _CRYPTO_USER))
 
+    def seeded(self, place: HsmPlace, names: Sequence[str]) -> None:
+        """Log a key or key pair as if it had been generated a day ago."""
+        self._append(place, _generation(names), _keys(names), dated_back=True)
+
     def handle(self, place: HsmPlace, event: Mapping[str, Any]) -> None:
         """Log an event of an HSM process, if CloudHSM logs such events."""
         match event["event"]:
@@ -118,43 +126,48 @@ class AuditTrail:
             case "activated":
                 self.activated(place, ())
             case "created":
-                kind = "generate pair" if len(event["names"]) > 1 else "generate key"
-                self._append(place, _OPCODES[kind], _keys(event["names"]))
+                self._append(place, _generation(event["names"]), _keys(event["names"]))
             case "destroyed":
                 for name in event["names"]:
                     self._append(place, _OPCODES["destroy"], _keys([name]))
 
-    def _append(self, place: HsmPlace, opcode: str, details: str = "", response: str = _SUCCESS) -> None:
+    def _append(
+        self, place: HsmPlace, opcode: str, details: str = "", response: str = _SUCCESS, *, dated_back: bool = False
+    ) -> None:
         path = self._path(place.cluster_id, place.hsm_id)
         now = self._clock()
+        boot = _THIS_BOOT
+        if dated_back:
+            now -= _DAY
+            boot = _EARLIER_BOOT
         with self._lock:
-            number = self._number(path)
-            text = _entry(now, number, opcode, response, details or f"Log type : {_NO_LOG}")
+            number = self._number(path, boot)
+            text = _entry(now, boot, number, opcode, response, details or f"Log type : {_NO_LOG}")
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             line = json.dumps({"milliseconds": int(now * 1000), "text": text}) + "\n"
             descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
             with os.fdopen(descriptor, "a") as stream:
                 stream.write(line)
-            self._next[path] = number + 1
+            self._next[path, boot] = number + 1
 
-    def _number(self, path: Path) -> int:
+    def _number(self, path: Path, boot: str) -> int:
         """The sequence number of the next entry."""
-        if path not in self._next:
-            self._next[path] = len(path.read_text().splitlines()) if path.exists() else 0
-        return self._next[path]
+        if (path, boot) not in self._next:
+            self._next[path, boot] = path.read_text().count(boot) if path.exists() else 0
+        return self._next[path, boot]
 
     def _path(self, cluster_id: str, hsm_id: str) -> Path:
         return self._folder / cluster_id / f"{hsm_id}.jsonl"
 
 
-def _entry(now: float, number: int, opcode: str, response: str, details: str) -> str:
+def _entry(now: float, boot: str, number: int, opcode: str, response: str, details: str) -> str:
     """The text of an entry."""
     moment = datetime.fromtimestamp(now, UTC)
     return "\n".join(
         (
             f"Time: {moment:%m/%d/%y %H:%M:%S.%f}, usecs:{int(now * 1_000_000)}",
             f"Sequence No : {number:#x}",
-            "Reboot counter : 0x1",
+            boot,
             "Command Type(hex) : CN_MGMT_CMD (0x0)",
             f"Opcode : {opcode}",
             "Session Handle : 0x1004001",
@@ -168,7 +181,12 @@ def _user(name: str, user_type: str) -> str:
     return f"Log type : {_USER_LOG}\nUser Name : {name}\nUser Type : {user_type}"
 
 
-def _keys(names: list[str]) -> str:
+def _generation(names: Sequence[str]) -> str:
+    """The opcode with which these objects were generated."""
+    return _OPCODES["generate pair" if len(names) > 1 else "generate key"]
+
+
+def _keys(names: Sequence[str]) -> str:
     """The handles of a key or key pair; they equal the key-references of cloudhsm-cli."""
     first, second = ([_handle(name) for name in names] + [0])[:2]
     return f"Log type : {_KEY_LOG}\nPriv/Secret Key Handle : {first}\nPublic Key Handle : {second}"

@@ -55,6 +55,8 @@ class Fleet:
         """Called with the id of a started HSM before it counts as running, and with None after one is removed."""
         self.on_activated: Callable[[str], None] = lambda _: None
         """Called with the id of a cluster after one of its HSMs is activated."""
+        self.on_faulty_clone: Callable[[str, str], None] = lambda _origin, _clone: None
+        """Called with both ids after an HSM was cloned from the one that the fault `clone-source` names."""
         self.replicator = Replicator(self._folder, self._replicas, effects)
         self.events = ProcessEvents(
             audit=audit,
@@ -104,6 +106,8 @@ class Fleet:
 
     def build(self, place: HsmPlace, clone_of: str | None) -> None:
         """Create an HSM, empty or as a clone of another HSM or a backup; returns before it runs."""
+        members = {hsm.place.hsm_id for hsm in self.hsms() if hsm.place.cluster_id == place.cluster_id}
+        clone_of = next((source for source in self._effects.clone_sources() if source in members), clone_of)
         hsm = self._add(place, clone_of)
         if self._effects.fails_creating(clone_of):
             hsm.reported_state = ProcessState.FAILED
@@ -115,7 +119,7 @@ class Fleet:
         return self.replicator.in_order(partial(self._contents.back_up, hsm_id, backup_id)).result()
 
     def counts(self, hsm_id: str) -> Mapping[str, Any] | None:
-        """The HSM's number of `objects` and `sessions`, and its `users`; None if it does not answer."""
+        """The HSM's number of `objects`, `session_keys` and `sessions`, and its `users`; None if it does not answer."""
         if hsm := self._hsms.get(hsm_id):
             return hsm.counts()
         return None
@@ -250,6 +254,8 @@ class Fleet:
 
     def _clone(self, hsm: ManagedHsm, record: NodeRecord, origin: str) -> None:
         self._contents.clone(hsm.folder, record, origin)
+        if origin in self._effects.clone_sources():
+            self.on_faulty_clone(origin, hsm.place.hsm_id)
         self.replicator.copy_pending(origin, hsm.place.hsm_id)
 
     def _start_process(self, hsm: ManagedHsm) -> None:

@@ -108,7 +108,14 @@ class Library:
         self._foreign: dict[int, set[int]] = {}
         """By slot: the public keys of other users that it has found."""
         self._operations: dict[tuple[int, str], _Operation] = {}
+        self._generated_in: dict[int, int] = {}
+        """The session of each generated session key, by its handle."""
         self._recent: dict[int, deque[float]] = {_READS: deque(), _WRITES: deque()}
+
+    @property
+    def session_keys(self) -> int:
+        """The number of generated keys that end with their session."""
+        return len(self._generated_in)
 
     def install(self, module: Module) -> Module:
         """Replace the functions of a loaded SoftHSM, once in a process; returns a module that calls the new ones."""
@@ -173,6 +180,7 @@ class Library:
     def _initialize(self, arguments: int) -> None:
         for by_handle in (self._slots, self._forms, self._quorums, self._found, self._foreign, self._operations):
             by_handle.clear()
+        self._generated_in.clear()
         self._softhsm.call("C_Initialize", arguments)
 
     def _info(self, info: int) -> None:
@@ -194,6 +202,7 @@ class Library:
         self._found.pop(session, None)
         for use in ("Encrypt", "Decrypt", "Sign", "Verify"):
             self._operations.pop((session, use), None)
+        self._generated_in = {key: owner for key, owner in self._generated_in.items() if owner != session}
         self._softhsm.call("C_CloseSession", session)
 
     def _create(self, session: int, address: int, count: int, made: int) -> None:
@@ -211,6 +220,7 @@ class Library:
             self._keep_rate(_WRITES, Ckr.FUNCTION_FAILED)
         self._softhsm.call("C_DestroyObject", session, handle)
         self._forms.pop(handle, None)
+        self._generated_in.pop(handle, None)
 
     def _attributes(self, session: int, handle: int, address: int, count: int) -> int:
         form = self._form(session, handle)
@@ -279,6 +289,7 @@ class Library:
         form = Form(SECRET, _generated_type(mechanism))
         template = self._template(Call.GENERATE, form, template_at(address, count))
         self._softhsm.call("C_GenerateKey", session, mechanism, template, made)
+        self._count_generated(session, template, made)
 
     def _generate_pair(
         self, session: int, mechanism: int, public: int, publics: int, private: int, privates: int, one: int, other: int
@@ -292,6 +303,12 @@ class Library:
             for template in (shown, hidden):
                 template.pop(Cka.KEY_TYPE, None)
         self._softhsm.call("C_GenerateKeyPair", session, how, shown, hidden, one, other)
+        self._count_generated(session, shown, one)
+        self._count_generated(session, hidden, other)
+
+    def _count_generated(self, session: int, template: dict[int, bytes], handle_address: int) -> None:
+        if template.get(Cka.TOKEN) != YES:
+            self._generated_in[words(handle_address)[0]] = session
 
     def _wrap(self, session: int, mechanism: int, by: int, key: int, address: int, length: int) -> None:
         self._check_available(session, by)

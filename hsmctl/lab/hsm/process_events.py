@@ -44,11 +44,11 @@ class ProcessEvents:
             case kind if kind in set(ObjectChangeKind):
                 self._replicate(place.hsm_id, process, event)
 
-    def report_created(self, place: HsmPlace, user: str, keys: Iterable[tuple[str, ...]]) -> int:
-        """Log and replicate keys that are written without the HSM's process; returns their number."""
+    def report_seeded(self, place: HsmPlace, user: str, keys: Iterable[tuple[str, ...]]) -> int:
+        """Log and replicate seed keys, which are written without the HSM's process; returns their number."""
         count = 0
         for names in keys:
-            self.audit.handle(place, {"event": "created", "names": names})
+            self.audit.seeded(place, names)
             change = ObjectChange(hsm_id=place.hsm_id, kind=ObjectChangeKind.CREATED, user=user, names=names)
             self.replicator.submit(change, lambda _: None)
             count += 1

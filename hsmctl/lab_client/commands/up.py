@@ -8,6 +8,7 @@ from dataclasses import dataclass, fields, replace
 import click
 from click.core import ParameterSource
 
+from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import counted
@@ -48,6 +49,7 @@ class LabUp:
     "hsmctl lab up --network tgw",
     "hsmctl lab up --mode NON_FIPS",
     "hsmctl lab up --empty --clients 3 --closed-groups",
+    "hsmctl lab up --workload --key-changes 6000",
     limit=LONG,
     repeats=True,
     aliases=("start",),
@@ -94,6 +96,23 @@ class LabUp:
     help="Number of client hosts; every second one is in a peered VPC.",
 )
 @click.option("--closed-groups", is_flag=True, help="Admit nobody to a new cluster's security group, as AWS does.")
+@click.option("--workload", is_flag=True, help="Run applications that create, use and delete keys.")
+@click.option(
+    "--key-changes",
+    cls=Rare,
+    type=click.IntRange(1, 36_000),
+    default=600,
+    show_default=True,
+    help="With --workload: token keys created or deleted in an hour.",
+)
+@click.option(
+    "--copy-time",
+    cls=Rare,
+    type=Seconds(),
+    default="10s",
+    show_default=True,
+    help="With --workload: longest time a new key takes to reach another HSM.",
+)
 @click.option("--empty", is_flag=True, help="Create subnets and a client host, but no cluster.")
 def up(
     session: Session,
@@ -105,8 +124,11 @@ def up(
     seed_keys: int,
     network: str,
     clients: int,
+    key_changes: int,
+    copy_time: float,
     *,
     closed_groups: bool,
+    workload: bool,
     empty: bool,
 ) -> int:
     """Start or repair the lab, with an ACTIVE cluster unless --empty is given.
@@ -125,6 +147,9 @@ def up(
         clients=clients,
         closed_groups=closed_groups,
     )
+    _check_workload(workload=workload, empty=empty)
+    if workload:
+        options = replace(options, key_changes=key_changes, copy_time=copy_time)
     options = _as_made(options, connection.use(LabRunner).status().options)
     began = connection.clock.monotonic()
     for line in connection.use(LabRunner).up(options, empty=empty):
@@ -148,10 +173,22 @@ def sizes(pss: Spread) -> str:
     return " / ".join(f"{size / 1024:.1f}" for size in (pss.minimum, pss.median, pss.maximum)) + " MiB (min/median/max)"
 
 
+def _check_workload(*, workload: bool, empty: bool) -> None:
+    if workload and empty:
+        raise UsageError("--workload with --empty", "the applications need the lab's cluster", "leave out one of them")
+    if not workload and (_was_typed("key_changes") or _was_typed("copy_time")):
+        raise UsageError("--key-changes or --copy-time", "they apply only to a lab with applications", "add --workload")
+
+
+def _was_typed(parameter: str) -> bool:
+    return click.get_current_context().get_parameter_source(parameter) is ParameterSource.COMMANDLINE
+
+
 def _as_made(asked: LabOptions, made: LabOptions | None) -> LabOptions:
     """The typed options, and for all others those of the existing lab, if there is one."""
-    source = click.get_current_context().get_parameter_source
-    typed = {name for name in _NAMES if source(_NAMES[name]) is ParameterSource.COMMANDLINE}
+    typed = {name for name in _NAMES if _was_typed(_NAMES[name])}
+    if made and asked.key_changes and not made.key_changes:
+        typed.add("key_changes")  # --workload is not ignored for a lab without one
     return replace(made or asked, **{name: getattr(asked, name) for name in typed})
 
 

@@ -25,6 +25,7 @@ from support.initialization.certificates import root
 from hsmctl.lab.aws.cloudhsm import CloudHsm
 from hsmctl.lab.aws.cloudhsm_request import LabSubnet, LabVpc
 from hsmctl.lab.aws.gateway import ControlCall, Gateway, GatewayCredentials, serve
+from hsmctl.lab.aws.metric_sampler import Distortion, MetricSampler
 from hsmctl.lab.aws.protocol import Answer, AwsService, Call
 from hsmctl.lab.aws.router import Router
 from hsmctl.lab.aws.services import LabData, create_event_history, create_moto, create_router
@@ -154,7 +155,8 @@ class EmulatedAws:
         """The router for AWS requests."""
         if self.whole:
             vpc = LabVpc(account_id=ACCOUNT, region=REGION, vpc_id=VPC, subnets=SUBNETS)
-            sources = LabData(vpc=vpc, cloudhsm=self.cloudhsm, counts=self.processes.counts, audit=self.audit)
+            sampler = MetricSampler(self.cloudhsm.clusters, self.processes.counts, lambda _: Distortion(), time.time)
+            sources = LabData(vpc=vpc, cloudhsm=self.cloudhsm, sampler=sampler, audit=self.audit)
             rest = create_moto(self.folder, KEY_ID, sources, lambda: time.time() + self.ahead)
             self.cloudhsm.find_subnets = rest.subnets
             trail = create_event_history(self.folder, ACCOUNT, KEY_ID, rest, self.now)
