@@ -21,8 +21,8 @@ from hsmctl.lab_client.values import LabContext
 @verb(
     "context",
     "hsmctl lab context",
-    'hsmctl lab context staging >> "$(hsmctl config path)"',
-    "hsmctl lab context staging --aws-profile >> ~/.aws/config",
+    "hsmctl lab context staging",
+    "hsmctl lab context staging --aws-profile",
 )
 @click.argument("name", default="rehearsal")
 @click.option("--aws-profile", is_flag=True, help="Print only the AWS profile, for ~/.aws/config.")
