@@ -116,7 +116,7 @@ class Application:
         self._addresses = addresses
         self._copy_time = copy_time
         self._master_label = f"{_APPLICATIONS[user]}-master"
-        self._master_key = {"class": CKO_SECRET_KEY, "label": self._master_label.encode().hex()}
+        self._master_key = {"class": CKO_SECRET_KEY, "id": "", "label": self._master_label.encode().hex()}
         self._job_prefix = f"{_APPLICATIONS[user]}-job-"
         self._sessions: dict[str, _Session] = {}
         """By address, oldest first."""
