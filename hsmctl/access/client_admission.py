@@ -99,8 +99,8 @@ class ClientAdmissions(Service):
         if not revocable:
             why = "; ".join(kept_reasons) or f"no rule in {cluster.security_group} is known to be for it"
             raise Conflict(f"no rule to take back for {host}", why, f"hsmctl net exposure {cluster.cluster_id}")
-        inputs = AdmissionInputs(cluster=cluster.cluster_id, host=host, peers=revocable)
-        says = f"take back the rule for {', '.join(revocable)} in {cluster.security_group}"
+        inputs = AdmissionInputs(cluster=cluster.cluster_id, host=host, peers=tuple(rule.peer for rule in revocable))
+        says = f"take back the rule for {', '.join(inputs.peers)} in {cluster.security_group}"
         step = _step(AccessAction.REVOKE_HOST, says, inputs, ("ec2:RevokeSecurityGroupIngress",))
         warnings = [f"{host} can still connect: {reason}" for reason in kept_reasons]
         if not kept_reasons:
@@ -109,8 +109,8 @@ class ClientAdmissions(Service):
         title = f"remove client {host} from {cluster.cluster_id}"
         return self.connection.plan("client", title, None, (step,), subject=f"client-{host}", warnings=tuple(warnings))
 
-    def _sort_rules(self, cluster: Cluster, host: str) -> tuple[tuple[str, ...], list[str]]:
-        """The peers of the host's rules that can be taken back, and why each of its other rules stays."""
+    def _sort_rules(self, cluster: Cluster, host: str) -> tuple[list[InboundRule], list[str]]:
+        """The host's rules that can be taken back, and why each of its other rules stays."""
         admissions = self.use(Admissions)
         rules = self.use(AwsClusterGroups).inbound(cluster)
         origins = admissions.origins(host)
@@ -128,8 +128,8 @@ class ClientAdmissions(Service):
                 kept_reasons.append(reason)
             else:
                 remaining.remove(rule)
-                revocable.append(rule.peer)
-        return tuple(revocable), kept_reasons
+                revocable.append(rule)
+        return revocable, kept_reasons
 
     def _addition_warnings(self, cluster: Cluster, host: str, new_peers: Sequence[str] | None) -> Iterator[str]:
         if new_peers is None:
@@ -177,9 +177,9 @@ class ClientAdmissions(Service):
         cluster = self.account.cluster(inputs.cluster)
         yield "calling RevokeSecurityGroupIngress"
         revocable, kept_reasons = self._sort_rules(cluster, inputs.host)
-        for peer in inputs.peers:
-            if peer in revocable:
-                self.use(AwsClusterGroups).revoke(cluster, peer)
+        for rule in revocable:
+            if rule.peer in inputs.peers:
+                self.use(AwsClusterGroups).revoke(cluster, rule)
         keep(self.connection.history, inputs.cluster, (f"{CLIENT} {inputs.host}", addresses_of(inputs.host)), ())
         return {"cluster_id": inputs.cluster, "kept": "; ".join(kept_reasons)}
 

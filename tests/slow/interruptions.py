@@ -10,6 +10,7 @@ import os
 import signal
 import threading
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from botocore.handlers import BUILTIN_HANDLERS
@@ -37,6 +38,16 @@ def around_journal_records(before: Callable[[dict], object], after: Callable[[di
         return written
 
     os.write = watched
+
+
+def die_at(kind: str, number: int) -> None:
+    """Die right after the start of a step is recorded, or right before its end is."""
+
+    def watch(wanted: str, record: dict) -> None:
+        if (record["kind"], record.get("number")) == (kind, number) and kind == wanted:
+            die()
+
+    around_journal_records(partial(watch, "step-done"), partial(watch, "step-started"))
 
 
 def before_request(operation: str, call: Callable[[dict], object]) -> None:

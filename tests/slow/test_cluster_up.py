@@ -12,7 +12,7 @@ from pathlib import Path
 
 import boto3
 import pytest
-from slow.interruptions import around_journal_records, die
+from slow.interruptions import die_at
 from support.forked_runs import data, hsmctl, own_lab, require
 
 pytestmark = pytest.mark.slow
@@ -62,16 +62,6 @@ def test_it_is_killed_in_every_step_and_nothing_happens_twice() -> None:
         for admin in ("admin", "admin2"):
             hsmctl(f"user create by_{admin} --role crypto-user --admin {admin} --sink ssm:/hsm/by_{admin}")
         assert not list(leaks(folder, seen, list(passwords().values())))
-
-
-def die_at(kind: str, number: int) -> None:
-    """Die right after the start of a step is recorded, or right before its end is."""
-
-    def watch(wanted: str, record: dict) -> None:
-        if (record["kind"], record.get("number")) == (kind, number) and kind == wanted:
-            die()
-
-    around_journal_records(partial(watch, "step-done"), partial(watch, "step-started"))
 
 
 def check_usable(folder: Path) -> None:

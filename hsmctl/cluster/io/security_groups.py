@@ -96,7 +96,7 @@ class AwsClusterGroups(Service):
         """Allow peers to reach the cluster's HSMs, in rules that name hsmctl and the host. It can be repeated."""
         ec2 = self.aws.client("ec2", cluster.region)
         for peer in peers:  # one duplicate makes EC2 refuse a whole request
-            rule = _rule(peer, Description=rule_description(host))
+            rule = _rule(peer, rule_description(host))
             with translated("ec2:AuthorizeSecurityGroupIngress"):
                 try:
                     ec2.authorize_security_group_ingress(GroupId=cluster.security_group, IpPermissions=[rule])
@@ -104,11 +104,12 @@ class AwsClusterGroups(Service):
                     if error.response["Error"]["Code"] != "InvalidPermission.Duplicate":
                         raise
 
-    def revoke(self, cluster: Cluster, peer: str) -> None:
-        """Take back the rule that `admit` adds for a peer."""
+    def revoke(self, cluster: Cluster, added: InboundRule) -> None:
+        """Take back a rule that `admit` has added."""
+        rule = _rule(added.peer, added.description)
         ec2 = self.aws.client("ec2", cluster.region)
         with translated("ec2:RevokeSecurityGroupIngress"):
-            ec2.revoke_security_group_ingress(GroupId=cluster.security_group, IpPermissions=[_rule(peer)])
+            ec2.revoke_security_group_ingress(GroupId=cluster.security_group, IpPermissions=[rule])
 
     def _interfaces(self, region: str, filter_name: str, value: str) -> Sequence[Mapping[str, Any]]:
         describe = self.aws.client("ec2", region).describe_network_interfaces
@@ -150,9 +151,14 @@ def _peer_kind(peer: str) -> tuple[str, str]:
     return _GROUPS
 
 
-def _rule(peer: str, **members: str) -> dict[str, object]:
+def _rule(peer: str, description: str) -> dict[str, object]:
     kind, key = _peer_kind(peer)
-    return {"IpProtocol": "tcp", "FromPort": min(PORTS), "ToPort": max(PORTS), kind: [{key: peer, **members}]}
+    return {
+        "IpProtocol": "tcp",
+        "FromPort": min(PORTS),
+        "ToPort": max(PORTS),
+        kind: [{key: peer, "Description": description}],
+    }
 
 
 def _origin(interface: Mapping[str, Any]) -> Origin:
