@@ -62,15 +62,28 @@ def _creates_clusters(context: Context) -> bool:
 
 def _passwords_and_ca(table: Context | ClusterEntry, *, creates_cluster: bool) -> Iterator[SettingProblem]:
     """A name with `{cluster}` is not looked for: which clusters exist is not known here."""
+    awaits_cluster = False
     if table.customer_ca and PLACEHOLDER not in str(table.customer_ca):
-        if creates_cluster and not os.path.lexists(table.customer_ca):
+        awaits_cluster = creates_cluster and not os.path.lexists(table.customer_ca)
+        if awaits_cluster:
             why = f"there is no file {table.customer_ca} yet; cluster up saves the CA's certificate there"
             yield SettingProblem("customer_ca", why, is_note=True)
         else:
             yield from _certificate("customer_ca", table.customer_ca)
-    yield from _source("password", table.password)
-    for user, source in table.passwords.items():
-        yield from _source(f"passwords.{user}", source)
+    sources = {"password": table.password, **{f"passwords.{user}": source for user, source in table.passwords.items()}}
+    for key, source in sources.items():
+        if awaits_cluster and source and _is_unwritten_file(source):
+            why = f"there is no file {source.where[0]} yet; cluster up saves a new password there"
+            yield SettingProblem(key, why, is_note=True)
+        else:
+            yield from _source(key, source)
+
+
+def _is_unwritten_file(source: Source) -> bool:
+    if source.kind is not SourceKind.FILE or is_template(source):
+        return False
+    path = Path(source.where[0])
+    return path.parent.is_dir() and not os.path.lexists(path)
 
 
 def _cluster(key: str, entry: ClusterEntry, context: Context) -> Iterator[SettingProblem]:

@@ -192,7 +192,8 @@ class Initializations(Service):
             warnings.append("the hardware is not verified: the cluster stays marked UNVERIFIED")
         anchor = self.use(NamedAuthorities).known_certificate(choice)
         warnings += self._expiry_warnings(anchor)
-        if signer := self._store.load(cluster.cluster_id).signed_by:
+        signer = self._store.load(cluster.cluster_id).signed_by
+        if signer and not self.is_signed_anew(cluster.cluster_id, choice):
             warnings.append(f"the CSR is not signed again: the certificate from {signer} is submitted")
             anchor = self._store.document(cluster.cluster_id, ANCHOR)
         proofs = Proofs(self._ca_to_confirm(anchor), tuple(warnings)) + self.certificate_proofs(cluster, choice)
@@ -208,7 +209,7 @@ class Initializations(Service):
         csr = cluster.certificates.csr
         if not csr:
             return Proofs()
-        if self._store.load(name).signed_sha256:
+        if self._store.load(name).signed_sha256 and not self.is_signed_anew(name, choice):
             signed = self._document(name, SIGNED)
             anchor = self._document(name, ANCHOR)
         elif "signed" in choice:
@@ -226,6 +227,19 @@ class Initializations(Service):
         )
         anchor_expires = self._certificates.describe(anchor).expires
         return Proofs((shown,), certificate_warnings(certificate.expires, anchor_expires, self.clock.now()))
+
+    def is_signed_anew(self, cluster_id: str, choice: Mapping[str, str]) -> bool:
+        """Whether the offline CA of the stored certificate has signed another one since, such as a longer one."""
+        if "signed" not in choice:
+            return False
+        initialization = self._store.load(cluster_id)
+        authority = self.use(NamedAuthorities).open(choice)
+        try:
+            signed_sha256 = self._certificates.fingerprint(authority.sign(""))
+            anchor_sha256 = self._certificates.fingerprint(authority.certificate())
+        except Conflict:  # the files are no longer needed, and may be gone
+            return False
+        return anchor_sha256 == initialization.anchor_sha256 and signed_sha256 != initialization.signed_sha256
 
     def runners(self) -> Mapping[str, Runner]:
         """The runner of each step of an initialization."""
@@ -293,7 +307,8 @@ class Initializations(Service):
     def _run_sign(self, step: Step, results: StepResults) -> Wait[StepResults]:
         cluster = self.account.cluster(results["cluster_id"])
         initialization = self._store.load(cluster.cluster_id)
-        if initialization.signed_csr_sha256 == self._csr_sha256(cluster):
+        is_signed = initialization.signed_csr_sha256 == self._csr_sha256(cluster)
+        if is_signed and not self.is_signed_anew(cluster.cluster_id, step.inputs):
             # Use the stored signature: signing again would make another certificate for the same key.
             yield f"the CSR is already signed by {initialization.signed_by}"
         else:

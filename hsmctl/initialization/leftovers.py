@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from typing import Any
 
 from hsmctl.access.passwords import FROM_CONTEXT, Passwords
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState
@@ -33,13 +34,9 @@ class GroupLeftovers(Service):
 
     def naming(self, group_id: str) -> list[str]:
         """The group itself if it still exists, and the groups with a rule that names it."""
-        describe = self.aws.client("ec2").describe_security_groups
-        group_ids = []
         with translated("ec2:DescribeSecurityGroups"):
-            for name in ("group-id", "ip-permission.group-id", "egress.ip-permission.group-id"):
-                groups = rows(describe, "SecurityGroups", Filters=[{"Name": name, "Values": [group_id]}])
-                group_ids += [group["GroupId"] for group in groups]
-        return list(dict.fromkeys(group_ids))
+            groups = rows(self.aws.client("ec2").describe_security_groups, "SecurityGroups")
+        return [group["GroupId"] for group in groups if group_id in (group["GroupId"], *_named_groups(group))]
 
 
 class Leftovers(Service):
@@ -78,9 +75,7 @@ class Leftovers(Service):
         backup_ids = [backup.backup_id for backup in backups if backup.state not in _GONE_BACKUPS]
         if backup_ids:
             command = f"hsmctl backup delete {backup_ids[0]}"
-            if len(backup_ids) > 1:
-                command += ", and so on"
-            yield f"{counted(len(backup_ids), 'backup')} with its keys ({some(backup_ids)}); to remove: {command}"
+            yield f"{counted(len(backup_ids), 'backup')} with its keys ({some(backup_ids)}); to remove one: {command}"
 
     def _passwords(self, cluster: Cluster) -> Iterator[str]:
         passwords = self.use(Passwords)
@@ -151,6 +146,12 @@ class Leftovers(Service):
                 yield f"{name} still has its addresses; to give it to another cluster: {configure}"
             elif use.addresses and addresses_in_use.isdisjoint(use.addresses):
                 yield f"{name} has addresses of no HSM in this region; if they were this cluster's: {configure}"
+
+
+def _named_groups(group: Mapping[str, Any]) -> Iterator[str]:
+    for rule in (*group.get("IpPermissions", ()), *group.get("IpPermissionsEgress", ())):
+        for pair in rule.get("UserIdGroupPairs", ()):
+            yield pair.get("GroupId", "")
 
 
 def _removal(place: str, region: str) -> str:

@@ -10,7 +10,6 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
-from hsmctl.base.settings_hints import ALLOW_SUDO
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.io.cluster_ca import CustomerCas
@@ -162,7 +161,7 @@ def change_checks(host: UpHost) -> Iterator[Precondition]:
         problem=f"the CloudHSM client of {name} cannot be changed",
         holds=not host.state.locked,
         why=host.state.locked,
-        fix=ALLOW_SUDO,
+        fix=host.state.unlock,
     )
     fix = "add another client host to the context, or list one under clients in the cluster's table"
     waiver = ""

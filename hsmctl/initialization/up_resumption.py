@@ -14,6 +14,7 @@ from hsmctl.cluster.rules.hsm_steps import HsmCreation
 from hsmctl.connection import Service
 from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs
+from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.rules.takeover import leaves_open
 from hsmctl.initialization.rules.up_steps import NOUN, Admission, Ending, UpAction, needs_activation, new_zones
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, change_checks
@@ -37,7 +38,7 @@ class UpResumption(Service):
         return None
 
     def is_overtaken(self, operation: Operation) -> bool:
-        """Whether somebody else has created, initialized, activated or deleted the cluster meanwhile."""
+        """Whether somebody else has created, initialized, activated or deleted the cluster, or signed it anew."""
         cluster = self.use(ClusterUp).find_any(operation.found.get("cluster_id") or operation.plan.confirmed_by)
         if creation := _left(operation, ClusterAction.CREATE_CLUSTER):
             return cluster is not None and (not creation.changed or bool(cluster.hsms))
@@ -45,8 +46,8 @@ class UpResumption(Service):
             # AWS may not list a cluster yet that was just created.
             return not operation.left or operation.left[0].step.action != ClusterAction.WAIT_CLUSTER
         submission = _left(operation, ClusterAction.INITIALIZE) or _left(operation, UpAction.EXPORT_CSR)
-        if submission and not submission.changed and cluster.state not in _UNSIGNED:
-            return True
+        if submission and not submission.changed:
+            return cluster.state not in _UNSIGNED or self._is_signed_anew(operation, cluster)
         activation = _left(operation, ClusterAction.ACTIVATE)
         return activation is not None and not activation.changed and not needs_activation(cluster)
 
@@ -86,6 +87,10 @@ class UpResumption(Service):
         plan = replace(operation.plan, steps=(), preconditions=(*change_checks(host), *proofs.preconditions))
         reasons = {SWITCH_CLIENT: switch_reason(operation.plan), ALLOW_UNREACHABLE: ending.allow_unreachable or ""}
         check_preconditions(plan.waiving(reasons))
+
+    def _is_signed_anew(self, operation: Operation, cluster: Cluster) -> bool:
+        choices = (step.inputs for step in operation.plan.steps if step.action == ClusterAction.SIGN_CSR)
+        return self.use(Initializations).is_signed_anew(cluster.cluster_id, next(choices, {}))
 
     def _cluster(self, operation: Operation) -> Cluster | None:
         """The operation's cluster as it is, or as it is planned; None while AWS does not list it."""

@@ -7,12 +7,13 @@ from pathlib import Path
 
 import pytest
 from support.command_run import hsmctl
-from support.world import HSMS, World, lab_context
+from support.world import HSMS, World, aws_context, customer_ca, lab_context
 
 from hsmctl.app.commands import config, doctor
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings_check import problems
 from hsmctl.base.settings_loader import read
 from hsmctl.lab.hsm import softhsm
 
@@ -209,3 +210,17 @@ def test_doctor_reports_a_configuration_that_is_invalid_or_writable_by_others(tm
 
 def test_doctor_looks_for_softhsm_where_the_lab_does() -> None:
     assert doctor.SOFTHSM_FOLDERS == softhsm._LIBRARIES
+
+
+def test_files_that_cluster_up_writes_are_notes_only_before_a_cluster_is_created(tmp_path: Path) -> None:
+    unwritten = Source(SourceKind.FILE, (str(tmp_path / "app"),))
+    context = replace(aws_context(), customer_ca=tmp_path / "ca.crt", password=unwritten)
+    creating = replace(context, subnets={"eu-central-1a": "subnet-0a"})
+
+    def errors(context) -> list[str]:
+        return [problem.key for problem in problems(context, {}) if not problem.is_note]
+
+    assert errors(creating) == []
+    assert errors(context) == ["customer_ca", "password"]
+    (tmp_path / "ca.crt").write_text(customer_ca())
+    assert errors(creating) == ["password"]

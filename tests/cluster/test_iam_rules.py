@@ -146,3 +146,16 @@ def test_options_narrow_the_arns() -> None:
     assert create.resources == ("arn:aws:cloudhsm:eu-central-1:111122223333:cluster/cluster-a2b3c4d5e6f",)
     (delete,) = [each for each in policy(PolicyRole.SCALER, scope) if each.sid == "HsmDelete"]
     assert delete.resources == ("*",)
+
+
+def test_what_brings_a_cluster_up_needs_no_arn_unless_one_cluster_is_named() -> None:
+    def limits(scope: PolicyScope) -> list[tuple]:
+        actions = {"cloudhsm:CreateHsm", "cloudhsm:InitializeCluster", "cloudhsm:TagResource"}
+        statements = policy(PolicyRole.PROVISIONER, scope)
+        return [(granted.resources, granted.conditions) for granted in statements if actions & set(granted.actions)]
+
+    assert limits(PolicyScope()) == [(("*",), {})] * 3
+    assert (
+        limits(PolicyScope(region="eu-west-1")) == [(("*",), {"StringLike": {"aws:RequestedRegion": "eu-west-1"}})] * 3
+    )
+    assert limits(PolicyScope(cluster="cluster-a")) == [(("arn:aws:cloudhsm:*:*:cluster/cluster-a",), {})] * 3

@@ -2,133 +2,27 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Mapping
 from dataclasses import replace
-from decimal import Decimal
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from support import world
-from support.aws.memory_secrets import MemorySecrets
-from support.command_run import Ran, hsmctl
-from support.host.memory_clients import MemoryCluster, MemoryConsoles, Stored
 from support.initialization import certificates
+from support.initialization.empty_region import CONTEXT, UP, EmptyRegion, Killed
 from support.schema_check import validate
 
-from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
-from hsmctl.aws.errors import CloudHsmRefusal
+from hsmctl.aws.cluster import ClusterState, HsmState
 from hsmctl.base.errors import Conflict, PinRefused
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.change.rules.operation import StepState
 from hsmctl.cluster.io.certificate_rules import in_issuing_order
-from hsmctl.cluster.io.cluster_ca import CustomerCas
-from hsmctl.cluster.io.security_groups import AwsClusterGroups
-from hsmctl.connection import Connection
-from hsmctl.host.rules.client_check import UNCONFIGURED
 from hsmctl.initialization.cluster_up import ClusterUp
 from hsmctl.initialization.rules.up_steps import stages
 from hsmctl.initialization.up_resumption import UpResumption, may_be_replaced
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
-
-UP = ("cluster", "up", "orders", "--hsms", "3", "--confirm", "orders")
-CONTEXT = replace(
-    world.lab_context(),
-    user="app",
-    password=Source(SourceKind.SECRETS_MANAGER, ("hsm/app",)),
-    passwords={
-        "admin": Source(SourceKind.SECRETS_MANAGER, ("hsm/admin",)),
-        "admin2": Source(SourceKind.PARAMETER, ("/hsm/admin2",)),
-    },
-    subnets={zone: f"subnet-{zone[-1]}" for zone in world.ZONES},
-    price_per_hour=Decimal("1.60"),
-)
-
-
-class Killed(BaseException):
-    """Ends the process."""
-
-
-class MortalJournal(world.MemoryJournal):
-    """Its process dies instead of writing one of the records."""
-
-    left = 0
-
-    def append(self, kind: str, fields: Mapping[str, object]) -> None:
-        self.left -= 1
-        if self.left == 0:
-            raise Killed
-        super().append(kind, fields)
-
-
-class GrowingPlane(world.FakePlane):
-    """A region whose cluster is activated by its client host, and whose new HSMs are clones."""
-
-    one_at_a_time = False
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.hsms = MemoryCluster(("first",), (), {"first": {"admin": Stored("unactivated-admin", "")}})
-
-    def clusters(self, ids=()) -> tuple[Cluster, ...]:
-        for name, cluster in self.held.items():
-            if cluster.state is ClusterState.INITIALIZED and self.hsms.users["first"]["admin"].password:
-                self.held[name] = replace(cluster, state=ClusterState.ACTIVE)
-        return super().clusters(ids)
-
-    def create_hsm(self, cluster_id: str, zone: str, address: str | None = None) -> Hsm:
-        if self.one_at_a_time and self._busy:
-            self._busy, cluster = False, self.held[cluster_id]
-            joining = replace(cluster.hsms[-1], state=HsmState.CREATE_IN_PROGRESS)
-            self.held[cluster_id] = replace(cluster, hsms=(*cluster.hsms[:-1], joining))
-            raise CloudHsmRefusal("cloudhsm:CreateHsm refused", "another HSM is being created")
-        self._busy = bool(self.held[cluster_id].hsms)
-        made = super().create_hsm(cluster_id, zone, address)
-        if self.hsms.addresses:
-            self.hsms.users[made.hsm_id] = dict(self.hsms.users["first"])
-            self.hsms.hsms = tuple(self.hsms.users)
-            self.hsms.connected = set(self.hsms.hsms)
-        self.hsms.addresses += (made.address,)
-        return made
-
-    _busy = False
-
-
-class EmptyRegion(world.World):
-    """No cluster, no secret, and a client host that was just installed."""
-
-    def __init__(self, folder: Path) -> None:
-        super().__init__(keys=(), plane=GrowingPlane(), journal=MortalJournal())
-        self.folder, self.stored, self.admitted = folder, MemorySecrets(), []
-        self.aws.client = lambda *_: self.stored
-        self.consoles = MemoryConsoles(self.plane.hsms)
-        self.clients.hosts["app1"], self.clients.ca = (UNCONFIGURED,), ""
-
-    def stand_in(self, connection: Connection) -> None:
-        super().stand_in(connection)
-        connection.outside[CustomerCas] = SimpleNamespace(ends=lambda pem, _: pem and world.NOW)
-        connection.outside[AwsClusterGroups] = SimpleNamespace(
-            not_admitted=lambda _, peers: tuple(each for each in peers if each not in self.admitted),
-            admit=lambda _, peers: self.admitted.extend(peers),
-        )
-
-    def run(self, *words: str, context: Context = CONTEXT) -> Ran:
-        return hsmctl(self, *words, context=context, folder=self.folder)
-
-    def check_complete(self) -> None:
-        (cluster,) = self.plane.held.values()
-        assert (cluster.name, cluster.state) == ("orders", ClusterState.ACTIVE)
-        assert sorted(hsm.zone for hsm in cluster.active_hsms) == list(world.ZONES)
-        assert set(self.clients.hosts["app1"]) == {hsm.address for hsm in cluster.hsms}
-        texts = [*(each["AWSCURRENT"] for each in self.stored.secrets.values()), *self.stored.parameters.values()]
-        saved = {each["username"]: each["password"] for each in map(json.loads, texts)}
-        assert set(saved) == {"admin", "admin2", "app"}
-        for users in self.plane.hsms.users.values():
-            assert {name: user.password for name, user in users.items()} == saved
-        assert not any(password in repr(self.journal.written) for password in saved.values())
 
 
 @pytest.fixture

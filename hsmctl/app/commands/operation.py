@@ -20,6 +20,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.verb import LONG, Noun, verb
 from hsmctl.cli.view import Page, View
+from hsmctl.initialization.rules.takeover import risk_after
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,6 +103,7 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
     connection = session.connection
     found = connection.operations.open_one(operation)
     playbook = playbook_of(connection, found.plan.noun)
+    session.out.risk = playbook.risk(found)
     found = playbook.resumable(found)
     if options.dry_run:
         return session.show(PLAN, plan_document(found.plan), region=found.plan.region)
@@ -129,6 +131,7 @@ def abandon(session: Session, operation: str, reason: str, break_glass: str, *, 
     name = operations.find(operation).operation_id
     found = operations.open_one(name) if dry_run else operations.abandon(name, reason)
     shown = _shown(found, operations.holder(found), operations.running_elsewhere(found))
+    session.out.risk = risk_after(found)
     left = leaves_behind(connection, found, ask_aws=True)
     return session.show(SHOW, replace(shown, left_behind=left), region=found.plan.region)
 

@@ -30,7 +30,7 @@ from hsmctl.host.io.cli_version import read_version
 from hsmctl.host.io.context_clients import CONNECT_SECONDS, ConnectedClient, ContextClients
 from hsmctl.host.io.host_files import parse_configuration
 from hsmctl.host.io.trusted_ca import read_trusted_ca
-from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientConfiguration
+from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientConfiguration, ConfiguredCluster
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken
 from hsmctl.host.rules.user import UNACTIVATED, HsmInfo, HsmUser, Role, check_may_log_in, find
@@ -44,6 +44,7 @@ if TYPE_CHECKING:
 
 SECONDS = 150.0
 """The time limit for one command. The key availability check alone takes up to 87 s (measured)."""
+_IS_READABLE = ("sh", "-c", 'IFS= read -r path; test -r "$path"')
 _NOT_LOGGED_IN = "You must be logged in"
 
 
@@ -96,10 +97,16 @@ class CliConsole:
         """The release of cloudhsm-cli, started like a session: in a terminal and with its configuration. Needs no HSM.
 
         Raises:
-            Conflict: the configuration cannot be read, or the program is missing or fails.
+            Conflict: the configuration or a file that it names cannot be read, or the program is missing or fails.
             Unreachable: the host gives no terminal.
         """
-        self.configuration()
+        entry = self._configuration.of(self._cluster_id) or ConfiguredCluster()
+        for path in filter(None, (entry.client_certificate, entry.client_key)):
+            if self._files.run(_IS_READABLE, f"{path}\n".encode()).status:
+                why = "the configuration names this file, and the login cannot read it"
+                raise Conflict(
+                    f"{self.host}: {path}", why, "let the login read it, or remove it from the configuration"
+                )
         with closing(self._start("--version")) as terminal:
             return read_version(terminal, time.monotonic() + CONNECT_SECONDS)
 

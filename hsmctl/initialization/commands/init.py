@@ -340,7 +340,7 @@ def submit(session: Session, cluster: str | None, allow_unreachable: str, option
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 def status(session: Session, cluster: str | None) -> int:
     """Show the next step of the initialization. Exit 1 if the cluster is at risk."""
-    return _show(session, session.connection.account.only(cluster))
+    return _show(session, _selected(session, cluster))
 
 
 class _Init(Noun):

@@ -1,0 +1,219 @@
+"""Which client hosts `cluster up` sets up: for a new, a parked and a restored cluster; and what a deletion leaves."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from support import world
+from support.host.memory_clients import MemoryConsoles
+from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
+
+from hsmctl.aws.cluster import ClusterState
+from hsmctl.base.errors import Conflict, Denied, Unreachable
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
+from hsmctl.cluster.io.cluster_ca import CustomerCas
+from hsmctl.host.rules.client_check import UNCONFIGURED
+from hsmctl.initialization.leftovers import GroupLeftovers
+from hsmctl.initialization.rules.host_use import OtherUse, is_only_one_it_can_mean
+
+BACKUP = "backup-q2w3e4r5t6y"
+RESTORE = ("cluster", "up", "copy", "--from-backup", BACKUP)
+OTHER = ("10.0.0.5",)
+FREE = (UNCONFIGURED,)
+WITH_HOSTS = replace(CONTEXT, clients=tuple(ClientEntry(name=name, host=name) for name in ("app1", "app2", "app3")))
+
+
+class Region(EmptyRegion):
+    """Three client hosts, each with files of its own."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder)
+        self.outside = {}
+        self.consoles = MemoryConsoles(self.plane.hsms, "app1", "app2", "app3")
+        self.clients.hosts = dict.fromkeys(self.consoles.names(), FREE)
+        look = self.clients.look
+
+        def look_at_own_files(host: str):
+            state = look(host)
+            components = tuple(replace(component, path=f"/{host}{component.path}") for component in state.components)
+            return replace(state, components=components)
+
+        self.clients.look = look_at_own_files
+
+    def stand_in(self, connection) -> None:
+        super().stand_in(connection)
+        connection.outside.update(self.outside)
+
+    def addresses(self) -> tuple[str, ...]:
+        return tuple(hsm.address for cluster in self.plane.held.values() for hsm in cluster.hsms)
+
+    def planned_hosts(self, *words: str, context=CONTEXT) -> set[str]:
+        plan = self.run(*words, "--dry-run", "-o", "json", context=context)
+        assert plan.code == 0, plan.out + plan.err
+        steps = plan.document["data"]["steps"]
+        return {step["says"].split()[-1] for step in steps if step["action"].startswith("set-up-")}
+
+    def park(self) -> str:
+        """Delete all HSMs as somebody else would, so that the journal knows nothing of it."""
+        (cluster,) = self.plane.held.values()
+        self.plane.held[cluster.cluster_id] = replace(cluster, hsms=(), security_group="sg-0c")
+        return cluster.cluster_id
+
+
+@pytest.fixture
+def region(tmp_path: Path) -> Region:
+    return Region(tmp_path)
+
+
+@pytest.fixture
+def original(region: Region) -> Region:
+    """A complete cluster that app1 serves, and its backup."""
+    context = replace(WITH_HOSTS, cluster={"orders": ClusterEntry(clients=("app1",))})
+    assert region.run(*UP, context=context).code == 0
+    (name,) = region.plane.held
+    region.plane.backup_list = (replace(region.plane.backup_list[0], cluster_id=name, mode="NON_FIPS"),)
+    return region
+
+
+def test_every_free_host_is_set_up_and_one_of_another_cluster_is_named(region: Region) -> None:
+    region.clients.hosts["app3"] = OTHER
+    ran = region.run(*UP)
+    assert (ran.code, "app3 is not set up: it is configured for another cluster" in ran.err) == (0, True)
+    assert region.clients.hosts == {"app1": region.addresses(), "app2": region.addresses(), "app3": OTHER}
+    assert "nothing to change" in region.run(*UP).out
+
+
+def test_a_host_that_does_not_answer_is_set_up_by_the_next_run(region: Region) -> None:
+    region.clients.errors["app2"] = Unreachable("app2", "timed out")
+    assert "app2 is not set up: it cannot be read" in region.run(*UP).err
+    region.clients.errors.clear()
+    assert region.planned_hosts(*UP) == {"app2"}
+
+
+def test_a_further_host_that_fails_or_was_taken_leaves_no_operation_open(region: Region) -> None:
+    configure = region.clients.configure
+
+    def failing(host: str, component: str, options) -> None:
+        region.clients.hosts["app3"] = OTHER
+        if host == "app2":
+            raise Denied("app2", "sudo asks for a password")
+        configure(host, component, options)
+
+    region.clients.configure = failing
+    ran = region.run(*UP)
+    assert (ran.code, "app2 is not set up" in ran.err, region.clients.hosts["app3"]) == (6, True, OTHER)
+    assert [operation.state for operation in region.hsmctl().operations.all()] == ["finished"]
+
+
+def test_the_ca_is_written_before_the_configure_tool_runs(region: Region) -> None:
+    progress = region.run(*UP).err
+    assert progress.index("writing /ca on app1") < progress.index("running configure-cli on app1")
+
+
+@pytest.mark.parametrize("availability_check", [True, False])
+def test_one_hsm_ends_and_the_availability_check_stays(region: Region, availability_check: bool) -> None:
+    region.clients.check = availability_check
+    ran = region.run(*UP, "--hsms", "1")
+    assert (ran.code, "keys were not checked" in ran.err) == (0, availability_check)
+    assert region.clients.check is availability_check
+
+
+def test_the_hosts_of_a_parked_cluster_are_its_own(region: Region) -> None:
+    region.run(*UP)
+    region.park()
+    assert region.planned_hosts(*UP) == {"app1", "app2", "app3"}
+    region.clients.ca = ""
+    assert "app1 is configured for another cluster" in region.run(*UP).err
+
+
+def test_outdated_addresses_are_a_clusters_own_only_if_no_other_can_be_meant() -> None:
+    running = replace(world.three_hsms(), cluster_id="cluster-other")
+    parked = replace(world.three_hsms(), hsms=())
+    use = OtherUse(addresses=OTHER)
+    assert is_only_one_it_can_mean(use, parked, [running])
+    assert not is_only_one_it_can_mean(use, parked, [replace(running, hsms=())])
+    assert not is_only_one_it_can_mean(OtherUse(addresses=(running.hsms[0].address,)), parked, [running])
+    assert not is_only_one_it_can_mean(OtherUse(("cluster-other",), OTHER), parked, [])
+    for cluster in (
+        running,
+        replace(parked, source_backup_id=BACKUP),
+        replace(parked, state=ClusterState.UNINITIALIZED),
+    ):
+        assert not is_only_one_it_can_mean(use, cluster, [])
+
+
+def test_a_restore_takes_only_free_hosts_unless_it_is_asked(original: Region) -> None:
+    assert original.planned_hosts(*RESTORE) == {"app2", "app3"}
+    original.clients.hosts.update(app2=original.addresses(), app3=original.addresses())
+    assert "app1 is configured for another cluster" in original.run(*RESTORE, "--confirm", "copy").err
+    assert len(original.plane.held) == 1
+    switch = (*RESTORE, "--switch-client", "the original is lost")
+    assert original.planned_hosts(*switch) == {"app1"}
+    listed = replace(WITH_HOSTS, cluster={"copy": ClusterEntry(clients=("app2", "app3"))})
+    assert original.planned_hosts(*switch, context=listed) == {"app2", "app3"}
+
+
+def test_a_restore_has_the_mode_of_its_backup_and_creates_no_user(original: Region) -> None:
+    plan = original.run(*RESTORE, "--dry-run", context=replace(CONTEXT, subnets={})).out
+    assert "NON_FIPS) in 3 subnets" in plan
+    assert not any(words in plan for words in ("unless it exists", "save a new password", "CSR"))
+
+
+def test_a_restore_needs_the_old_password_and_a_free_name(original: Region) -> None:
+    own = replace(CONTEXT, password=Source(SourceKind.SECRETS_MANAGER, ("hsm/{cluster}/app",)))
+    assert "no password of app is stored" in original.run(*RESTORE, "--confirm", "copy", context=own).err
+    assert f"was not restored from {BACKUP}" in original.run(*UP, "--from-backup", BACKUP).err
+    assert len(original.plane.held) == 1
+
+
+def test_a_restore_buys_no_hsm_with_the_ca_of_another_cluster(original: Region) -> None:
+    def ends(pem: str, cluster):
+        if cluster.cluster_id:
+            raise Conflict("not the cluster's CA")
+        return world.NOW
+
+    original.outside[CustomerCas] = SimpleNamespace(ends=ends)
+    addresses = original.addresses()
+    assert "--trust-anchor FILE" in original.run(*RESTORE, "--confirm", "copy").err
+    assert (len(original.plane.held), original.addresses()) == (2, addresses)
+
+
+def test_backup_restore_names_the_command_for_a_ready_backup(original: Region) -> None:
+    assert f"cluster up NAME --from-backup {BACKUP}" in original.run("backup", "restore", BACKUP).err
+    assert len(original.plane.held) == 1
+
+
+def test_a_deletion_ends_with_what_is_left(original: Region) -> None:
+    name = original.park()
+    original.outside[GroupLeftovers] = SimpleNamespace(naming=lambda _: ["sg-0c", "sg-0a"])
+    original.clients.errors["app3"] = Unreachable("app3", "timed out")
+    ran = original.run("cluster", "delete", name, "--confirm", name[-6:])
+    assert ran.code == 0, ran.err
+    for words in (
+        f"hsmctl backup delete {BACKUP}",
+        "aws secretsmanager delete-secret --secret-id hsm/admin",
+        "aws ssm delete-parameter --name /hsm/admin2",
+        "aws ec2 delete-security-group --group-id sg-0c",
+        "of sg-0a that name sg-0c",
+        "hsmctl client configure app1",
+        "app3 was not checked",
+    ):
+        assert words in ran.out
+    assert "app2" not in ran.out
+
+
+def test_a_shared_password_is_kept_and_a_denied_read_does_not_fail_a_deletion(original: Region) -> None:
+    def denied(_: str):
+        raise Denied("ec2:DescribeSecurityGroups")
+
+    name = original.park()
+    original.plane.held[world.CLUSTER] = world.three_hsms()
+    original.outside[GroupLeftovers] = SimpleNamespace(naming=denied)
+    ran = original.run("cluster", "delete", name, "--confirm", name[-6:])
+    assert (ran.code, "delete-secret" in ran.out) == (0, False)
+    assert f"keep it for {world.CLUSTER}" in ran.out
+    assert "not checked: ec2:DescribeSecurityGroups" in ran.out
