@@ -241,6 +241,10 @@ class ClusterUp(Service):
         # A plan that pauses for an offline CA sets the client up only when it is continued.
         if needs_signature(cluster) or any(step.action == UpAction.SET_UP_CLIENT for step in steps):
             proofs += Proofs(tuple(change_checks(hosts.main)))
+        if target.client.switch and hosts.main.use.cluster_ids:
+            name = hosts.main.name
+            warning = f"{name} is switched with configure --cluster-id, which needs cloudhsm:DescribeClusters there"
+            proofs += Proofs(warnings=(warning,))
         proofs += host_proofs.cli(hosts.main.name, cluster)
         if zones or needs_activation(cluster):
             proofs += host_proofs.network(hosts.main.name, cluster, zones, target.peers)

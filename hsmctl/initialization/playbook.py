@@ -9,11 +9,11 @@ from hsmctl.access.client_updates import ClientUpdates
 from hsmctl.change.operations import Playbook
 from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.takeover import risk_after
 from hsmctl.connection import Service
 from hsmctl.initialization.activation import Activations
 from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.leftovers import Leftovers
-from hsmctl.initialization.rules.takeover import risk_after
 from hsmctl.sync.removal_check import RemovalCheck
 
 

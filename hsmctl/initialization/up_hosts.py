@@ -44,6 +44,12 @@ class UpHost:
         return self.state.host
 
     @property
+    def can_be_switched(self) -> bool:
+        """Whether no component has several clusters, of which hsmctl could not choose the one to replace."""
+        configurations = (component.configuration for component in self.state.components if component.own_tool)
+        return all(len(configuration.clusters) <= 1 for configuration in configurations if configuration)
+
+    @property
     def has_cli(self) -> bool:
         """Whether it has a configuration of cloudhsm-cli; a host can have the library alone."""
         return any(component.name == "cli" for component in self.state.components)
@@ -93,7 +99,8 @@ class UpHosts(Service):
                 continue
             host = self.judged(outcome.value, cluster)
             hosts.append(host)
-            if host.use and not host.is_configured and name not in switched_names:
+            is_switched = name in switched_names and host.can_be_switched
+            if host.use and not host.is_configured and not is_switched:
                 reasons_by_name[name] = f"it is configured for another cluster ({host.use})"
             elif main is None and host.has_cli:
                 main = host
@@ -165,7 +172,7 @@ def change_checks(host: UpHost) -> Iterator[Precondition]:
     )
     fix = "add another client host to the context, or list one under clients in the cluster's table"
     waiver = ""
-    if not host.use.cluster_ids:
+    if host.can_be_switched:
         fix += f"; if {shell_word(name)} no longer needs these HSMs: {SWITCH_CLIENT} REASON"
         waiver = SWITCH_CLIENT
     yield Precondition(

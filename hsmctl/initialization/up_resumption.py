@@ -11,11 +11,11 @@ from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import ClusterCreation, NewCluster, tags_of
 from hsmctl.cluster.rules.hsm_steps import HsmCreation
+from hsmctl.cluster.rules.takeover import leaves_open
 from hsmctl.connection import Service
 from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs
 from hsmctl.initialization.initialization import Initializations
-from hsmctl.initialization.rules.takeover import leaves_open
 from hsmctl.initialization.rules.up_steps import NOUN, Admission, Ending, UpAction, needs_activation, new_zones
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, change_checks
 

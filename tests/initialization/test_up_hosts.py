@@ -16,7 +16,7 @@ from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
 from hsmctl.cluster.io.cluster_ca import CustomerCas
-from hsmctl.host.rules.client_check import UNCONFIGURED
+from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, ConfiguredCluster
 from hsmctl.initialization.leftovers import GroupLeftovers
 from hsmctl.initialization.rules.host_use import OtherUse, is_only_one_it_can_mean
 
@@ -217,3 +217,18 @@ def test_a_shared_password_is_kept_and_a_denied_read_does_not_fail_a_deletion(or
     assert (ran.code, "delete-secret" in ran.out) == (0, False)
     assert f"keep it for {world.CLUSTER}" in ran.out
     assert "not checked: ec2:DescribeSecurityGroups" in ran.out
+
+
+def test_a_host_with_several_clusters_is_never_switched(region: Region) -> None:
+    look = region.clients.look
+    several = ClientConfiguration(
+        clusters=tuple(ConfiguredCluster(cluster_id=name) for name in ("cluster-a", "cluster-b"))
+    )
+
+    def with_two_clusters(host: str):
+        state = look(host)
+        return replace(state, components=tuple(replace(part, configuration=several) for part in state.components))
+
+    region.clients.look = with_two_clusters
+    assert "app1 is configured for another cluster" in region.run(*UP, "--switch-client", "a test").err
+    assert not region.plane.held

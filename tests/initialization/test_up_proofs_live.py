@@ -1,10 +1,10 @@
-"""The proofs of `cluster up` against a lab's real host and network, in an ordinary context; nothing is created."""
+"""The proofs of `cluster up` against a lab's real host and network, in an ordinary context."""
 
 import json
 from collections.abc import Iterator
 
 import pytest
-from support.forked_runs import hsmctl
+from support.forked_runs import data, hsmctl
 from support.lab.rehearsal import Rehearsal, rehearsal
 
 
@@ -45,3 +45,11 @@ def test_a_client_key_that_the_login_cannot_read_is_found(lab: Rehearsal) -> Non
     (failure,) = failures
     assert failure.startswith("cloudhsm-cli does not start on app1")
     assert "no.key" in failure
+
+
+def test_a_restore_takes_the_host_of_the_original_only_when_it_is_asked(lab: Rehearsal) -> None:
+    lab.config.write_text(lab.config.read_text().replace('customer_ca = "new', 'customer_ca = "'))
+    restore = f"cluster up copy --from-backup {data('backup list', '[0].backup_id')} --hsms 1 --confirm copy"
+    hsmctl(restore, (5,), "app1 is configured for another cluster")
+    hsmctl(f"{restore} --switch-client test", says="no difference seen")
+    assert data("cluster show copy", "cluster_id") in lab.installation("app1").configuration("pkcs11").read_text()

@@ -20,7 +20,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.verb import LONG, Noun, verb
 from hsmctl.cli.view import Page, View
-from hsmctl.initialization.rules.takeover import risk_after
+from hsmctl.cluster.rules.takeover import risk_after
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

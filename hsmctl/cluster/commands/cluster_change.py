@@ -19,6 +19,7 @@ from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.hsms import Hsms, wanted_counts
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE, MODES, NETWORK_TYPES
+from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.cluster.safety_checks import Waivers
 
 _CLUSTER_STATES = tuple(state.value for state in ClusterState)
@@ -102,7 +103,7 @@ def create(session: Session, new: NewCluster, backup: str, waivers: Waivers, opt
 @override_options("--allow-no-backup")
 @changes
 def delete(session: Session, cluster: str | None, waivers: Waivers, options: ChangeOptions) -> int:
-    """Delete a cluster that has no HSMs. Its backups stay."""
+    """Delete a cluster that has no HSMs. The result lists what is left, such as its backups."""
     return run_change(
         session,
         options,
@@ -129,7 +130,9 @@ def wait(session: Session, cluster: str | None, state: str, deadline: float) -> 
         hsms_are_changing = any(hsm.state.endswith("in_progress") for hsm in current.hsms)
         return current.state == state and not hsms_are_changing
 
-    waited(session, session.connection.use(Clusters).wait(selected.cluster_id, done, deadline - session.age()))
+    cluster_wait = session.connection.use(Clusters).wait(selected.cluster_id, done, deadline - session.age())
+    if risk := risk_of(waited(session, cluster_wait)):
+        session.out.say(risk)
     session.out.say(f"{selected.cluster_id} is {state}")
     return ExitCode.OK
 

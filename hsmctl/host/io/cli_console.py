@@ -100,7 +100,10 @@ class CliConsole:
             Conflict: the configuration or a file that it names cannot be read, or the program is missing or fails.
             Unreachable: the host gives no terminal.
         """
-        entry = self._configuration.of(self._cluster_id) or ConfiguredCluster()
+        # The first entry is the one that a host of another cluster keeps when it is switched.
+        entry = self._configuration.of(self._cluster_id) or next(
+            iter(self._configuration.clusters), ConfiguredCluster()
+        )
         for path in filter(None, (entry.client_certificate, entry.client_key)):
             if self._files.run(_IS_READABLE, f"{path}\n".encode()).status:
                 why = "the configuration names this file, and the login cannot read it"

@@ -10,8 +10,8 @@ from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
+from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.initialization.activation import Activations
-from hsmctl.initialization.rules.takeover import risk_of
 
 
 @verb(

@@ -24,9 +24,9 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Check, Level, Page, View
 from hsmctl.cluster.output_kinds import CSR_FILE, NEW_CA_KEY
 from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
+from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE
 from hsmctl.initialization.initialization import Initializations
-from hsmctl.initialization.rules.takeover import risk_of
 from hsmctl.state.rules.initialization import Initialization, Statement
 from hsmctl.token.rules.key_name import KeyName
 

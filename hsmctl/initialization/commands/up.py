@@ -25,11 +25,11 @@ from hsmctl.cli.view import Page, View
 from hsmctl.cluster.commands.cluster_change import creation_options
 from hsmctl.cluster.output_kinds import CSR_FILE
 from hsmctl.cluster.rules.cluster_steps import NewCluster
+from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Connection
 from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
 from hsmctl.initialization.commands.init import authority_options, identity_options, unreachable_option
-from hsmctl.initialization.rules.takeover import risk_of
 from hsmctl.initialization.rules.up_steps import NOUN, stages
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT
 from hsmctl.initialization.up_playbook import KEYS_UNCHECKED, NOT_SET_UP
