@@ -156,11 +156,11 @@ class EvidenceChecks(Service):
         evidence = replace(report.evidence, on_hold=self._is_on_hold(evidence))
         recent_logs: Mapping[str, Sequence[AuditEntry]] = {}
         if EvidenceLevel.CONTROL in levels and any(map(_logs_can_locate, report.findings)):
-            evidence = replace(evidence, logs=self._logs(evidence, evidence.active, _LOG_PERIOD, deadline))
+            evidence = replace(evidence, logs=self.logs(evidence, evidence.active, _LOG_PERIOD, deadline))
             if evidence.missing_keys:
                 # A day's log of a busy HSM takes too long, but its end is enough to show that a key is new.
                 unread = [hsm_id for hsm_id in evidence.active if hsm_id not in evidence.logs]
-                recent_logs = self._logs(evidence, unread, SETTLED, deadline)
+                recent_logs = self.logs(evidence, unread, SETTLED, deadline)
         ages = key_ages(evidence, last_listing(stored_problems), {**recent_logs, **evidence.logs})
         evidence = replace(evidence, ages=ages)
         evidence = replace(evidence, listed_at=listed_at(evidence, stored_problems))
@@ -198,7 +198,7 @@ class EvidenceChecks(Service):
         outcomes_by_level = {levels_by_source[name]: outcome for name, outcome in outcomes}
         return {level: outcomes_by_level[level] for level in parts}
 
-    def _logs(
+    def logs(
         self, evidence: ClusterEvidence, hsm_ids: Sequence[str], period: timedelta, deadline: float | None
     ) -> Mapping[str, Sequence[AuditEntry]]:
         """The audit logs of the last period that can be read in half of the remaining time."""

@@ -21,12 +21,15 @@ from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import counted
 from hsmctl.connection import Service
 from hsmctl.sync.key_coverage import KeyCoverage
+from hsmctl.sync.rules.evidence.count_gaps import SETTLED
 from hsmctl.sync.rules.history import past, scope
 from hsmctl.sync.rules.replicas.comparison import Report, compare
 from hsmctl.sync.rules.replicas.confirmation import (
     KeyOnReplica,
     accusations,
     differing_replicas,
+    not_made_before,
+    once_held,
     replicas_to_compare,
     standing,
     with_new_keys,
@@ -141,20 +144,32 @@ class ReplicaChecks(Service):
             seen_twice |= run.confirmed(seen_twice)
         return self.remembered(standing(run.report(), seen_twice))
 
-    def remembered(self, report: Report) -> Report:
-        """Mark new keys as healing and record the check. Without a history no key counts as new."""
+    def remembered(self, report: Report, made_at: Mapping[Identity, datetime] | None = None) -> Report:
+        """Mark new keys as healing and record the check. Without a history no key counts as new.
+
+        A key is new if a check of the last minutes did not find it, or if `made_at` says so.
+        """
         now = self.clock.now()
         try:
-            appeared: Mapping[Identity, datetime] = {}
-            if report.differences and self.grace:
-                appeared = self.connection.history.appeared(scope(report))
-            marked = with_new_keys(report, appeared, now, self.grace)
+            marked = report
+            if report.differences and (self.grace or made_at):
+                marked = with_new_keys(report, self._new_keys(report, made_at or {}), now, SETTLED)
             if len(marked.unreadable) < len(marked.readings):
                 self.connection.history.record(past(marked, now), frozenset(row.identity for row in marked.rows))
         except (Unreachable, Conflict) as error:
             _logger.warning("the check was not recorded in the history: %s", error)
             return report
         return marked
+
+    def _new_keys(self, report: Report, made_at: Mapping[Identity, datetime]) -> Mapping[Identity, datetime]:
+        """The time before which each key did not exist, unless a replica that lacks it has had it."""
+        now = self.clock.now()
+        sighted = self.connection.history.sighted(scope(report))
+        checks = self.connection.history.checks(scope(report), now - SETTLED)
+        recent_checks = [check for check in checks if now - check.at < self.grace]
+        times = {**not_made_before(report, sighted, recent_checks), **made_at}
+        lost = once_held(report, sighted, checks)
+        return {identity: time for identity, time in times.items() if identity not in lost}
 
     def _prove(self, token: Token, replica: Replica, nonce: bytes, deadline: float) -> Inventory:
         """Read the inventory and use the keys that may be used. Which ones is decided before the first use.

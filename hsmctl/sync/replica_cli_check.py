@@ -8,6 +8,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from datetime import datetime
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster, Hsm
@@ -18,12 +19,19 @@ from hsmctl.base.settings_hints import ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
+from hsmctl.state.known_problems import recall
+from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.replica_check import ReplicaChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.evidence.count_gaps import SETTLED
+from hsmctl.sync.rules.evidence.key_ages import key_ages
+from hsmctl.sync.rules.evidence.key_events import logged_keys
+from hsmctl.sync.rules.known_problems import last_listing
 from hsmctl.sync.rules.replicas.comparison import Report, compare
 from hsmctl.sync.rules.replicas.confirmation import differing_replicas
-from hsmctl.sync.rules.replicas.hsm_listings import Listing, contradiction, keys_of
+from hsmctl.sync.rules.replicas.hsm_listings import Listing, as_key, contradiction, keys_of, steady, with_unknown_keys
 from hsmctl.token.login import Login
-from hsmctl.token.rules.key import Key
+from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 
 if TYPE_CHECKING:
@@ -41,7 +49,7 @@ class ReplicaCliChecks(Service):
     """Compares the keys of a cluster's HSMs, as a check of replicas does."""
 
     def check(self, cluster: Cluster, host: str | None = None, *, seconds: float) -> Report:
-        """Read every ACTIVE HSM, and those that differ once more.
+        """Read every ACTIVE HSM, and those that differ once more. Keys that come or go meanwhile are left out.
 
         Raises:
             HsmctlError: an HSM was not read, or the readings cannot be believed. That says nothing about any key.
@@ -51,15 +59,18 @@ class ReplicaCliChecks(Service):
             raise UsageError("the context has no crypto user", "keys cannot be listed", ADD_CRYPTO_USER)
         logins = (login, *self.connection.further_logins(cluster))
         deadline = self.clock.monotonic() + seconds
-        report = within(
+        report, made_at = within(
             lambda: self._read(cluster, host, logins, deadline),
             "the client host",
             clock=self.clock,
             deadline=deadline + 1,
         )
-        return replace(self.use(ReplicaChecks).remembered(report), scope=report.scope)
+        return replace(self.use(ReplicaChecks).remembered(report, made_at), scope=report.scope)
 
-    def _read(self, cluster: Cluster, host: str | None, logins: Sequence[Login], deadline: float) -> Report:
+    def _read(
+        self, cluster: Cluster, host: str | None, logins: Sequence[Login], deadline: float
+    ) -> tuple[Report, Mapping[Identity, datetime]]:
+        """The comparison, and when those missing keys were made that are new."""
         hsms = sorted(cluster.active_hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
         if not hsms or not all(hsm.address or hsm.address6 for hsm in hsms):
             raise Conflict(cluster.cluster_id, "it has no ACTIVE HSM, or one without an address", "hsmctl hsm list")
@@ -70,22 +81,52 @@ class ReplicaCliChecks(Service):
             run = _Run(self, console.isolated(logins), logins, addresses, deadline)
             cluster_listing = run.whole_cluster(console.host)
             listings = run.single_hsms(hsms)
-            if why := contradiction(cluster_listing, listings):
-                raise Unreachable("the readings contradict each other", why, _TRY_AGAIN)
-            columns = zip(hsms, keys_of(cluster_listing, listings), strict=True)
-            report = compare(
-                [self._reading(cluster, hsm, addresses[hsm.hsm_id], keys, logins[0]) for hsm, keys in columns]
-            )
-            differing = sorted(differing_replicas(report))
-            second_listings = run.single_hsms([hsms[index] for index in differing])
-            for index, second_listing in zip(differing, second_listings, strict=True):
-                if second_listing != listings[index]:
-                    raise Unreachable(hsms[index].hsm_id, "its second reading differs from the first", _TRY_AGAIN)
+
+            def compared() -> Report:
+                columns = zip(hsms, keys_of(cluster_listing, listings), strict=True)
+                return compare(
+                    [self._reading(cluster, hsm, addresses[hsm.hsm_id], keys, logins[0]) for hsm, keys in columns]
+                )
+
+            report = compared()
+            reads = 1 + len(hsms)
+            doubtful = sorted(differing_replicas(report) | with_unknown_keys(cluster_listing, listings))
+            if doubtful or contradiction(cluster_listing, listings):
+                second_listings = dict(zip(doubtful, run.single_hsms([hsms[index] for index in doubtful]), strict=True))
+                later_listing = run.whole_cluster(console.host)
+                reads += len(doubtful) + 1
+                cluster_listing, listings = steady(cluster_listing, later_listing, listings, second_listings)
+                if why := contradiction(cluster_listing, listings):
+                    raise Unreachable("the readings contradict each other", why, _TRY_AGAIN)
+                report = compared()
         clusters_now = self.plane.clusters([cluster.cluster_id])
         if {hsm.hsm_id for current in clusters_now for hsm in current.active_hsms} != set(addresses):
             raise Conflict(cluster.cluster_id, "its ACTIVE HSMs changed during the check", "try again")
         scope = replace(report.scope, users=tuple(login.user for login in logins))
-        return replace(report, scope=scope, reads=len(logins) * (1 + len(hsms) + len(differing)))
+        by_hsm = {hsm.hsm_id: listing for hsm, listing in zip(hsms, listings, strict=True)}
+        made_at = self._new_keys(cluster, cluster_listing, by_hsm, deadline)
+        return replace(report, scope=scope, reads=len(logins) * reads), made_at
+
+    def _new_keys(
+        self, cluster: Cluster, cluster_listing: Listing, listings: Mapping[str, Listing], deadline: float
+    ) -> Mapping[Identity, datetime]:
+        """When the missing keys were made that the audit logs show as new, unless an HSM that lacks one has had it."""
+        evidence = ClusterEvidence(
+            cluster_id=cluster.cluster_id, active=tuple(listings), keys=tuple(cluster_listing.keys.values())
+        )
+        if not evidence.missing_keys:
+            return {}
+        logs = self.use(EvidenceChecks).logs(evidence, evidence.active, SETTLED, deadline)
+        ages = key_ages(evidence, last_listing(recall(self.connection.history, cluster.cluster_id)), logs)
+        logged = logged_keys(evidence.missing_keys, logs, {})
+        made_at = {}
+        for key in evidence.missing_keys:
+            age = ages[key.reference]
+            events = logged[key.reference]
+            holders = {hsm_id for hsm_id, listing in listings.items() if key.reference in listing.keys}
+            if age.made_at and not age.was_everywhere and not events.deleted and events.holders <= holders:
+                made_at[as_key(key).identity] = age.made_at
+        return made_at
 
     def _reading(self, cluster: Cluster, hsm: Hsm, address: str, keys: tuple[Key, ...], login: Login) -> Reading:
         replica = Replica(

@@ -15,8 +15,9 @@ from hsmctl.connection import Connection
 from hsmctl.sync.check_sources import joined_exit
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS, each_hsm_seconds
 
-COVERAGE_SECONDS = 180.0
+COVERAGE_SECONDS = EVIDENCE_SECONDS
 """Time limit for cloudhsm-cli to list users and keys, including the time to type a password."""
 
 
@@ -31,7 +32,8 @@ async def check_cluster(connection: Connection, cluster: Cluster, before: SyncCh
     limit = (options.seconds or 0.0) + COVERAGE_SECONDS
     if options.each_hsm:
         try:
-            return await call(partial(_each_hsm, connection, cluster, before, options), seconds=limit)
+            hsm_limit = limit + each_hsm_seconds(len(cluster.active_hsms))
+            return await call(partial(_each_hsm, connection, cluster, before, options), seconds=hsm_limit)
         except HsmctlError as error:
             not_read = error
     checked = await call(partial(_evidence, connection, cluster, before, options), seconds=limit)
@@ -69,7 +71,7 @@ def _each_hsm(connection: Connection, cluster: Cluster, before: SyncCheck, optio
     from hsmctl.sync.replica_cli_check import ReplicaCliChecks
 
     report = connection.use(ReplicaCliChecks).check(
-        cluster, options.client, seconds=options.seconds or COVERAGE_SECONDS
+        cluster, options.client, seconds=options.seconds or each_hsm_seconds(len(cluster.active_hsms))
     )
     now = connection.clock.now()
     users = report.scope.users

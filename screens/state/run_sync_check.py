@@ -25,6 +25,7 @@ from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.history import scope
 from hsmctl.sync.rules.replicas.comparison import Report, compare
 from hsmctl.sync.rules.replicas.confirmation import accusations, standing
+from hsmctl.sync.rules.time_limits import comparison_seconds
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.replica import Reading, Replica
 
@@ -33,7 +34,7 @@ _logger = logging.getLogger(__name__)
 Difference = tuple[Identity, str]
 """A key, and the name of the replica where it differs."""
 CHECK_SECONDS = 20.0
-"""Time limit for the replicas to answer."""
+"""The shortest default time limit for the replicas to answer."""
 REMEMBERED = timedelta(days=7)
 """Age of the oldest checks that are shown."""
 _PAUSE_FACTOR = 3.0
@@ -53,7 +54,8 @@ async def check_replicas(
         known_differences = _differences(before.report)
     names = frozenset(replica.name for replica in replicas)
     check = replace(before, replicas=replicas, waiting_for=names, coverage=None, not_read=None, through_host=False)
-    seconds = (before.options and before.options.seconds) or CHECK_SECONDS
+    default_seconds = max(CHECK_SECONDS, comparison_seconds(len(replicas), deep=nonce is not None))
+    seconds = (before.options and before.options.seconds) or default_seconds
     yield check
     async for batch in stream_calls(partial(_run, connection, replicas, seconds, nonce)):
         if isinstance(batch[-1], Report):

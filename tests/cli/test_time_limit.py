@@ -30,7 +30,7 @@ def test_a_client_host_that_hangs_ends_by_the_time_limit(words: tuple[str, ...])
 
 
 def test_a_sync_check_has_a_limit_too_and_keeps_what_aws_counts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(evidence_report, "MOST_SECONDS", 0.5)
+    monkeypatch.setattr(evidence_report, "EVIDENCE_SECONDS", 0.5)
     world = World()
     world.consoles = HangingConsoles(world.consoles.cluster, threading.Event())
     world.estate.keys = {HSMS[1]: [4.0, 4.0]}

@@ -66,7 +66,7 @@ def test_32_hsms_show_what_the_lab_shows() -> None:
         assert (found["keys"], len(found["replicas"]), len(found["differences"])) == (1254, 32, 3)
         assert found["differences"] == truth["differences"]
         assert [row["keys"] for row in found["replicas"]] == [row["keys"] for row in truth["replicas"]]
-        assert found["reads"] == 1 + 32 + 3
+        assert found["reads"] == 1 + 32 + 3 + 1
         assert (host_state(), failed_logins()) == (before, 0)
 
 

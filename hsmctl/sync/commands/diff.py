@@ -17,7 +17,7 @@ from hsmctl.base.text_format import brief, counted, shell_word, some
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.verb import verb
+from hsmctl.cli.verb import typed, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.commands.replica_run import checked, deep_nonce
@@ -32,6 +32,7 @@ from hsmctl.sync.rules.evidence.cluster_settings import (
 )
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.difference import Difference, compare_sides, grade
+from hsmctl.sync.rules.time_limits import COMPARISON_HELP, DEEP_HELP
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.replica import Reading
 
@@ -124,7 +125,7 @@ class SyncDiff:
 )
 @click.argument("first", type=Completed("replica"))
 @click.argument("second", type=Completed("replica"))
-@timeout_option("10s")
+@timeout_option("10s", show_default=f"{COMPARISON_HELP}; {DEEP_HELP}")
 @click.option("--deep", is_flag=True, help="Compare each key by using it once on both sides.")
 @click.option(
     "--yes", cls=Rare, is_flag=True, help="Confirm --deep outside the lab; it uses the keys that deep_allow names."
@@ -148,10 +149,11 @@ def diff_sync(session: Session, first: str, second: str, deadline: float, *, dee
             return None
         return deep_nonce(session.connection, command, yes=yes)
 
-    report = checked(session, None, names, deadline, nonce, session.age())
+    typed_seconds = deadline if typed("deadline") else None
+    report = checked(session, None, names, typed_seconds, nonce, session.age())
     sides = tuple([reading for reading in report.readings if _of_side(reading, name)] for name in names)
     difference = compare_sides(names, (sides[0], sides[1]))
-    settings, warnings = _facts(session, names, sides, deadline)
+    settings, warnings = _facts(session, names, sides, typed_seconds or session.age() + deadline)
     answer = _document(difference, sides, settings, deep=deep)
     return session.show(DIFF, answer, warnings=tuple(warnings), code=answer.exit)
 

@@ -22,6 +22,7 @@ from hsmctl.sync.commands.replica_run import checked
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.time_limits import COMPARISON_HELP
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.sync.support_evidence import EVIDENCE_FILE, HISTORY, EvidenceFacts, write
 
@@ -57,7 +58,7 @@ class SyncEvidence:
 )
 @click.option("--with-names", is_flag=True, help="Include labels and ids of the keys.")
 @click.option("--via", type=click.Choice([*map(str, EvidenceLevel), LAB_NODE]), help="What to read, as in sync check.")
-@timeout_option("10s", show_default="10s; 3m if a client host is asked")
+@timeout_option("10s", show_default=f"3m for a cluster; else {COMPARISON_HELP}")
 def evidence_sync(
     session: Session, cluster: str | None, file: Path, via: str | None, deadline: float, *, with_names: bool
 ) -> int:
@@ -66,15 +67,15 @@ def evidence_sync(
     Keys are numbered and users are not named. The file contains no certificate, no key value and no account id.
     """
     report: Report | CoverageReport
+    typed_seconds = deadline if typed("deadline") else None
     if evidence_levels := levels(session.connection.context, EvidenceOptions(via=via), cluster):
-        typed_seconds = deadline if typed("deadline") else None
         described_cluster, report = checked_cluster(session, cluster, evidence_levels, None, typed_seconds)
         clusters = [described_cluster]
     else:
         all_clusters = _clusters(
             session, (deadline - session.age()) / 2
         )  # first, because a frozen HSM uses all the time
-        report = checked(session, cluster, (), deadline, spent=session.age())
+        report = checked(session, cluster, (), typed_seconds, spent=session.age())
         ids = {reading.replica.cluster_id for reading in report.readings} | {cluster}
         clusters = [candidate for candidate in all_clusters if candidate.cluster_id in ids]
     written = write(file.absolute(), report, _facts(session, clusters), names=with_names)

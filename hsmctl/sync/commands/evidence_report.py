@@ -19,6 +19,7 @@ from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.sync.check_sources import compares_tokens, has_evidence
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import (
+    COPYING,
     Clue,
     CoverageFinding,
     EvidenceLevel,
@@ -27,11 +28,10 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     minute,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import ComparedItem, CoverageReport, HsmCounts
+from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 LAB_NODE = "lab-node"
-MOST_SECONDS = 180.0
-"""The time limit if none is typed."""
 _MOST_EXPLAINED = 3
 """How many findings are shown with their evidence and steps, unless the output is wide."""
 
@@ -54,7 +54,7 @@ class EvidenceRow:
     headline: str
     """What is wrong and where, as a sentence."""
     cause: str | None
-    """For a key: missing, lost, half deleted, different, attributes or sharing."""
+    """For a key: missing, lost, half deleted, different, attributes, sharing or being copied; else lasting gap."""
     hsms: tuple[str, ...]
     """The HSMs on which it is wrong; empty if they cannot be named."""
     candidates: tuple[str, ...]
@@ -90,7 +90,9 @@ class Coverage:
     users: int | None
     keys: int | None
     counts: Mapping[str, Mapping[str, int]]
-    """The latest CloudWatch values by metric and HSM."""
+    """The latest CloudWatch values by metric and HSM; of one minute, if the HSMs have one in common."""
+    smallest_gap: int
+    """The fewest keys whose loss the counts would show; more than 1 if they change quickly."""
     aws_requests: int
     """Requests sent to AWS, including retries."""
     findings: tuple[EvidenceRow, ...]
@@ -189,7 +191,7 @@ def checked_cluster(
     """
     connection = session.connection
     if seconds is None:
-        with ended_after(MOST_SECONDS):
+        with ended_after(EVIDENCE_SECONDS):
             described_cluster = find_cluster(session, cluster)
             return described_cluster, connection.use(EvidenceChecks).check_and_record(
                 described_cluster, evidence_levels, client
@@ -227,6 +229,7 @@ def coverage_document(report: CoverageReport, levels: frozenset[EvidenceLevel], 
         users=_length(evidence.users),
         keys=_length(evidence.keys),
         counts=evidence.counts,
+        smallest_gap=report.smallest_gap,
         aws_requests=session.connection.aws.requests,
         findings=tuple(_row(finding, session.context_options()) for finding in report.findings),
         says=report.headline,
@@ -305,7 +308,9 @@ def count_cell(count: int | None) -> str:
 
 def _explanation(row: EvidenceRow) -> Iterator[str]:
     """Since when, the effect, the evidence and the next steps."""
-    if row.since:
+    if row.since and row.cause == COPYING:
+        yield from _section("Since", [minute(row.since)])
+    elif row.since:
         yield from _section("Since", [f"{minute(row.since)} or earlier"])
     if row.effect:
         yield from _section("Effect", [row.effect])

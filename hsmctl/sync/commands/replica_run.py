@@ -19,6 +19,7 @@ from hsmctl.sync.rules.history import scope
 from hsmctl.sync.rules.known_problems import CHECK, keys_of
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.replicas.comparison_findings import comparison_findings
+from hsmctl.sync.rules.time_limits import SHORTEST_SECONDS, comparison_seconds
 from hsmctl.token.rules.replica import Reading, Replica
 
 
@@ -26,13 +27,16 @@ def checked(
     session: Session,
     cluster: str | None,
     names: Sequence[str],
-    seconds: float,
+    seconds: float | None,
     nonce: Callable[[], bytes | None] = lambda: None,
     spent: float = 0.0,
 ) -> Report:
-    """Run a check. `spent` seconds of its time limit are already used; time at a password prompt does not count."""
+    """Run a check. `spent` seconds of its time limit are already used; time at a password prompt does not count.
+
+    Without `seconds` the limit depends on the number of replicas, and on whether keys are used.
+    """
     connection = session.connection
-    deadline = connection.clock.monotonic() + seconds - spent
+    began = connection.clock.monotonic() - spent
 
     def find() -> tuple[Replica, ...]:
         session.check_account(cluster)
@@ -42,15 +46,17 @@ def checked(
             return connection.token_replicas()
         return session.replicas(cluster, names)
 
-    replicas = within(find, "AWS", clock=connection.clock, deadline=deadline)
-    seconds_left = max(0.0, deadline - connection.clock.monotonic())
+    replicas = within(find, "AWS", clock=connection.clock, deadline=began + (seconds or SHORTEST_SECONDS))
+    random_number = nonce()
+    limit = seconds or comparison_seconds(len(replicas), deep=random_number is not None)
+    seconds_left = max(0.0, began + limit - connection.clock.monotonic())
 
     def show_progress(reading: Reading) -> None:
         if session.out.interactive:
             session.out.say(progress(reading))
 
     report = connection.use(ReplicaChecks).check(
-        replicas, seconds=seconds_left, nonce=nonce(), on_reading=show_progress
+        replicas, seconds=seconds_left, nonce=random_number, on_reading=show_progress
     )
     if connection.context.conveniences.hsms_are_tokens and not names:
         cluster_id = replicas[0].cluster_id if replicas else cluster

@@ -18,6 +18,7 @@ from hsmctl.sync.commands.token_clusters import check_token_clusters, with_clust
 from hsmctl.sync.commands.via_each_hsm import check_each_hsm
 from hsmctl.sync.rules.replicas.baseline import Baseline, BaselineChanges, baseline, since
 from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.time_limits import COMPARISON_HELP, DEEP_HELP
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 
@@ -55,7 +56,7 @@ from hsmctl.sync.rules.verdict import SyncVerdict
     metavar="NAME",
     help="Client host to ask. Default: the first that serves the cluster.",
 )
-@timeout_option("10s", show_default="10s; 3m if a client host is asked")
+@timeout_option("10s", show_default=f"3m for a cluster; else {COMPARISON_HELP}; {DEEP_HELP}")
 @click.option("--deep", is_flag=True, help="Verify each key cryptographically by using it once.")
 @click.option(
     "--yes", cls=Rare, is_flag=True, help="Confirm --deep outside the lab; it uses the keys that deep_allow names."
@@ -125,7 +126,7 @@ def check_sync(
         return deep_nonce(session.connection, "sync check", yes=yes)
 
     earlier = load(baseline_file) if baseline_file else None
-    report = checked(session, cluster, names, deadline, nonce, spent=session.age())
+    report = checked(session, cluster, names, typed_seconds, nonce, spent=session.age())
     baseline_changes = _since(earlier, report)
     if save_to:
         keys_changed = baseline_changes is not None and not baseline_changes.kept

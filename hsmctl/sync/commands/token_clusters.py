@@ -9,11 +9,12 @@ from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.fanout import within
 from hsmctl.cli.session import Session
 from hsmctl.sync.check_sources import joined_exit
-from hsmctl.sync.commands.evidence_report import MOST_SECONDS, coverage_document
+from hsmctl.sync.commands.evidence_report import coverage_document
 from hsmctl.sync.commands.replica_report import SyncReport
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 _LEVELS = frozenset(EvidenceLevel)
@@ -41,7 +42,7 @@ def check_token_clusters(
     """Check the named cluster, or those of the context. `deadline` is a monotonic time."""
     connection = session.connection
     reports: list[CoverageReport] = []
-    aws_deadline = deadline or connection.clock.monotonic() + MOST_SECONDS
+    aws_deadline = deadline or connection.clock.monotonic() + EVIDENCE_SECONDS
     try:
         clusters = within(lambda: _clusters(session, cluster), "AWS", clock=connection.clock, deadline=aws_deadline)
         for described_cluster in clusters:

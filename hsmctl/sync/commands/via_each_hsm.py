@@ -12,9 +12,8 @@ from hsmctl.sync.commands.replica_report import CHECK, CheckRequirements, docume
 from hsmctl.sync.commands.replica_run import remember_comparison
 from hsmctl.sync.replica_cli_check import ReplicaCliChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS, each_hsm_seconds
 
-_MOST_SECONDS = 180.0
-"""The time limit if none is typed."""
 _PART_FOR_HSMS = 2 / 3
 """The part of the time limit for reading single HSMs; the rest is for the other evidence."""
 _EXPERIMENTAL = "--via each-hsm is experimental: it has not been tried on AWS"
@@ -26,11 +25,14 @@ def check_each_hsm(session: Session, cluster_name: str | None, options: Evidence
         fix = "leave out --replica, --deep, --require, --min-copies and the baseline options"
         raise UsageError("--via each-hsm", "it only compares the key listings of one cluster", fix)
     connection = session.connection
-    limit = seconds or _MOST_SECONDS
-    deadline = connection.clock.monotonic() + limit - session.age()
+    began = connection.clock.monotonic() - session.age()
     cluster = within(
-        lambda: find_cluster(session, cluster_name), "the cluster", clock=connection.clock, deadline=deadline
+        lambda: find_cluster(session, cluster_name),
+        "the cluster",
+        clock=connection.clock,
+        deadline=began + (seconds or EVIDENCE_SECONDS),
     )
+    deadline = began + (seconds or each_hsm_seconds(len(cluster.active_hsms)))
     try:
         seconds_for_hsms = (deadline - connection.clock.monotonic()) * _PART_FOR_HSMS
         report = connection.use(ReplicaCliChecks).check(cluster, options.client, seconds=seconds_for_hsms)
@@ -45,6 +47,6 @@ def check_each_hsm(session: Session, cluster_name: str | None, options: Evidence
     for user in users:
         remember_comparison(connection.history, report, user, connection.clock.now())
     answer = document(report, CheckRequirements(full_scope=options.full_scope), None, connection.aws.requests)
-    answer = replace(answer, reads_limit=len(report.scope.users) * (1 + 2 * len(report.readings)))
+    answer = replace(answer, reads_limit=max(report.reads, len(report.scope.users) * (1 + 2 * len(report.readings))))
     warnings = (*answer.warnings, _EXPERIMENTAL)
     return session.show(CHECK, answer, region=cluster.region, warnings=warnings, code=answer.exit)

@@ -19,7 +19,7 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
-from hsmctl.cli.verb import verb
+from hsmctl.cli.verb import typed, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.commands.evidence_report import (
@@ -33,9 +33,10 @@ from hsmctl.sync.commands.replica_run import checked
 from hsmctl.sync.commands.token_clusters import TokenClusters, check_token_clusters
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.changes import FINE, SyncChange, SyncChangeKind, changes
-from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceLevel, EvidenceSeverity
+from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.time_limits import COMPARISON_HELP, EVIDENCE_SECONDS
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 
@@ -71,7 +72,7 @@ def _changes(before: CoverageReport | None, after: CoverageReport) -> Iterator[S
     for identity in {**old_findings, **new_findings}:
         old = old_findings.get(identity)
         new = new_findings.get(identity)
-        if old and new and (old.severity, old.sentence) == (new.severity, new.sentence):
+        if old and new and _is_unchanged(old, new):
             continue
         kind, name, _ = identity
         yield SyncChange(
@@ -81,6 +82,13 @@ def _changes(before: CoverageReport | None, after: CoverageReport) -> Iterator[S
             after=_state(new),
             says=_says(new),
         )
+
+
+def _is_unchanged(old: CoverageFinding, new: CoverageFinding) -> bool:
+    """The numbers of a gap change at every check of a busy cluster, so only its HSMs count."""
+    if old.kind is EvidenceKind.COUNT and old.hsms:
+        return (old.severity, old.hsms) == (new.severity, new.hsms)
+    return (old.severity, old.sentence) == (new.severity, new.sentence)
 
 
 def _by_identity(report: CoverageReport | None) -> dict[tuple[str, str, str], CoverageFinding]:
@@ -114,10 +122,10 @@ class TokenRound:
         return self.clusters.exit_code(self.comparison.exit_code)
 
 
-def _token_round(session: Session, cluster: str | None, seconds: float) -> TokenRound:
+def _token_round(session: Session, cluster: str | None, seconds: float | None) -> TokenRound:
     """Each of the two parts has the whole time limit, so that a token that hangs does not hide the evidence."""
     comparison = checked(session, cluster, (), seconds)
-    until = session.connection.clock.monotonic() + seconds
+    until = session.connection.clock.monotonic() + (seconds or EVIDENCE_SECONDS)
     return TokenRound(comparison, check_token_clusters(session, cluster, None, until))
 
 
@@ -175,7 +183,7 @@ class ChangeRow:
 )
 @click.option("--via", type=click.Choice([*map(str, EvidenceLevel), LAB_NODE]), help="What to read, as in sync check.")
 @click.option("--every", type=Seconds(), default="60s", show_default=True, help="Time from one check to the next.")
-@timeout_option("10s", "Time limit for each check.")
+@timeout_option("10s", "Time limit for each check.", show_default=f"3m for a cluster; else {COMPARISON_HELP}")
 @click.option(
     "--count", type=click.IntRange(min=1), help="Stop after this many checks, with the exit code of the last one."
 )
@@ -196,6 +204,7 @@ def watch_sync(
     if "output" not in session.typed and session.out.query is None:
         session.out.format = Format.JSONL
     code = int(ExitCode.OK)
+    seconds = deadline if typed("deadline") else None
 
     clock = session.connection.clock
     context = session.connection.context
@@ -205,14 +214,14 @@ def watch_sync(
     if via is None and context.conveniences.hsms_are_tokens:
         options = replace(options, via=LAB_NODE)
     if evidence_levels := levels(context, options, cluster):
-        checks = cluster_checks(session, cluster, evidence_levels, deadline)
+        checks = cluster_checks(session, cluster, evidence_levels, seconds or EVIDENCE_SECONDS)
         rounds = watched(checks, evidence_changes, clock, every=every, count=count)
     elif adds_evidence:
         rounds = watched(
-            lambda: _token_round(session, cluster, deadline), _round_changes, clock, every=every, count=count
+            lambda: _token_round(session, cluster, seconds), _round_changes, clock, every=every, count=count
         )
     else:
-        rounds = watched(lambda: checked(session, cluster, names, deadline), changes, clock, every=every, count=count)
+        rounds = watched(lambda: checked(session, cluster, names, seconds), changes, clock, every=every, count=count)
     for outcome, round_changes in rounds:
         now = session.connection.clock.now()
         code = outcome.exit_code

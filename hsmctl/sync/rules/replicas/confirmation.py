@@ -7,11 +7,11 @@ still holds the key.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 
-from hsmctl.state.rules.past_check import Cell
+from hsmctl.state.rules.past_check import Cell, PastCheck
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report, judged
 from hsmctl.token.rules.key import Identity
@@ -57,6 +57,38 @@ def standing(report: Report, seen_twice: Collection[KeyOnReplica]) -> Report:
         return cell
 
     return _with_cells(report, settle)
+
+
+def not_made_before(
+    report: Report, sighted: Mapping[Identity, datetime], checks: Sequence[PastCheck]
+) -> dict[Identity, datetime]:
+    """For each key that differs, the last of these checks that did not find it yet."""
+    times = {}
+    for row in report.differences:
+        first_seen = sighted.get(row.identity)
+        earlier = [check.at for check in checks if _read_all(check) and (first_seen is None or check.at < first_seen)]
+        if earlier:
+            times[row.identity] = max(earlier)
+    return times
+
+
+def once_held(report: Report, sighted: Mapping[Identity, datetime], checks: Sequence[PastCheck]) -> set[Identity]:
+    """The keys that one of these checks found on a replica which lacks them now."""
+    lost = set()
+    for row in report.differences:
+        cells = zip(report.readings, row.cells, strict=True)
+        lacking = {reading.replica.name for reading, cell in cells if cell is Cell.MISSING}
+        first_seen = sighted.get(row.identity)
+        for check in checks:
+            holders = {replica.name for replica in check.replicas if replica.keys is not None}
+            holders -= {trouble.replica for trouble in check.troubles if trouble.identity == row.identity}
+            if first_seen and check.at >= first_seen and holders & lacking:
+                lost.add(row.identity)
+    return lost
+
+
+def _read_all(check: PastCheck) -> bool:
+    return bool(check.replicas) and all(replica.keys is not None for replica in check.replicas)
 
 
 def with_new_keys(report: Report, appeared: Mapping[Identity, datetime], now: datetime, grace: timedelta) -> Report:

@@ -47,6 +47,34 @@ def contradiction(cluster: Listing, hsms: Sequence[Listing]) -> str:
     return ""
 
 
+def with_unknown_keys(cluster: Listing, hsms: Sequence[Listing]) -> set[int]:
+    """The indexes of the HSMs that list a key which the cluster does not."""
+    return {index for index, hsm in enumerate(hsms) if hsm.keys.keys() - cluster.keys.keys()}
+
+
+def steady(
+    before: Listing, after: Listing, hsms: Sequence[Listing], second_listings: Mapping[int, Listing]
+) -> tuple[Listing, list[Listing]]:
+    """The latest listings of the cluster and of each HSM, without the keys that came, went or changed meanwhile.
+
+    The cluster was listed before and after the HSMs, and some HSMs twice. A key that only an HSM lists is left in if
+    it lists it both times.
+    """
+    references = before.keys.keys() | after.keys.keys()
+    changed = {reference for reference in references if before.keys.get(reference) != after.keys.get(reference)}
+    steady_hsms = []
+    for index, first in enumerate(hsms):
+        latest = second_listings.get(index, first)
+        passing = (first.keys.keys() ^ latest.keys.keys()) - references
+        steady_hsms.append(_without(latest, changed | passing))
+    return _without(after, changed), steady_hsms
+
+
+def _without(listing: Listing, references: set[str]) -> Listing:
+    keys = {reference: key for reference, key in listing.keys.items() if reference not in references}
+    return Listing(listing.serials, keys)
+
+
 def keys_of(cluster: Listing, hsms: Sequence[Listing]) -> list[tuple[Key, ...]]:
     """The keys of each HSM. Attributes that the cluster reports as equal everywhere come from its listing."""
     equal_keys = {reference: as_key(key) for reference, key in cluster.keys.items() if not key.differing}
