@@ -8,6 +8,7 @@ import stat
 from datetime import timedelta
 from pathlib import Path
 
+import pytest
 from support.command_run import hsmctl
 from support.world import ACCOUNT, CLUSTER, HSMS, World, aes, seed_keys
 
@@ -90,3 +91,23 @@ def test_evidence_shows_what_differs_where_and_names_neither_keys_nor_people(tmp
     named = tmp_path / "named.json"
     hsmctl(world, "sync", "evidence", "--file", str(named), "--with-names")
     assert json.loads(named.read_text())["keys"][0]["label"] == b"db-kek-003".hex()
+
+
+@pytest.mark.parametrize(("minutes", "verdict"), [(14, SyncVerdict.INCOMPLETE), (15, SyncVerdict.NOT_IN_SYNC)])
+def test_a_key_is_new_only_if_a_recent_check_did_not_find_it(minutes: int, verdict: SyncVerdict) -> None:
+    world = World()
+    report(world, timedelta(minutes=15))
+    world.tokens.held[HSMS[0]].append(aes("young"))
+    world.clock.sleep(minutes * 60)
+    assert [report(world, timedelta(minutes=15)).verdict for _ in range(2)] == [verdict, verdict]
+
+
+def test_a_new_key_that_a_replica_has_had_is_missing_at_once() -> None:
+    world = World()
+    report(world, timedelta(minutes=15))
+    for keys in world.tokens.held.values():
+        keys.append(aes("young"))
+    world.clock.sleep(60)
+    report(world, timedelta(minutes=15))
+    world.tokens.held[HSMS[0]].pop()
+    assert report(world, timedelta(minutes=15)).verdict is SyncVerdict.NOT_IN_SYNC

@@ -10,7 +10,7 @@ from support.world import World
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.rules.replicas.hsm_listings import Listing, contradiction, keys_of
+from hsmctl.sync.rules.replicas.hsm_listings import Listing, contradiction, keys_of, steady, with_unknown_keys
 
 KEY = ReportedKey(
     reference="0x01",
@@ -64,3 +64,30 @@ def test_equal_attributes_come_from_the_cluster_and_others_from_each_hsm() -> No
 
 def test_options_of_replicas_are_refused() -> None:
     assert hsmctl(World(), "sync", "check", "--via", "each-hsm", "--deep").code == ExitCode.USAGE
+
+
+@pytest.mark.parametrize(
+    ("before", "readings", "after", "remains", "why"),
+    [
+        (None, (BRIEF, None, None), KEY, False, ""),
+        (KEY, (BRIEF, None, None), None, False, ""),
+        (LOST, (BRIEF, None, BRIEF), KEY, False, ""),
+        (None, (None, BRIEF, None), None, False, ""),
+        (LOST, (BRIEF, None, None), LOST, True, ""),
+        (KEY, (BRIEF, None, BRIEF), KEY, True, ""),
+        (KEY, (BRIEF, None, None), KEY, True, "coverage full, but 1 of 2"),
+        (None, (None, BRIEF, BRIEF), None, False, "not in the listing of the cluster"),
+    ],
+    ids=["made", "deleted", "copied", "came and went", "lost", "listed late", "contradicted", "only an HSM lists it"],
+)
+def test_keys_that_come_and_go_are_left_out(before, readings, after, remains, why) -> None:
+    """The readings are that of HSM a, and two of HSM b."""
+    of_a, of_b, of_b_again = readings
+    hsms = [listing("a", of_a), listing("b", of_b)]
+    cluster, hsms = steady(listing("ab", before), listing("ab", after), hsms, {1: listing("b", of_b_again)})
+    reason = contradiction(cluster, hsms)
+    assert (bool(cluster.keys), why in reason, bool(reason)) == (remains, True, bool(why))
+
+
+def test_an_hsm_with_a_key_that_the_cluster_did_not_list_is_read_again() -> None:
+    assert with_unknown_keys(listing("ab", None), [listing("a", None), listing("b", BRIEF)]) == {1}

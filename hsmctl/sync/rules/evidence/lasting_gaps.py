@@ -125,8 +125,8 @@ class _Comparison:
         self._deviation = sqrt(variance)
         self._by_growth = growth.explains(variance)
         margin = _ALARM_DEVIATIONS * self._deviation
-        # If copies always reach one HSM last, the mean number of keys on their way equals its variance.
-        by_copies = min(variance, margin)
+        # Where keys are always on their way, one HSM may be the last to get each, and never catch up.
+        by_copies = margin if margin >= 1 else 0.0
         self._least_alarming = int(max(self._by_growth, by_copies) + margin) + 1
 
     @property

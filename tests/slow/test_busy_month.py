@@ -1,0 +1,20 @@
+"""30 simulated days for each rate of key changes, checked every five minutes. `-s` prints the table."""
+
+from __future__ import annotations
+
+import pytest
+from support.sync.busy_days import RATES, simulated, table_row
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("rate", RATES)
+def test_a_month_has_no_false_alarm_and_losses_are_reported(rate, pytestconfig):
+    days = max(3, int(30 * pytestconfig.getoption("--scale")))
+    tallies = simulated(rate, days=days, seed=int(pytestconfig.getoption("--seed") or 0))
+    for timing, tally in tallies.items():
+        print(table_row(rate, timing, tally))  # noqa: T201 - the figures of the manual
+    for tally in tallies.values():
+        assert tally["false alarms"] == tally["wrongly certain"] == 0
+        assert tally["listed losses reported"] == tally["listed losses"]
+        assert tally["counted losses reported"] >= 0.99 * tally["counted losses"]

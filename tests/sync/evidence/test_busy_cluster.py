@@ -1,0 +1,267 @@
+"""On a cluster whose keys change, new keys are being copied and lost keys fail, in every command alike."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from support.command_run import hsmctl
+from support.host.memory_clients import MemoryCluster
+from support.sync.busy_days import CONTEXT, RATES, Timing, simulated
+from support.world import CLUSTER, HSMS, NOW, World, three_hsms
+
+from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.last_copy import at_risk_earlier, at_risk_in_history, at_risk_now
+from hsmctl.sync.rules.time_limits import comparison_seconds, each_hsm_seconds
+
+MINUTE = timedelta(minutes=1)
+GENERATE = "CN_GENERATE_KEY"
+OLD = ReportedKey(reference="0x01", label="old", coverage="full")
+NEW = ReportedKey(reference="0x02", label="new", coverage="inconsistent")
+GROWING = [500.0 + minute // 2 for minute in range(60)]
+
+
+@pytest.fixture
+def world():
+    world = World()
+    world.consoles.cluster.keys = (OLD, NEW)
+    world.estate.keys = {hsm_id: [5.0] * 30 for hsm_id in HSMS}
+    return world
+
+
+def log(world, hsm_id, opcode, minutes_ago):
+    entries = world.audit.logs.setdefault(hsm_id, [])
+    at = NOW - minutes_ago * MINUTE
+    entries.append(AuditEntry(at=at, sequence=len(entries), opcode=opcode, code=0, response="", handles=(2,)))
+
+
+def check(world):
+    """The exit code, and the cause of each finding."""
+    ran = hsmctl(world, "sync", "check", "-o", "json", context=CONTEXT)
+    return ran.code, [finding["cause"] for finding in ran.document["data"]["findings"]]
+
+
+def status(world):
+    (cluster,) = hsmctl(world, "status", "-o", "json", context=CONTEXT).document["data"]["clusters"]
+    problems = (problem for problem in cluster["findings"] if problem["topic"] == "keys")
+    return [(problem["severity"], problem["cause"]) for problem in problems if problem["severity"] != "ok"]
+
+
+def report_of(world):
+    return world.hsmctl(CONTEXT).use(EvidenceChecks).check_and_record(three_hsms(), frozenset(EvidenceLevel))
+
+
+def checked_with(world, *keys):
+    """An earlier check that listed these keys."""
+    later_keys = world.consoles.cluster.keys
+    world.consoles.cluster.keys = keys
+    check(world)
+    world.consoles.cluster.keys = later_keys
+
+
+def other_user(world):
+    for users in world.consoles.cluster.users.values():
+        users["application"] = users["crypto_user"]
+
+
+COPYING = (ExitCode.PARTIAL, ["being copied"])
+MISSING = (ExitCode.NO, ["missing"])
+
+
+@pytest.mark.parametrize(("minutes", "result"), [(0, COPYING), (14, COPYING), (15, MISSING)])
+def test_a_key_is_being_copied_while_a_log_shows_that_it_is_new(world, minutes, result):
+    log(world, HSMS[0], GENERATE, minutes)
+    assert check(world) == result
+
+
+def test_a_key_of_unknown_age_fails_at_once(world):
+    assert check(world) == MISSING
+    assert check(world) == MISSING, "the first check did not see it arrive"
+
+
+def test_a_key_that_the_last_check_did_not_list_is_new_for_15_minutes(world):
+    checked_with(world, OLD)
+    for result in (COPYING, COPYING, MISSING):
+        world.clock.sleep(5 * 60)
+        assert check(world) == result
+
+
+def test_a_listing_shows_no_age_of_a_key_that_it_could_not_see(world):
+    world.consoles.cluster.connected = {HSMS[0]}
+    checked_with(world, OLD)
+    world.consoles.cluster.connected = {*HSMS}
+    assert check(world) == MISSING
+
+
+def test_a_key_that_was_just_shared_may_be_old(world):
+    checked_with(world, OLD)
+    world.consoles.cluster.keys = (OLD, replace(NEW, shared={"crypto_user": "full"}))
+    assert check(world) == MISSING
+
+
+def test_a_new_key_that_was_on_every_hsm_fails_at_once_and_stays_failed(world):
+    log(world, HSMS[0], GENERATE, 2)
+    checked_with(world, OLD, replace(NEW, coverage="full"))
+    assert [check(world), check(world)] == [MISSING, MISSING]
+
+
+def test_a_new_key_fails_at_once_if_it_was_lost_deleted_or_has_two_values(world):
+    log(world, HSMS[0], GENERATE, 5)
+    world.consoles.cluster.keys = (OLD, replace(NEW, differing=("check-value",)))
+    assert check(world) == MISSING
+    world.consoles.cluster.keys = (OLD, NEW)
+    world.estate.keys[HSMS[0]] = [5.0] * 28 + [4.0] * 2
+    assert check(world) == (ExitCode.NO, ["lost"])
+    log(world, HSMS[0], "CN_TOMBSTONE_OBJECT", 2)
+    assert check(world) == (ExitCode.NO, ["half deleted"])
+
+
+def test_the_log_of_an_earlier_key_with_the_same_reference_is_ignored(world):
+    log(world, HSMS[0], GENERATE, 90)
+    log(world, HSMS[0], "CN_TOMBSTONE_OBJECT", 60)
+    checked_with(world, OLD)
+    assert check(world) == COPYING
+
+
+def test_the_end_of_a_log_that_is_too_long_shows_the_age(world):
+    log(world, HSMS[0], GENERATE, 1)
+
+    class LongLogs:
+        def entries(self, cluster_id, hsm_id, since, until):
+            if until - since > timedelta(hours=1):
+                raise Unreachable("audit log", "too many entries")
+            return world.audit.entries(cluster_id, hsm_id, since, until)
+
+    connection = world.hsmctl(CONTEXT)
+    connection.outside[AwsAuditLog] = LongLogs()
+    report = connection.use(EvidenceChecks).check(three_hsms(), frozenset(EvidenceLevel))
+    assert report.exit_code == ExitCode.PARTIAL
+
+
+@pytest.mark.parametrize(
+    ("later_keys", "result"),
+    [((OLD, replace(NEW, coverage="full")), (0, [])), ((OLD,), (0, [])), ((OLD, NEW), MISSING), (None, MISSING)],
+    ids=["copied", "deleted", "unchanged", "no answer"],
+)
+def test_a_key_is_listed_again_before_it_is_reported(world, later_keys, result):
+    class ChangingCluster(MemoryCluster):
+        def __getattribute__(self, name):
+            if name != "keys":
+                return super().__getattribute__(name)
+            if not world.clock.monotonic():
+                return (OLD, NEW)
+            if later_keys is None:
+                raise Unreachable("app1", "no answer")
+            return later_keys
+
+    world.consoles.cluster = ChangingCluster(HSMS, world.consoles.cluster.addresses)
+    assert check(world) == result
+
+
+def test_since_is_never_before_the_key_was_made(world):
+    world.estate.keys[HSMS[1]] = [5.0] * 10 + [4.0] * 20
+    assert report_of(world).findings[0].since == NOW - 20 * MINUTE
+    log(world, HSMS[0], GENERATE, 19)
+    assert report_of(world).findings[0].since == NOW - 19 * MINUTE
+
+
+def test_status_shows_a_new_key_as_pending_until_later_counts_agree(world):
+    log(world, HSMS[0], GENERATE, 1)
+    check(world)
+    assert status(world) == [("pending", "copying")]
+    world.clock.sleep(5 * 60)
+    assert status(world) == []
+
+
+def test_status_does_not_know_what_became_of_a_new_key_unless_a_gap_stays(world):
+    log(world, HSMS[0], GENERATE, 1)
+    check(world)
+    world.clock.sleep(20 * 60)
+    world.estate.keys = {hsm_id: [500.0 + 10 * minute for minute in range(60)] for hsm_id in HSMS}
+    assert status(world) == [("unknown", "not-seen")]
+    world.estate.keys = {hsm_id: [5.0 - (hsm_id == HSMS[1])] * 30 for hsm_id in HSMS}
+    assert ("critical", "lasting-gap") in status(world)
+
+
+def test_a_lost_key_stays_a_problem_although_the_counts_agree(world):
+    check(world)
+    world.clock.sleep(3 * 24 * 3600)
+    assert status(world) == [("critical", "missing")]
+
+
+def test_a_new_key_does_not_hide_the_lost_key_of_another_user(world):
+    other_user(world)
+    log(world, HSMS[0], GENERATE, 1)
+    world.estate.keys = {hsm_id: [count - (hsm_id == HSMS[1]) for count in GROWING] for hsm_id in HSMS}
+    assert check(world) == (ExitCode.NO, ["lasting gap", "being copied"])
+    assert status(world) == [("critical", "lasting-gap"), ("pending", "copying")]
+
+
+@pytest.mark.parametrize(("has_other_user", "certainty"), [(False, "certain"), (True, "probable")])
+def test_a_steady_gap_is_certain_although_the_counts_and_the_new_keys_change(world, has_other_user, certainty):
+    if has_other_user:
+        other_user(world)
+    world.estate.keys = {hsm_id: [count - (hsm_id == HSMS[1]) for count in GROWING] for hsm_id in HSMS}
+    check(world)
+    world.clock.sleep(10 * 60)
+    check(world)
+    world.clock.sleep(6 * 60)
+    world.consoles.cluster.keys += (replace(NEW, reference="0x03", label="newer"),)
+    lost, newer = report_of(world).findings
+    assert (lost.hsms, lost.certainty, newer.cause) == ((HSMS[1],), certainty, "being copied")
+
+
+def test_counts_that_change_quickly_say_what_they_can_miss(world):
+    world.consoles.cluster.keys = (OLD,)
+    world.estate.keys = {
+        hsm_id: [500.0 + 10 * minute - index for minute in range(60)] for index, hsm_id in enumerate(HSMS)
+    }
+    assert (check(world), status(world)) == ((ExitCode.OK, []), [])
+    for command in (("sync", "check"), ("status", "-o", "json")):
+        assert "can miss a gap of fewer than 19 keys" in hsmctl(world, *command, context=CONTEXT).out
+
+
+def test_a_watch_reports_a_gap_once_while_its_counts_change(world):
+    world.consoles.cluster.keys = (OLD,)
+
+    class GrowingCounts(dict):
+        def get(self, hsm_id, default):
+            return [count + world.clock.monotonic() - (hsm_id == HSMS[1]) for count in GROWING]
+
+    world.estate.keys = GrowingCounts()
+    ran = hsmctl(world, "sync", "watch", "--count", "3", context=CONTEXT)
+    assert [json.loads(line)["kind"] for line in ran.out.splitlines()] == ["verdict", "finding"]
+
+
+@pytest.mark.parametrize("leaving", HSMS)
+def test_a_new_key_blocks_the_removal_of_every_hsm(world, leaving):
+    log(world, HSMS[0], GENERATE, 1)
+    world.estate.keys |= {hsm_id: [5.0] * 29 + [6.0] for hsm_id in HSMS[::2]}
+    report = report_of(world)
+    assert report.exit_code == ExitCode.PARTIAL
+    assert at_risk_now(report, [leaving])
+    assert list(at_risk_earlier(world.history.problems(CLUSTER), [leaving]))
+    assert at_risk_in_history(world.history.written, (), [leaving], HSMS), "the check of a colleague"
+
+
+def test_default_time_limits_grow_with_the_hsms():
+    assert [comparison_seconds(hsms, deep=False) for hsms in (3, 32)] == [10, 64]
+    assert [comparison_seconds(hsms, deep=True) for hsms in (3, 32)] == [180, 320]
+    assert [each_hsm_seconds(hsms) for hsms in (3, 32)] == [180, 640]
+
+
+@pytest.mark.parametrize("rate", RATES)
+def test_busy_hours_raise_every_true_alarm_and_no_false_one(rate):
+    """The whole month is in tests/slow/test_busy_month.py."""
+    tallies = simulated(rate, days=6, hours=2)
+    for tally in tallies.values():
+        assert tally["false alarms"] == tally["wrongly certain"] == 0
+        assert tally["counted losses reported"] == tally["counted losses"] > 0
+    assert tallies[Timing.OTHER_SECONDS]["listed losses reported"] == 1

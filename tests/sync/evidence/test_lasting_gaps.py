@@ -1,0 +1,104 @@
+"""A gap that stays is found whatever the counts do, and gaps that healthy HSMs make are not."""
+
+from __future__ import annotations
+
+import random
+from datetime import timedelta
+from itertools import accumulate
+
+import pytest
+from support.world import NOW
+
+from hsmctl.sync.rules.evidence.lasting_gaps import gap_trend
+
+MINUTE = timedelta(minutes=1)
+AGES = range(60, 0, -1)
+WANDERING = [500, *accumulate(random.Random(1).choices(range(-9, 12), k=60), initial=500)]
+
+
+def counted(count, ages=AGES):
+    return {NOW - age * MINUTE: count(age) for age in ages}
+
+
+def trend(gap, count=lambda age: 500 - age // 5, ages=AGES, now=NOW):
+    """HSM b is behind a and c by `gap`; both are functions of the age in minutes."""
+    return gap_trend(
+        {"a": counted(count), "b": counted(lambda age: count(age) - gap(age), ages), "c": counted(count)}, now
+    )
+
+
+@pytest.mark.parametrize(
+    ("count", "size"),
+    [
+        (lambda age: 500, 1),
+        (lambda age: 500 - age // 5, 1),
+        (lambda age: 500 + age % 7, 1),
+        (lambda age: WANDERING[age], 1),
+        (lambda age: 500 - age, 2),
+        (lambda age: 5000 - 10 * age, 20),
+        (lambda age: 5000 + 10 * age, 20),
+    ],
+    ids=["at rest", "slow growth", "sawtooth", "random", "a key a minute", "ten a minute", "shrinking"],
+)
+def test_a_gap_that_stays_is_found_with_its_size_and_beginning(count, size):
+    (hsm_id, gap), *others = trend(lambda age: size * (age <= 20), count).lasting.items()
+    assert (hsm_id, gap.size, gap.since, others) == ("b", size, NOW - 20 * MINUTE, [])
+
+
+def test_a_gap_that_grows_is_found():
+    gap = trend(lambda age: max(0, 40 - age), lambda age: 500 - age).lasting["b"]
+    assert gap.since < gap.steady_since
+
+
+@pytest.mark.parametrize(
+    ("gap", "lasts"),
+    [
+        (lambda age: age <= 15, True),
+        (lambda age: age <= 14, False),
+        (lambda age: age > 1, False),
+        (lambda age: age != 8, True),
+        (lambda age: age % 5 != 0, False),
+        (lambda age: age <= 30 and not 8 <= age <= 12, False),
+        (lambda age: {1: 0, 6: 0, 30: 2}.get(age, 1), True),
+    ],
+    ids=["15 minutes", "14 minutes", "just closed", "one dip", "comes and goes", "two copies", "dips and overshoots"],
+)
+def test_a_gap_must_stay_for_15_minutes(gap, lasts):
+    assert bool(trend(gap).lasting) is lasts
+
+
+@pytest.mark.parametrize("rate", [1, 10, -10])
+def test_regular_growth_explains_a_gap_of_one_minute_and_the_limit_is_said(rate):
+    growing = trend(lambda age: rate, lambda age: 5000 - rate * age)
+    assert not growing.lasting
+    assert abs(rate) < growing.smallest <= 2 * abs(rate)
+
+
+def test_a_batch_that_began_recently_explains_its_gap():
+    assert not trend(lambda age: 5 * (age <= 20), lambda age: 500 + 10 * max(0, 21 - age)).lasting
+
+
+def test_an_hsm_that_gets_every_copy_last_has_no_lasting_gap():
+    chance = random.Random(2)
+    for _ in range(100):
+        on_their_way = [sum(chance.random() < 0.2 for _ in range(20)) for _ in range(61)]
+        assert not trend(on_their_way.__getitem__, WANDERING.__getitem__).lasting
+
+
+@pytest.mark.parametrize(
+    ("ages", "lasts"),
+    [(range(59, 0, -2), True), ((16, 9, 1), False), ((3, 2, 1), False), (range(60, 15, -1), False)],
+    ids=["every other minute", "three values", "just joined", "no recent value"],
+)
+def test_a_minute_without_a_value_says_nothing(ages, lasts):
+    assert bool(trend(lambda age: 1, ages=ages).lasting) is lasts
+
+
+def test_few_values_are_enough_while_no_count_changes():
+    assert trend(lambda age: 1, lambda age: 500, ages=(16, 1)).lasting
+    assert not trend(lambda age: 1, lambda age: 500, ages=(2, 1)).lasting
+
+
+def test_an_hsm_that_has_just_joined_does_not_hide_the_gap_of_another():
+    counts = {"a": counted(lambda age: 500), "b": counted(lambda age: 499), "c": counted(lambda age: 501, (1,))}
+    assert set(gap_trend(counts, NOW).lasting) == {"b"}
