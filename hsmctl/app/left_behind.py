@@ -16,9 +16,11 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import within
 from hsmctl.change.operation_run import Playbook
+from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, StepRecord, StepResults, StepState
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import BackupAction
+from hsmctl.cluster.rules.hsm_steps import HsmDeletion
 from hsmctl.integration.rules.steps import IntegrationAction
 from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.kms.rules.actions import KmsAction
@@ -185,6 +187,8 @@ class _Rules:
         inputs = record.step.inputs
         cost = hsm_cost(self.price)
         if name := record.found.get(inputs["name"]):
+            if replaced := self._still_to_replace(inputs["zone"]):
+                return self._replaced_hsm(replaced, name)
             # A cluster that is not initialized holds no keys and serves nobody.
             unused = record.step.states == {ClusterState.UNINITIALIZED}
             waivers = ("--allow-outage", self._reason, "--allow-single-az", self._reason) if unused else ()
@@ -194,6 +198,31 @@ class _Rules:
             return None  # the zone had enough HSMs
         says = f"a new HSM of {cluster} in {inputs['zone']}"
         return LeftBehind(kind="hsm", says=says, cost=cost, check=self._command("hsm", "list", cluster))
+
+    def _still_to_replace(self, zone: str) -> StepRecord | None:
+        """The deletion that did not follow although the new HSM of this zone became ACTIVE."""
+        records = {record.step.action: record for record in self.operation.steps}
+        deletion = records.get(ClusterAction.DELETE_HSM)
+        if deletion is None or deletion.changed or HsmDeletion.of(deletion.step.inputs).zone != zone:
+            return None
+        if records[ClusterAction.WAIT_HSM].state is not StepState.DONE:
+            return None
+        return deletion
+
+    def _replaced_hsm(self, deletion: StepRecord, new_id: str) -> LeftBehind:
+        """Of the two HSMs, the old one is too many: it may be faulty, and the new one the repair."""
+        cluster = self.operation.found["cluster_id"]
+        old_id = HsmDeletion.of(deletion.step.inputs).hsm
+        waivers: list[str] = []
+        for check in deletion.step.preconditions:
+            if check.key == SafetyCheck.COUNTS and check.waived:
+                waivers += ["--allow-unequal", check.waived]
+        return LeftBehind(
+            kind="hsm",
+            says=f"HSM {old_id} of {cluster}, beside its replacement {new_id}",
+            cost=hsm_cost(self.price),
+            remove=self._command("hsm", "remove", old_id, "--cluster", cluster, *waivers),
+        )
 
     def _backup_copy(self, record: StepRecord) -> LeftBehind:
         source = record.step.inputs["backup"]

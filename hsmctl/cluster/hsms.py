@@ -25,6 +25,7 @@ from hsmctl.cluster.rules.hsm_steps import (
     HsmDeletion,
     add_steps,
     asking_for,
+    catch_up_step,
     check_clients_step,
     check_created,
     check_may_add,
@@ -161,9 +162,12 @@ class Hsms(Service):
         joining = {hsm.zone: 1}
         # The health of the HSM that is replaced does not matter, only that of the others.
         health_checks = self._health_checks(cluster, waivers, frozenset({hsm.hsm_id}))
+        wait_for_keys = compare_counts_step(cluster)
+        if waivers.get(SafetyCheck.COUNTS):
+            wait_for_keys = catch_up_step(cluster, hsm.hsm_id)
         return (
             *add_steps(cluster, [zone], health_checks),
-            compare_counts_step(cluster),
+            wait_for_keys,
             *self._removal_steps(cluster, [hsm], hsm_counts(cluster), joining, waivers),
         )
 
@@ -351,12 +355,15 @@ class Hsms(Service):
         )
         return {}
 
-    def _wait_counts(self, _: Step, results: StepResults) -> Wait[StepResults]:
-        yield from self._until(
-            lambda: self.use(SafetyChecks).counts(self.account.cluster(results["cluster_id"])),
-            lambda counts: counts.holds,
-            lambda counts: counts.why,
-        )
+    def _wait_counts(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        def compare() -> Precondition:
+            cluster = self.account.cluster(results["cluster_id"])
+            if "replaced" in step.inputs:
+                remaining = step.inputs["remaining"].split()
+                return self.use(SafetyChecks).caught_up(cluster, step.inputs["replaced"], remaining)
+            return self.use(SafetyChecks).counts(cluster)
+
+        yield from self._until(compare, lambda counts: counts.holds, lambda counts: counts.why)
         return {}
 
     def _wait_backup(self, step: Step, results: StepResults) -> Wait[StepResults]:

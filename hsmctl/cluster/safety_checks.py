@@ -74,6 +74,13 @@ class SafetyChecks(Service):
         active_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         return safety_checks.equal_counts(active_ids, self._key_counts(cluster), self.span)
 
+    def caught_up(self, cluster: Cluster, replaced: str, remaining: Sequence[str]) -> Precondition:
+        """Check that the HSMs which joined hold as many token keys as those that remain."""
+        active_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
+        new_ids = [hsm_id for hsm_id in active_ids if hsm_id not in (replaced, *remaining)]
+        old_ids = [hsm_id for hsm_id in active_ids if hsm_id in remaining]
+        return safety_checks.caught_up(new_ids, old_ids, self._key_counts(cluster))
+
     def last_counts(self, cluster: Cluster) -> Mapping[str, float]:
         """The last token key count of each HSM in CloudWatch; empty if CloudWatch cannot be read."""
         samples = self._key_counts(cluster)

@@ -24,8 +24,9 @@ from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, Role, check_name
+from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.holds import ClusterHolds
-from hsmctl.sync.rules.evidence.cluster_evidence import REPAIRABLE
+from hsmctl.sync.rules.evidence.cluster_evidence import REPAIRABLE, EvidenceLevel, NextStep
 
 if TYPE_CHECKING:  # it loads paramiko
     from hsmctl.host.io.cli_session import CliSession
@@ -40,6 +41,14 @@ class RepairAction(StrEnum):
     SET_ATTRIBUTE = "set-key-attribute"
     SHARE_KEY = "share-key"
     CHECK_KEY = "check-key"
+
+
+class KeyNotEverywhere(Conflict):
+    """The key is missing on an HSM, which no repair changes; `steps` are what can be done instead."""
+
+    def __init__(self, what: str, why: str, hint: str, steps: tuple[NextStep, ...]) -> None:
+        super().__init__(what, why, hint)
+        self.steps = steps
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -151,15 +160,19 @@ class KeyRepair(Service):
         (reported,) = keys
         if reported.coverage != FULL:
             why = f"its coverage is {reported.coverage}: hsmctl does not repair key material"
-            raise Conflict(
-                _named(reported), why, f"wait for AWS to copy the key, then run hsmctl sync check {cluster.cluster_id}"
-            )
+            hint = f"wait for AWS to copy the key, then run hsmctl sync check {cluster.cluster_id}"
+            raise KeyNotEverywhere(_named(reported), why, hint, self._steps_for_missing(cluster, access, reported))
         if reported.manage_quorum != 0:
             approvals = "an unknown number of" if reported.manage_quorum is None else str(reported.manage_quorum)
             raise Conflict(
                 _named(reported), f"changing it needs {approvals} approvals", "use cloudhsm-cli on a client host"
             )
         return reported
+
+    def _steps_for_missing(self, cluster: Cluster, access: AdminAccess, key: ReportedKey) -> tuple[NextStep, ...]:
+        """What a sync check advises for a key that is not on every HSM."""
+        report = self.use(EvidenceChecks).check(cluster, frozenset(EvidenceLevel), access.host or None)
+        return next((finding.steps for finding in report.findings if key.reference in finding.references), ())
 
     def _hold(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "no HSM can be removed until you release the hold"

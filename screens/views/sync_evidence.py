@@ -134,7 +134,7 @@ def _step(step: NextStep, width: int, *, current: bool) -> Iterator[Spans]:
     says = step.says.replace(" as case.json", " to a file")  # the screen asks for the name
     if says:
         yield from wrap_spans((("   ", TextRole.PLAIN), (says, TextRole.MUTED)), width)
-    if step.action is StepAction.REPAIR and step.command:
+    if step.action in (StepAction.REPAIR, StepAction.REPLACE) and step.command:
         yield from wrap_spans((("   ", TextRole.PLAIN), (ui_hint(step.command), TextRole.ACCENT)), width)
 
 

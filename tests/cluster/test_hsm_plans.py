@@ -15,6 +15,7 @@ from support.aws.memory_aws import CREATION_FAILED
 from support.cluster.plan_world import STORE, opened, run
 from support.world import CLUSTER, HSMS, NOW, ZONES, World
 
+from hsmctl.app.left_behind import left_behind
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, HsmState
 from hsmctl.base.errors import Conflict, Denied, Unreachable
@@ -443,3 +444,28 @@ def test_inactive_hsms_are_removed_first_then_those_with_the_fewest_keys() -> No
     assert [hsm.hsm_id for hsm in scale_change(cluster, dict.fromkeys(ZONES, 1), keys).remove] == ["hsm-ddddddddddd"]
     sick = replace(cluster, hsms=(replace(cluster.hsms[0], state=HsmState.DEGRADED), *cluster.hsms[1:]))
     assert [hsm.hsm_id for hsm in scale_change(sick, dict.fromkeys(ZONES, 1), keys).remove] == [HSMS[0]]
+
+
+def replacing_one_that_lacks_a_key(folder: Path):
+    outside, connection = opened(world.three_hsms(), folder)
+    outside.estate.keys[HSMS[1]] = [4.0] * 30
+    waivers = {SafetyCheck.COUNTS: "it lacks a key"}
+    plan = connection.use(Hsms).plan_replace(connection.account.only(None), HSMS[1], waivers, keep_ip=False)
+    return outside, connection, plan
+
+
+def test_a_replacement_with_allow_unequal_does_not_wait_for_the_hsm_that_it_replaces(tmp_path: Path) -> None:
+    outside, connection, plan = replacing_one_that_lacks_a_key(tmp_path)
+    run(connection, plan)
+    assert [hsm.hsm_id for hsm in outside.plane.held[CLUSTER].hsms] == [HSMS[0], HSMS[2], "hsm-new00000003"]
+
+
+def test_a_replacement_waits_for_a_new_hsm_that_lacks_the_key_too_and_never_offers_to_remove_it(tmp_path: Path) -> None:
+    outside, connection, plan = replacing_one_that_lacks_a_key(tmp_path)
+    outside.estate.keys["hsm-new00000003"] = [4.0] * 30
+    with pytest.raises(Unreachable, match="hsm-new00000003 holds 4 token keys, another HSM 5"):
+        run(connection, plan)
+    assert len(outside.plane.held[CLUSTER].hsms) == 4
+    (operation,) = connection.operations.all()
+    (extra,) = left_behind(operation, None, "")
+    assert extra.remove.startswith(f"hsmctl hsm remove {HSMS[1]} --cluster {CLUSTER} --allow-unequal 'it lacks a key'")

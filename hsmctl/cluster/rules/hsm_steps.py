@@ -139,6 +139,16 @@ def compare_counts_step(cluster: Cluster) -> Step:
     )
 
 
+def catch_up_step(cluster: Cluster, replaced: str) -> Step:
+    """Wait until a new HSM holds as many token keys as the HSMs that remain; the one that it replaces may differ."""
+    remaining = [hsm.hsm_id for hsm in cluster.active_hsms if hsm.hsm_id != replaced] or [replaced]
+    return replace(
+        compare_counts_step(cluster),
+        says="wait until the new HSM holds as many token keys as those that remain",
+        inputs={"cluster": cluster.cluster_id, "replaced": replaced, "remaining": " ".join(remaining)},
+    )
+
+
 def remove_steps(
     cluster: Cluster,
     hsms: Sequence[Hsm],

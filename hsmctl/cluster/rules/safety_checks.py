@@ -287,6 +287,39 @@ def equal_counts(active_ids: Collection[str], samples: Outcome[Samples], span: t
     return _compared(base, active_ids, samples.value, span)
 
 
+def caught_up(new_ids: Sequence[str], old_ids: Sequence[str], samples: Outcome[Samples]) -> Precondition:
+    """In some minute, the new HSMs held as many token keys as the fullest old one; on a busy cluster not in every."""
+    base = Precondition(
+        key=SafetyCheck.COUNTS,
+        what="the new HSM holds as many token keys as the others",
+        holds=False,
+        grade=Grade.INFERRED,
+    )
+    if isinstance(samples, Failed):
+        return unreadable(base, samples)
+    minutes = _shared_minutes(samples.value, (*new_ids, *old_ids))
+    if not new_ids or not minutes:
+        return replace(base, unknown=True, why="CloudWatch has no key counts of the new HSM and the others yet")
+    if any(min(counts[hsm_id] for hsm_id in new_ids) == max(counts.values()) for counts in minutes):
+        return replace(base, holds=True)
+    counts = minutes[-1]
+    emptiest = min(new_ids, key=lambda hsm_id: counts[hsm_id])
+    why = (
+        f"{emptiest} holds {counts[emptiest]:.0f} token keys, another HSM {max(counts.values()):.0f}; "
+        "if that lasts, it was restored from a faulty HSM: see hsmctl help sync"
+    )
+    return replace(base, why=why)
+
+
+def _shared_minutes(samples: Samples, hsm_ids: Collection[str]) -> list[Mapping[str, float]]:
+    """The counts of each minute for which all of these HSMs have one, oldest first."""
+    minutes: dict[datetime, dict[str, float]] = {}
+    for hsm_id in hsm_ids:
+        for sample in samples.get(hsm_id, ()):
+            minutes.setdefault(sample.at.replace(second=0, microsecond=0), {})[hsm_id] = sample.value
+    return [minutes[at] for at in sorted(minutes) if len(minutes[at]) == len(hsm_ids)]
+
+
 def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Samples]) -> Precondition:
     """No removed HSM holds more token keys than the remaining ones: it would hold the last copy of some keys.
 

@@ -316,7 +316,7 @@ def _explanation(row: EvidenceRow) -> Iterator[str]:
         yield from _section("Effect", [row.effect])
     yield from _section("Evidence", [f"{clue.says} ({clue.source})" for clue in row.evidence])
     if row.next_steps:
-        yield from _section("Next", [_step_line(step) for step in row.next_steps])
+        yield from _section("Next", [line for step in row.next_steps for line in step.lines])
     elif row.repair:
         yield from _section("Next", [row.repair])
     if row.caution:
@@ -328,15 +328,6 @@ def _section(title: str, lines: list[str]) -> Iterator[str]:
     for line in lines:
         yield f"  {title:<10}{line}"
         title = ""
-
-
-def _step_line(step: NextStep) -> str:
-    title = step.title
-    if step.done:
-        title += " (done)"
-    if step.command:
-        return f"{title}: {step.command}"
-    return f"{title}. {step.says}"
 
 
 def _one_line(row: EvidenceRow) -> str:

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import replace
+
 import click
 
 from hsmctl.base.errors import UsageError
+from hsmctl.base.fix import Fix
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
-from hsmctl.sync.repair import KeyRepair
+from hsmctl.sync.repair import KeyNotEverywhere, KeyRepair
+from hsmctl.sync.rules.evidence.cluster_evidence import NextStep
 
 
 @verb(
@@ -46,14 +51,15 @@ def repair_key(
     """Repair a key whose attributes or sharing differ between HSMs.
 
     It runs cloudhsm-cli as the context's crypto user, who must own the key. The cluster is put on hold first. It does
-    not repair a key that is missing on an HSM or has another key value there: wait until AWS copies it, or open an AWS
-    Support case.
+    not repair a key that is missing on an HSM or has another key value there. For a missing key it prints the other
+    ways: wait until AWS copies it, open an AWS Support case, or replace the HSM that lacks it.
     """
     if [setting, share, unshare].count(None) != 2:
         raise UsageError(
             "sync repair",
             "exactly one repair is needed",
-            "give one of --set NAME=VALUE, --share USER or --unshare USER",
+            "give one of --set NAME=VALUE, --share USER or --unshare USER; "
+            "for a key that an HSM lacks, hsmctl sync check prints the steps: AWS Support, or replacing that HSM",
         )
     name, equals, value = (setting or "").partition("=")
     if setting is not None and not (name and equals and value):
@@ -67,7 +73,18 @@ def repair_key(
             return repair.plan_attribute(described_cluster, access, key, name, value)
         return repair.plan_sharing(described_cluster, access, key, share or unshare or "", shared=share is not None)
 
-    return run_change(session, options, plan)
+    try:
+        return run_change(session, options, plan)
+    except KeyNotEverywhere as error:
+        _say_steps(session, error.steps)
+        raise
+
+
+def _say_steps(session: Session, steps: Sequence[NextStep]) -> None:
+    for step in steps:
+        command = str(Fix(command=step.command).in_context(session.context_options()))
+        for line in replace(step, command=command).lines:
+            session.out.say(line)
 
 
 verbs = (repair_key,)

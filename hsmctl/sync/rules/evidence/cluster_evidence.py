@@ -108,6 +108,8 @@ class StepAction(StrEnum):
     EVIDENCE = "evidence"
     RELEASE = "release"
     REPAIR = "repair"
+    REPLACE = "replace"
+    """One of the steps that replace an HSM; together they are the alternative to the steps before them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +122,18 @@ class NextStep:
     command: str = ""
     """The command with its arguments; empty if there is nothing to run."""
     done: bool = False
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """The step as text. A step of a replacement also has its warning, because it costs money or can lose keys."""
+        title = self.title
+        if self.done:
+            title += " (done)"
+        if not self.command:
+            return (f"{title}. {self.says}",)
+        if self.action is StepAction.REPLACE and self.says:
+            return f"{title}: {self.command}", f"  {self.says}"
+        return (f"{title}: {self.command}",)
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,8 +21,10 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.count_gaps import odd_ones
 from hsmctl.sync.rules.evidence.count_history import CountHistory
+from hsmctl.sync.rules.evidence.key_findings import protecting_steps
 from hsmctl.sync.rules.evidence.key_location import KeyLocator
 from hsmctl.sync.rules.evidence.lasting_gaps import LastingGap
+from hsmctl.sync.rules.evidence.replacement_steps import replacement_steps
 from hsmctl.sync.rules.evidence.user_findings import explains_user_counts
 
 COUNTED = {KEY_METRIC: "keys", USER_METRIC: "free user slots"}
@@ -32,7 +34,7 @@ def key_count_finding(evidence: ClusterEvidence, history: CountHistory, locator:
     """The gaps that last; else those of the latest counts, if they are larger than what is usual on this cluster."""
     gaps = {hsm_id: gap for hsm_id, gap in history.trend.lasting.items() if not locator.explains(gap)}
     if gaps:
-        return _lasting(evidence, KEY_METRIC, history, gaps)
+        return _with_repair(_lasting(evidence, KEY_METRIC, history, gaps), evidence)
     explained = max(len(evidence.missing_keys), history.trend.smallest - 1)
     if max(history.latest_gaps.values(), default=0) > explained:
         return _passing(evidence, KEY_METRIC, history)
@@ -64,6 +66,23 @@ def _lasting(
         cause=LASTING_GAP,
         hsms=tuple(sizes),
         since=min(gap.since for gap in gaps.values()),
+    )
+
+
+def _with_repair(gap: CoverageFinding, evidence: ClusterEvidence) -> CoverageFinding:
+    """A lasting gap with the steps for a missing key, if keys were listed and none of them explains it."""
+    if evidence.keys is None:
+        return gap
+    cluster = evidence.cluster_id
+    protecting = protecting_steps(cluster, "an HSM has fewer keys", held=evidence.on_hold)
+    faulty_zones = {hsm_id: evidence.zones[hsm_id] for hsm_id in gap.hsms if hsm_id in evidence.zones}
+    return replace(
+        gap,
+        steps=(
+            *gap.steps,
+            *(step for step in protecting if step.action is not StepAction.CHECK),
+            *replacement_steps(cluster, faulty_zones, is_listed=False),
+        ),
     )
 
 

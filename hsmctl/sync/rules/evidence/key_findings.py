@@ -26,6 +26,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, MISSING, KeyLocation, KeyLocator
+from hsmctl.sync.rules.evidence.replacement_steps import replacement_steps
 
 _MATERIAL = frozenset(
     {"check-value", "modulus", "public-exponent", "ec-point", "curve", "key-type", "class", "key-length-bytes"}
@@ -110,7 +111,8 @@ def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence)
         caution = "Ask who deleted the key before you delete the remaining copies."
     else:
         wait = NextStep(StepAction.WAIT, "Wait 15 minutes", "AWS copies keys in the background.", done=location.settled)
-        steps = _protect(finding, evidence, wait)
+        faulty_zones = {hsm_id: evidence.zones[hsm_id] for hsm_id in location.hsms if hsm_id in evidence.zones}
+        steps = (*_protect(finding, evidence, wait), *replacement_steps(evidence.cluster_id, faulty_zones))
         caution = _KEEP
     return replace(
         finding,

@@ -15,6 +15,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.key_findings import protecting_steps
+from hsmctl.sync.rules.evidence.replacement_steps import replacement_steps
 from hsmctl.sync.rules.replicas.comparison import Report
 
 _WORDS = {
@@ -27,9 +28,12 @@ _WORDS = {
 def comparison_findings(report: Report, cluster_id: str, user: str) -> Iterator[CoverageFinding]:
     """One finding for each key that differs; `user` listed the keys."""
     for row in report.differences:
-        hsms = tuple(
-            reading.replica.name for reading, cell in zip(report.readings, row.cells, strict=True) if cell is row.worst
-        )
+        cells = zip(report.readings, row.cells, strict=True)
+        zones = {reading.replica.name: reading.replica.group for reading, cell in cells if cell is row.worst}
+        hsms = tuple(zones)
+        steps = protecting_steps(cluster_id, "a key differs between HSMs")
+        if row.worst is Cell.MISSING:
+            steps += replacement_steps(cluster_id, zones)
         name = str(row.identity)
         says = f"{_WORDS[row.worst]} {some_hsms(hsms)}"
         severity = EvidenceSeverity.ATTRIBUTES if row.worst is Cell.ATTRIBUTES else EvidenceSeverity.DRIFT
@@ -43,6 +47,6 @@ def comparison_findings(report: Report, cluster_id: str, user: str) -> Iterator[
             cause=row.worst,
             hsms=hsms,
             certainty=Certainty.CERTAIN,
-            steps=protecting_steps(cluster_id, "a key differs between HSMs"),
+            steps=steps,
             listed_by=user,
         )
