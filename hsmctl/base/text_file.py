@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from hsmctl.base.errors import UsageError
+from hsmctl.base.text_format import exact_size
 
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
@@ -61,7 +62,7 @@ def read_limited(stream: BinaryIO, name: str, largest: int = LARGEST) -> bytes:
     """
     data = stream.read(largest + 1)
     if len(data) > largest:
-        raise UsageError(name, f"larger than {largest // MIB} MiB", "check that it is the right file")
+        raise UsageError(name, f"larger than {exact_size(largest)}", "check that it is the right file")
     return data
 
 

@@ -38,6 +38,14 @@ def counted_of(number: int, total: int | None, noun: str) -> str:
     return f"{number:,} of {counted(total, noun)}"
 
 
+def exact_size(size: int) -> str:
+    """A number of bytes in the largest unit that needs no rounding: `4 MiB`, `32 KiB`, `10,000 bytes`."""
+    for unit, name in ((1024 * 1024, "MiB"), (1024, "KiB")):
+        if size and not size % unit:
+            return f"{size // unit:,} {name}"
+    return counted(size, "byte")
+
+
 def numbered(noun: str, numbers: Sequence[int], most: int = 3) -> str:
     """The noun and the first of its numbers: `line 4`, `lines 4, 7, 9 and 12 more`."""
     more = f" and {len(numbers) - most:,} more" if len(numbers) > most else ""

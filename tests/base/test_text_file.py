@@ -84,3 +84,10 @@ def test_toml_that_cannot_be_parsed_is_refused_quickly(text: str, why: str) -> N
 def test_json_that_cannot_be_parsed_is_a_value_error(text: str, why: str) -> None:
     with pytest.raises(ValueError, match=why):
         json_document(text)
+
+
+@pytest.mark.parametrize(("limit", "shown"), [(1 << 20, "1 MiB"), (32_768, "32 KiB"), (1_500_000, "1,500,000 bytes")])
+def test_a_limit_is_named_without_rounding(tmp_path: Path, limit: int, shown: str) -> None:
+    (tmp_path / "large").write_bytes(bytes(limit + 1))
+    with pytest.raises(UsageError, match=f"larger than {shown}$"):
+        read_text(tmp_path / "large", limit)

@@ -79,3 +79,19 @@ def test_an_imported_ec_key_does_not_take_the_id_of_another_public_key(world: To
     world.ok("key", "import", "first.pem", "--label", "half", "--id", "88")
     listed = world.ok("key", "find", "half", "-o", "json").document["data"]["keys"]
     assert sorted(key["object_class"] for key in listed) == ["private-key", "public-key"]
+
+
+def test_only_a_raw_ecdsa_signature_names_the_form_of_openssl(world: TokenWorld) -> None:
+    assert "is raw" in world.ok("key", "sign", "web", "message").err
+    assert "is raw" not in world.ok("key", "sign", "web", "message", "--der").err
+    assert "is raw" not in world.ok("key", "sign", "code", "message").err
+
+
+@pytest.mark.parametrize(
+    ("line", "warns"),
+    [("csr", True), ("selfsign", True), ("csr --host a.example", False), ("selfsign --ca", False)],
+)
+def test_a_missing_alternative_name_is_pointed_out(world: TokenWorld, line: str, warns: bool) -> None:
+    ran = world.ok("key", *line.split(), "web", "--subject", "CN=a.example")
+    assert ("no subject alternative name" in ran.err) is warns
+    assert ran.out.startswith("-----BEGIN")

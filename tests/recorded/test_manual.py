@@ -24,7 +24,7 @@ MANUAL = Path(hsmctl.__file__).parent / "manual"
 PAGES = {path.stem: path.read_text() for path in sorted(MANUAL.glob("*.md"))}
 TEXTS = PAGES | {"README": (Path(__file__).parents[2] / "README.md").read_text()}
 TAKES_DOWN = re.compile(r"lab (down|reset)")
-ADD_KEYS = ("lab", "keys")
+ADD_KEYS = ("lab", "keys", "key-tasks")
 """These run last, because the others show the number of keys in a new lab."""
 VARIES = re.compile(
     r"\b(?:cluster|hsm|backup|sg|sgr|eni|subnet|vpc|acl|rtb|i)-(?=[a-z]*\d|[a-z]{11}\b)[a-z0-9]{8,}"  # ids
@@ -179,6 +179,13 @@ def test_examples_of_the_lab_run_as_printed(name: str, environment: dict[str, st
         printed = (tmp_path / f"{n}.printed").read_text()
         assert (tmp_path / f"{n}.code").read_text().strip() == expected(line), f"$ {line}\n{printed}"
         assert not shown or matches(shown, printed), f"$ {line}\n{printed}"
+
+
+@pytest.mark.parametrize("task", PAGES["key-tasks"].split("\n## ")[1:], ids=lambda task: task.partition("\n")[0])
+def test_every_key_task_is_run_and_checked_by_another_program(task: str) -> None:
+    blocks = examples(task)
+    assert all(map(runs, blocks))
+    assert [line for block in blocks for line, shown in block if shown and not line.startswith("hsmctl")]
 
 
 @pytest.mark.parametrize(

@@ -173,3 +173,26 @@ def test_copies_of_a_key_have_a_uri_that_names_neither() -> None:
     assert uri == "pkcs11:id=%01;object=dup;type=secret-key?x-fingerprint=shared-aabbcc"
     with pytest.raises(Conflict, match="is ambiguous"):
         choose(KeyName.parse(uri), twins[:1])
+
+
+@pytest.mark.parametrize(
+    ("written", "spelling"),
+    [
+        ("pkcs11:id=7331;object=root", "'pkcs11:id=%73%31;object=root'"),
+        ("pkcs11:token=ca;id=0x7331", "'pkcs11:token=ca;id=%73%31'"),
+        ("pkcs11:id=73:31", "pkcs11:id=%73%31"),
+        ("id=7331", "id:7331;"),
+        ("73:31", "id:7331;"),
+    ],
+)
+def test_an_id_as_other_programs_write_it_gets_its_spelling(written: str, spelling: str) -> None:
+    with pytest.raises(Conflict) as refused:
+        choose(KeyName.parse(written), [])
+    assert f"write {spelling}" in refused.value.hint
+
+
+@pytest.mark.parametrize("written", ["root", "id:7331", "pkcs11:id=%73%31", "pkcs11:object=7331", "0x7331"])
+def test_other_names_get_no_spelling(written: str) -> None:
+    with pytest.raises(Conflict) as refused:
+        choose(KeyName.parse(written), [])
+    assert refused.value.hint == "hsmctl key list"

@@ -21,7 +21,7 @@ from hsmctl.cli.view import Page, View
 SCHEMAS = MANUAL.parent / "schemas"
 _CHAPTERS = {
     "Get started": ("installation", "tour", "first-look", "first-cluster", "ui"),
-    "Daily work": ("clusters", "sync", "net", "keys"),
+    "Daily work": ("clusters", "sync", "net", "keys", "key-tasks"),
     "Monitoring": ("monitoring", "fleets", "runbook"),
     "Administration": ("changes", "client-hosts", "users", "initialization", "recovery", "posture", "security"),
     "Applications": ("integrations", "kms-choose", "kms"),

@@ -99,7 +99,7 @@ def request_certificate(
     pem = session.connection.use(KeyCertificates).request(
         choice.single_token(name.uri), name, Subject(subject, hosts), digest, seconds=choice.seconds
     )
-    return session.show(REQUESTED, write_or_return(key, "csr", out, pem))
+    return session.show(REQUESTED, write_or_return(key, "csr", out, pem), warnings=_without_hosts("request", hosts))
 
 
 @verb(
@@ -132,7 +132,15 @@ def sign_own_certificate(
     pem = session.connection.use(KeyCertificates).self_signed(
         choice.single_token(name.uri), name, Subject(subject, hosts), digest, days, ca=ca, seconds=choice.seconds
     )
-    return session.show(SELFSIGNED, write_or_return(key, "certificate", out, pem))
+    warnings = () if ca else _without_hosts("certificate", hosts)
+    return session.show(SELFSIGNED, write_or_return(key, "certificate", out, pem), warnings=warnings)
+
+
+def _without_hosts(what: str, hosts: tuple[str, ...]) -> tuple[str, ...]:
+    """The warning that TLS clients would find no name to check."""
+    if hosts:
+        return ()
+    return (f"the {what} has no subject alternative name (SAN), which a TLS server needs; add --host NAME",)
 
 
 @verb("import", "hsmctl key cert import tls.pem --label tls-2027 --key tls-2027")

@@ -183,7 +183,10 @@ def _sign(
         encoding="der" if options.der else "raw",
         written_to=str(out) if out else None,
     )
-    return session.show(SIGNED, document)
+    code = session.show(SIGNED, document)
+    if signed.algorithm == "ecdsa" and not options.der:
+        session.out.say("note: the signature is raw (r and s), as in JWT; for OpenSSL, Java and Go, sign with --der")
+    return code
 
 
 def _signed_lines(signed: SignatureMade, _: Page) -> Iterator[str]:

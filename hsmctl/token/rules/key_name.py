@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
@@ -100,7 +100,7 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
         why = f"no such key is visible to this user on {where or 'the token'}"
         if name.reference:
             why = f"no key on {where or 'the token'} has this label, and key-references cannot be looked up here"
-        raise Conflict(f"no key {name.text}", why, "hsmctl key list")
+        raise Conflict(f"no key {name.text}", why, _how_to_find(name))
     if needs_other_half(name, fitting, classes):
         key, public, _ = group_of(fitting[0], keys)
         fitting = [key, *public]
@@ -132,6 +132,28 @@ def needs_other_half(name: KeyName, fitting: Sequence[Key], classes: Sequence[Ob
     return has in halves and halves.intersection(classes) == halves - {has}
 
 
+def _how_to_find(name: KeyName) -> str:
+    """The next step if nothing matches. Other programs write ids in hex digits, which a URI reads as characters."""
+    if name.text.startswith(SCHEME):
+        if key_id := _written_id((name.uri.key_id or b"").decode("ascii", "replace")):
+            return f"if the id is hexadecimal, write {shell_word(replace(name.uri, key_id=key_id))}"
+    elif not name.reference and (key_id := _written_id(name.text.lower().removeprefix("id="))):
+        return f"if this is an id, write id:{key_id.hex()}; to see all keys: hsmctl key list"
+    return "hsmctl key list"
+
+
+def _written_id(text: str) -> bytes:
+    """The id in `7331`, `0x7331`, `73:31` or `%73%31`; empty for other text."""
+    try:
+        return _from_hex(text)
+    except ValueError:
+        return b""
+
+
+def _from_hex(text: str) -> bytes:
+    return bytes.fromhex(re.sub("[:%]", " ", text.lower().removeprefix("0x")))
+
+
 def _candidates(keys: Sequence[Key]) -> str:
     """The matching objects, each by a URI that matches only this one, if its fingerprint is known."""
     uris = list(map(exact_uris(keys), keys))
@@ -141,6 +163,6 @@ def _candidates(keys: Sequence[Key]) -> str:
 
 def _hex(text: str, prefix: str) -> bytes:
     try:
-        return bytes.fromhex(text.removeprefix(prefix).removeprefix("0x").replace(":", " "))
+        return _from_hex(text.removeprefix(prefix))
     except ValueError:
         raise UsageError(f"invalid key name {text}", "it is not hexadecimal", f"such as {prefix}0a01") from None
