@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from mypy_boto3_sts import STSClient
     from mypy_boto3_sts.type_defs import GetCallerIdentityResponseTypeDef
 
+    from hsmctl.aws.assumed_role import AssumedRole
     from hsmctl.aws.sign_in import SignIn
 
 TRIES = 5
@@ -138,11 +139,13 @@ class Aws:
         self._endpoint_url = endpoint_url
         self._access_key_id = access_key_id
         self._secret_access_key = secret_access_key
+        self._variables = _VARIABLES if access_key_id is None else _VARIABLES_OF_THE_LAB
         self._tries = tries
         self._time_limit = time_limit
         self._began = time.monotonic()
         self._ask = ask
         self._sign_in: SignIn | None = None
+        self._role: AssumedRole | None = None
         self._local = emulator or (endpoint_url is not None and is_loopback(endpoint_url))
         self._making = RLock()  # boto3 can create clients in only one thread at a time
         self._clients: dict[tuple[str, str, bool], object] = {}
@@ -156,6 +159,27 @@ class Aws:
     def plane(self) -> ControlPlane:
         """The cloudhsmv2 service."""
         return ControlPlane(self._named_region, partial(self._cloudhsm, self._tries), self._changing, self._in_time)
+
+    def with_profile(self, profile: str | None) -> Aws:
+        """A session with another profile, and with the region, the endpoint and the time limit of this one."""
+        return Aws(
+            profile=profile,
+            region=self._named_region() or None,
+            endpoint_url=self._endpoint_url,
+            emulator=self._local,
+            tries=self._tries,
+            time_limit=self._left(),
+            ask=self._ask,
+        )
+
+    def with_role(self, arn: str, external_id: str = "") -> Aws:
+        """The same with a role, which this session assumes at the first request."""
+        from hsmctl.aws.assumed_role import AssumedRole
+
+        session = self.with_profile(self._profile)
+        session._variables = self._variables
+        session._role = AssumedRole(self.client("sts"), arn, external_id)
+        return session
 
     def ask_now(self) -> None:
         """Ask for an MFA code now if one is needed, before a time limit runs or threads send requests.
@@ -309,7 +333,9 @@ class Aws:
         """The botocore session; it finds the region as the AWS CLI does."""
         _shorten_log()
         session = self._new_session()
-        if self._access_key_id is None:
+        if self._role is not None:
+            session.register_component("credential_provider", self._role)
+        elif self._access_key_id is None:
             from hsmctl.aws.sign_in import SignIn
 
             self._sign_in = self._sign_in or SignIn(self._credential_session, self._ask_outside_limit)
@@ -327,7 +353,7 @@ class Aws:
 
         from hsmctl.aws.sdk_caches import with_shared_caches
 
-        session = Session(_VARIABLES if self._access_key_id is None else _VARIABLES_OF_THE_LAB, profile=self._profile)
+        session = Session(self._variables, profile=self._profile)
         return with_shared_caches(session)
 
     def _named_region(self) -> str:

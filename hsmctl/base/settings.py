@@ -17,9 +17,12 @@ from hsmctl.base.errors import Denied
 
 if TYPE_CHECKING:
     from hsmctl.base.secret import Source
-    from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
+    from hsmctl.base.settings_entries import AccountEntry, ClientEntry, ClusterEntry, TokenEntry
     from hsmctl.base.state_url import StateUrl
     from hsmctl.base.waiver import Waiver
+
+EVERY_ACCOUNT = "*"
+"""The key in `Context.accounts` for all accounts without an entry of their own."""
 
 
 class ContextKind(StrEnum):
@@ -45,6 +48,8 @@ class Context:
     region: str | None = None
     endpoint_url: str | None = None
     account_id: str | None = None
+    accounts: Mapping[str, AccountEntry] = field(default_factory=dict)
+    """How the networks of other accounts are read, by account ID."""
     access_key_id: str | None = None
     """Access key of the lab; credentials for AWS come from the credential chain of the AWS SDK."""
     secret_access_key: Source | None = None
@@ -103,6 +108,12 @@ class Context:
                 conveniences, counts_span=ORDINARY.counts_span, replication_grace=ORDINARY.replication_grace
             )
         return conveniences
+
+    def access_to(self, account: str) -> AccountEntry | None:
+        """How the network of another account is read; None if the context does not say, or it is no account ID."""
+        if not account.isdecimal():  # AWS names itself as the owner of some objects
+            return None
+        return self.accounts.get(account) or self.accounts.get(EVERY_ACCOUNT)
 
     def password_source(self, user: str) -> Source | None:
         """Where changes find a user's password: under `passwords`, or as `password` if that is in AWS."""

@@ -102,6 +102,10 @@ def _aws(context: Context, environ: Mapping[str, str]) -> Iterator[SettingProble
         yield SettingProblem("region", f"{context.region!r} is not an AWS region", 'region = "eu-central-1"')
     if context.profile is not None and context.kind is ContextKind.AWS:
         yield from _profile(context.profile, environ)
+    for account, entry in context.accounts.items():
+        if entry.profile:
+            key = f"accounts.{account}.profile"
+            yield from (problem._replace(key=key) for problem in _profile(entry.profile, environ))
     if context.endpoint_url and context.kind is ContextKind.AWS:
         yield from _endpoint(context.endpoint_url, emulator=context.emulator)
     for place, cluster_id in enumerate(context.clusters):

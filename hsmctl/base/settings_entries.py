@@ -1,4 +1,4 @@
-"""The tokens, client hosts and clusters that a context lists."""
+"""The tokens, client hosts, clusters and other accounts that a context lists."""
 
 from __future__ import annotations
 
@@ -74,3 +74,19 @@ class ClusterEntry:
     customer_ca: Path | None = None
     clients: tuple[str, ...] | None = None
     """Names of the context's client hosts, in the order in which they are asked."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AccountEntry:
+    """How the network of another account is read: with a profile, or with a role there."""
+
+    profile: str = ""
+    role: str = ""
+    """The role's name with its path, or its ARN; it is assumed with the context's credentials."""
+    external_id: str = ""
+
+    def role_arn(self, partition: str, account: str) -> str:
+        """The ARN of the role in an account."""
+        if self.role.startswith("arn:"):
+            return self.role
+        return f"arn:{partition}:iam::{account}:role/{self.role}"

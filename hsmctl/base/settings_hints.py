@@ -17,6 +17,7 @@ EXAMPLES: Mapping[str, Mapping[str, str]] = {
         "region": '"eu-central-1"',
         "endpoint_url": '"https://cloudhsmv2.eu-central-1.amazonaws.com"',
         "account_id": '"111122223333"',
+        "accounts": '{ 444455556666 = { role = "hsmctl-network" } }',
         "clusters": '["cluster-a2b3c4d5e6f"]',
         "user": '"app"',
         "password": '{ secretsmanager = "hsm/app" }',
@@ -95,6 +96,12 @@ def toml_hint(says: str, *settings: str, table: str = "context", context: str = 
     examples = EXAMPLES[table]
     lines = (f"{each} = {examples[each]}" if each in examples else each for each in settings or ENTRIES[table])
     return f"{says}: under {head} write {' and '.join(lines)}"
+
+
+def access_hint(account: str) -> str:
+    """The setting that lets hsmctl read the network of another account."""
+    says = f"give account {account} a role with the policy of `hsmctl iam policy network`, and name it"
+    return toml_hint(says, f'accounts.{account} = {{ role = "hsmctl-network" }}')
 
 
 def hint_lines(hint: str, context: str = "") -> list[str]:

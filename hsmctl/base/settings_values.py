@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Any
 from hsmctl.base.errors import UsageError
 from hsmctl.base.home_paths import at_home
 from hsmctl.base.secret import Source, SourceKind, parse_source
-from hsmctl.base.settings import ContextKind
+from hsmctl.base.settings import EVERY_ACCOUNT, ContextKind
 from hsmctl.base.settings_hints import ADD_CLIENT, ENTRIES, toml_hint
 
 if TYPE_CHECKING:
-    from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
+    from hsmctl.base.settings_entries import AccountEntry, ClientEntry, ClusterEntry, TokenEntry
     from hsmctl.base.state_url import StateUrl
     from hsmctl.base.waiver import Waiver
 
@@ -124,6 +124,33 @@ def _cluster_tables(raw: object, what: str, path: Path) -> Mapping[str, ClusterE
             raise UsageError(what, "a table has no cluster ID or name", _example(what))
         entries[key] = ClusterEntry(**_values(table(entry, where, path), _CLUSTER_KEYS, where, path))
     return entries
+
+
+def _accounts(raw: object, what: str, path: Path) -> Mapping[str, AccountEntry]:
+    from hsmctl.base.settings_entries import AccountEntry
+
+    entries = {}
+    for account, raw_entry in table(raw, what, path).items():
+        where = f"{what}.{account}"
+        if account != EVERY_ACCOUNT:
+            _account(account, where, path)
+        entry = AccountEntry(**_values(table(raw_entry, where, path), _ACCOUNT_KEYS, where, path))
+        if why := _access_problem(account, entry):
+            raise UsageError(where, why, _example(where))
+        entries[account] = entry
+    return entries
+
+
+def _access_problem(account: str, entry: AccountEntry) -> str:
+    if bool(entry.profile) == bool(entry.role):
+        return "needs either profile or role"
+    if entry.profile and entry.external_id:
+        return "external_id is for role; a profile has its own"
+    if account == EVERY_ACCOUNT and (entry.profile or entry.role.startswith("arn:")):
+        return "a profile or an ARN belongs to one account; give the name of a role"
+    if entry.role and not re.fullmatch(rf"(arn:[\w-]+:iam::{re.escape(account)}:role/)?\w[\w+=,.@/-]*", entry.role):
+        return "role is neither the name of a role nor its ARN in this account"
+    return ""
 
 
 def _waivers(raw: object, what: str, path: Path) -> tuple[Waiver, ...]:
@@ -266,6 +293,7 @@ _KEYS: Mapping[str, _Parser] = {
     "endpoint_url": _string,
     "emulator": _flag,
     "account_id": _account,
+    "accounts": _accounts,
     "clusters": _strings,
     "user": _string,
     "password": _source,
@@ -328,5 +356,6 @@ _CLUSTER_KEYS: Mapping[str, _Parser] = {
     "customer_ca": _path,
     "clients": _strings,
 }
+_ACCOUNT_KEYS: Mapping[str, _Parser] = {"profile": _string, "role": _string, "external_id": _string}
 _WAIVER_KEYS: Mapping[str, _Parser] = {"rule": _string, "reason": _string, "until": _date, "about": _string}
 _UI_KEYS: Mapping[str, _Parser] = {"theme": _string, "keys": _string_map}

@@ -33,7 +33,8 @@ def calls() -> set[str]:
     """Every AWS action that hsmctl calls: the names under which its errors are translated, and the network's."""
     found = {operation.action for operation in OPERATIONS.values()}
     for path in Path(hsmctl_package.__file__).parent.rglob("*.py"):
-        if path.name != "s3_bucket.py":  # allowed only with --state: see tests/team
+        # Allowed only with --state or accounts: see tests/team and tests/net/test_account_access.py.
+        if path.name not in ("s3_bucket.py", "assumed_role.py"):
             found |= set(re.findall(r'[^_]translated\(f?"(\w+:\w+)', path.read_text()))
     return found - {"sts:GetCallerIdentity"}  # needs no permission
 

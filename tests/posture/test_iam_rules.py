@@ -338,7 +338,7 @@ def outcomes(principal):
 def test_the_policies_of_hsmctl_pass_as_the_manual_says(name, tmp_path) -> None:
     statements = printed(f"{name} --state s3://acme-ops/prod --sink secretsmanager:hsm", tmp_path)
     assert outcomes(role(ACCOUNT, *statements, when=MFA)) == {"kept"}
-    harmless = name in (PolicyRole.VIEWER, PolicyRole.AUDITOR, PolicyRole.KMS)
+    harmless = name in (PolicyRole.VIEWER, PolicyRole.AUDITOR, PolicyRole.KMS, PolicyRole.NETWORK)
     assert outcomes(role(INSTANCES, *statements)) == ({"kept"} if harmless else {"kept", "broken"})
     for networks in ("203.0.113.7", "vpc-0a1b2c3d", "vpc-0a1b2c3d --from 203.0.113.0/24 --from 2001:db8::/48"):
         assert outcomes(role(INSTANCES, *printed(f"{name} --from {networks}", tmp_path))) == {"kept"}

@@ -156,6 +156,16 @@ class ClientSettings:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class AccountSettings:
+    """The access to another account."""
+
+    account: str
+    """Its ID, or * for all others."""
+    profile: str | None
+    role: str | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterSettings:
     """What one cluster has instead of the context's settings; null and empty are inherited."""
 
@@ -192,6 +202,8 @@ class ContextDetails:
     region: str | None
     endpoint_url: str | None
     account_id: str | None
+    accounts: tuple[AccountSettings, ...] = ()
+    """How the networks of other accounts are read."""
     clusters: tuple[str, ...]
     user: str | None
     password: str | None
@@ -240,6 +252,10 @@ def _details(settings: Settings, config: Path) -> ContextDetails:
         region=context.region,
         endpoint_url=context.endpoint_url,
         account_id=context.account_id,
+        accounts=tuple(
+            AccountSettings(account=account, profile=entry.profile or None, role=entry.role or None)
+            for account, entry in context.accounts.items()
+        ),
         clusters=context.clusters,
         user=context.user or None,
         password=_place(context.password),
@@ -331,7 +347,7 @@ def _settings(name: str, value: object) -> Iterator[tuple[str, str]]:
 
 
 def _members(
-    settings: ContextDetails | TokenSettings | ClientSettings | ClusterSettings | WaiverSettings | Ui,
+    settings: ContextDetails | TokenSettings | ClientSettings | ClusterSettings | AccountSettings | WaiverSettings | Ui,
 ) -> list[tuple[str, object]]:
     return [(field.name, getattr(settings, field.name)) for field in fields(settings)]
 
@@ -369,6 +385,7 @@ EXAMPLE = """\
 # profile = "prod"                      # AWS profile, as in the AWS CLI
 # region = "eu-central-1"
 # account_id = "111122223333"           # checks and changes are refused in any other account
+# accounts."*" = { role = "hsmctl-network" }    # follow network paths into other accounts
 # clusters = ["cluster-a2b3c4d5e6f"]
 # user = "ops_check"                    # crypto user that reads the keys
 # password = { keyring = ["hsmctl", "ops_check"] }

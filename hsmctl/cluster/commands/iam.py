@@ -23,6 +23,7 @@ from hsmctl.cluster.rules.iam_policy import (
     PolicyRole,
     PolicyScope,
     Statement,
+    account_statements,
     network_statements,
     policy,
     state_statements,
@@ -95,15 +96,20 @@ def show_policy(
 
     `posture check` passes viewer, auditor and kms as they are. The other roles can delete HSMs or backups: for people,
     demand MFA in the role's trust policy; for a machine, which has no MFA, name its network with --from.
+    The role network belongs into other accounts that a path to the HSMs leads through.
     """
     partition = _partition(partition, within, session.stored.context.region or "", state_key)
     scope = PolicyScope(partition=partition, region=within, account=account, cluster=only, tag=tag)
+    if role == PolicyRole.NETWORK:  # its account has none of the context's passwords or state
+        return session.show_local(POLICY, Policy(role=role, statements=policy(PolicyRole.NETWORK, scope)))
     patterns = [sink.replace(PLACEHOLDER, "*") for sink in sinks]
     sink_sources = [source for source in map(aws_source, patterns) if source]
     if len(sink_sources) < len(sinks):
         raise UsageError("--sink", "only secrets and parameters need permissions", "secretsmanager:NAME or ssm:NAME")
     for_passwords = password_statements(PolicyRole(role), scope, session.stored.context, sink_sources)
-    statements = (*policy(PolicyRole(role), scope), *for_passwords)
+    other_accounts = session.stored.context.accounts
+    role_arns = [entry.role_arn(partition, other) for other, entry in other_accounts.items() if entry.role]
+    statements = (*policy(PolicyRole(role), scope), *for_passwords, *account_statements(PolicyRole(role), role_arns))
     url = session.stored.context.state
     if state:
         url = state_url(state, "--state")

@@ -38,6 +38,8 @@ class PolicyRole(StrEnum):
     """A viewer that can also restore a backup into a temporary cluster, and delete clusters with its tag."""
     BREAK_GLASS = "break-glass"
     """Changes that cannot be undone: assume this role only with a reason, and set an alarm on its use."""
+    NETWORK = "network"
+    """Reads only the network, in another account that a path to the HSMs leads through."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -140,7 +142,21 @@ def policy(role: PolicyRole, scope: PolicyScope) -> tuple[Statement, ...]:
         PolicyRole.KMS: _kms,
         PolicyRole.DRILL: _drill,
         PolicyRole.BREAK_GLASS: _break_glass,
+        PolicyRole.NETWORK: _network,
     }[role](scope)
+
+
+def _network(_: PolicyScope) -> tuple[Statement, ...]:
+    return (
+        Statement(sid="NetworkRead", actions=_NETWORK),
+        Statement(sid="LinkHistoryRead", actions=("cloudwatch:GetMetricData",)),
+    )
+
+
+def account_statements(role: PolicyRole, role_arns: Sequence[str]) -> Iterator[Statement]:
+    """Let the roles that read networks assume these roles of other accounts."""
+    if role_arns and role is not PolicyRole.BACKUP:
+        yield Statement(sid="OtherAccounts", actions=("sts:AssumeRole",), resources=tuple(role_arns))
 
 
 def _viewer(scope: PolicyScope) -> tuple[Statement, ...]:

@@ -1,0 +1,167 @@
+"""Which account owns each object of a snapshot, and which accounts were read.
+
+AWS leaves the objects of other accounts out of its answers without an error. But whatever refers to such an object
+also names its owner, or is part of something that does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import cached_property
+
+from hsmctl.net.rules.json_row import Row
+
+ACCESS_SECTION = "_accounts"
+"""The section of a snapshot that says which other accounts were read, and why others could not be."""
+
+_GROUP_PAIRS = "SecurityGroups.IpPermissions.UserIdGroupPairs"
+_OWNER_FIELDS = (
+    ("NetworkInterfaces", "Groups.GroupId", "OwnerId"),
+    ("NetworkInterfaces", "NetworkInterfaceId", "OwnerId"),
+    ("NetworkInterfaces", "Attachment.InstanceId", "OwnerId"),
+    (_GROUP_PAIRS, "GroupId", "UserId"),
+    ("SecurityGroups", "GroupId", "OwnerId"),
+    ("VpcPeeringConnections.RequesterVpcInfo", "VpcId", "OwnerId"),
+    ("VpcPeeringConnections.AccepterVpcInfo", "VpcId", "OwnerId"),
+    ("TransitGatewayAttachments", "ResourceId", "ResourceOwnerId"),
+    ("TransitGatewayAttachments", "TransitGatewayId", "TransitGatewayOwnerId"),
+    ("TransitGatewayAttachments", "Association.TransitGatewayRouteTableId", "TransitGatewayOwnerId"),
+    ("TransitGatewayVpcAttachments", "VpcId", "VpcOwnerId"),
+    ("TransitGatewayPeeringAttachments.RequesterTgwInfo", "TransitGatewayId", "OwnerId"),
+    ("TransitGatewayPeeringAttachments.AccepterTgwInfo", "TransitGatewayId", "OwnerId"),
+    ("TransitGateways", "TransitGatewayId", "OwnerId"),
+    ("DxAssociations", "directConnectGatewayId", "directConnectGatewayOwnerAccount"),
+    ("DxGateways", "directConnectGatewayId", "ownerAccount"),
+    ("DxAttachments", "virtualInterfaceId", "virtualInterfaceOwnerAccount"),
+    ("VirtualInterfaces", "virtualInterfaceId", "ownerAccount"),
+    ("Subnets", "SubnetId", "OwnerId"),
+    ("Subnets", "VpcId", "OwnerId"),
+    ("Vpcs", "VpcId", "OwnerId"),
+)
+"""Rows, the ids in them, and the field with the owner of those ids; a later line overrides an earlier one."""
+
+_ROUTE_TARGETS = (
+    "DestinationPrefixListId",
+    "GatewayId",
+    "InstanceId",
+    "NatGatewayId",
+    "NetworkInterfaceId",
+    "TransitGatewayId",
+    "VpcPeeringConnectionId",
+)
+_PARENT_FIELDS = (
+    *(("RouteTables", f"Routes.{target}", "VpcId") for target in _ROUTE_TARGETS),
+    ("RouteTables", "RouteTableId", "VpcId"),
+    ("NetworkAcls", "NetworkAclId", "VpcId"),
+    ("NetworkInterfaces", "SubnetId", "VpcId"),
+    ("NetworkInterfaces", "Groups.GroupId", "VpcId"),
+    ("SecurityGroups", "GroupId", "VpcId"),
+    ("SecurityGroups", "IpPermissions.PrefixListIds.PrefixListId", "GroupId"),
+    ("SecurityGroups", "IpPermissionsEgress.PrefixListIds.PrefixListId", "GroupId"),
+    (_GROUP_PAIRS, "GroupId", "VpcId"),
+    ("TransitGatewayAttachments", "TransitGatewayAttachmentId", "TransitGatewayId"),
+    ("TransitGatewayVpcAttachments", "SubnetIds", "VpcId"),
+    ("VpnGateways", "VpnGatewayId", "VpcAttachments.VpcId"),
+    ("VpnConnections", "VpnConnectionId", "TransitGatewayId"),
+    ("VpnConnections", "VpnConnectionId", "VpnGatewayId"),
+    ("VirtualInterfaces", "virtualInterfaceId", "virtualGatewayId"),
+    ("DxAssociations", "associationId", "directConnectGatewayId"),
+)
+"""Rows, the ids in them, and the field with an object whose owner can see those ids."""
+_MAX_DEPTH = 3
+"""A VPN connection belongs to a gateway, which belongs to a VPC; a damaged file may have circles."""
+
+
+class Accounts:
+    """The accounts of one snapshot; its rows are searched only when an owner is asked for."""
+
+    def __init__(self, snapshot: Row, home: str) -> None:
+        """`home` is the account that collected the snapshot, "" if unknown."""
+        self.home = home
+        self._sections = snapshot.value
+        access = snapshot.row(ACCESS_SECTION)
+        self.read = frozenset({home, *access.texts("read")})
+        failures = access.row("failed")
+        self.failures = {account: failures.text(account) for account in failures.value}
+        """Why an account could not be read although the context gives access to it."""
+
+    def owner_of(self, identifier: str) -> str:
+        """The account that owns an object, or else one that owns what it is part of; "" if unknown."""
+        if identifier in self._owners:
+            return self._owners[identifier]
+        viewers = self.viewers_of(identifier)
+        return min(viewers & self.read or viewers, default="")
+
+    def stated_owner(self, identifier: str) -> str:
+        """The account that AWS names as the owner of an object; "" if it names none."""
+        return self._owners.get(identifier, "")
+
+    def viewers_of(self, identifier: str) -> frozenset[str]:
+        """The owners of what the object is part of, or is used by: they see it too."""
+        return frozenset(self._viewers(identifier, _MAX_DEPTH))
+
+    def hidden_owner(self, identifier: str) -> str:
+        """The owner of an object, if that account was not read; else ""."""
+        if not self.home:
+            return ""
+        owner = self.owner_of(identifier)
+        if owner in self.read:
+            return ""
+        return owner
+
+    def hides_members(self, group_id: str) -> bool:
+        """Whether the interfaces of a security group cannot be listed; a VPC's owner sees those of all participants."""
+        return bool(self.hidden_owner(group_id)) and self.viewers_of(group_id).isdisjoint(self.read)
+
+    @cached_property
+    def network_owners(self) -> tuple[str, ...]:
+        """The other accounts that own a VPC which the snapshot mentions."""
+        owners = {owner for identifier, owner in self._owners.items() if identifier.startswith("vpc-")}
+        return tuple(sorted(owners - {self.home}))
+
+    @cached_property
+    def interface_owners(self) -> frozenset[str]:
+        """The accounts that own a virtual interface of a Direct Connect gateway in the snapshot."""
+        return frozenset(_texts_at(self._sections, "DxAttachments.virtualInterfaceOwnerAccount"))
+
+    def _viewers(self, identifier: str, depth: int) -> Iterator[str]:
+        for parent in self._parents.get(identifier, ()):
+            if parent in self._owners:
+                yield self._owners[parent]
+            elif depth:
+                yield from self._viewers(parent, depth - 1)
+
+    @cached_property
+    def _owners(self) -> dict[str, str]:
+        return dict(self._pairs(_OWNER_FIELDS))
+
+    @cached_property
+    def _parents(self) -> dict[str, set[str]]:
+        parents: dict[str, set[str]] = {}
+        for identifier, parent in self._pairs(_PARENT_FIELDS):
+            parents.setdefault(identifier, set()).add(parent)
+        return parents
+
+    def _pairs(self, fields: tuple[tuple[str, str, str], ...]) -> Iterator[tuple[str, str]]:
+        for rows_path, id_path, value_path in fields:
+            for row in _values_at(self._sections, rows_path):
+                for value in _texts_at(row, value_path):
+                    yield from ((identifier, value) for identifier in _texts_at(row, id_path))
+
+
+def _texts_at(row: object, path: str) -> list[str]:
+    return [value for value in _values_at(row, path) if isinstance(value, str) and value]
+
+
+def _values_at(row: object, path: str) -> list[object]:
+    """The values under keys that are joined by dots; a list stands for its elements."""
+    values = [row]
+    for key in path.split("."):
+        members = [value.get(key) for value in values if isinstance(value, Mapping)]
+        values = []
+        for member in members:
+            if isinstance(member, list):
+                values += member
+            else:
+                values.append(member)
+    return values
