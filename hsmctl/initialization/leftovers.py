@@ -22,7 +22,7 @@ from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.cluster_steps import DeletedCluster
 from hsmctl.connection import Service
 from hsmctl.host.rules.serving import hsm_addresses
-from hsmctl.initialization.rules.host_use import former_addresses, other_clusters, other_use
+from hsmctl.initialization.rules.host_use import last_owners, other_clusters, other_use
 from hsmctl.initialization.rules.up_steps import planned_cluster
 
 _HOST_SECONDS = 20.0
@@ -128,8 +128,8 @@ class Leftovers(Service):
         clients = self.connection.clients
         names = self.connection.host_names(cluster, clients.names())
         others = other_clusters(cluster, self.account.described())
-        addresses_in_use = set().union(*map(hsm_addresses, others))
-        known_addresses = former_addresses(self.connection.operations.all(), cluster, others)
+        owners = last_owners(self.connection.operations.all(), cluster.region)
+        owners.update({address: other.cluster_id for other in others for address in hsm_addresses(other)})
         deadline = self.clock.monotonic() + _HOST_SECONDS
         outcomes = dict(each(names, clients.look, clock=self.clock, deadline=deadline))
         for name in names:
@@ -138,13 +138,14 @@ class Leftovers(Service):
                 yield f"{name} was not checked: {outcome.error}"
                 continue
             use = other_use(outcome.value, planned_cluster(cluster.region, {}))
+            owner_ids = {owners[address] for address in use.addresses if address in owners}
             configure = f"hsmctl client configure {shell_word(name)} --cluster OTHER"
             if cluster.cluster_id in use.cluster_ids:
                 command = f"remove-cluster --cluster-id {cluster.cluster_id}"
                 yield f"{name} is still configured for it; run each configure tool there with: {command}"
-            elif known_addresses.intersection(use.addresses):
+            elif cluster.cluster_id in owner_ids:
                 yield f"{name} still has its addresses; to give it to another cluster: {configure}"
-            elif use.addresses and addresses_in_use.isdisjoint(use.addresses):
+            elif use.addresses and not owner_ids:
                 yield f"{name} has addresses of no HSM in this region; if they were this cluster's: {configure}"
 
 

@@ -15,7 +15,10 @@ from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
+from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.io.cluster_ca import CustomerCas
+from hsmctl.cluster.rules.hsm_steps import HsmDeletion
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, ConfiguredCluster
 from hsmctl.initialization.leftovers import GroupLeftovers
 from hsmctl.initialization.rules.host_use import OtherUse, is_only_one_it_can_mean
@@ -232,3 +235,18 @@ def test_a_host_with_several_clusters_is_never_switched(region: Region) -> None:
     region.clients.look = with_two_clusters
     assert "app1 is configured for another cluster" in region.run(*UP, "--switch-client", "a test").err
     assert not region.plane.held
+
+
+@pytest.mark.parametrize("is_named", [True, False])
+def test_a_deletion_names_only_hosts_with_addresses_that_the_cluster_had(original: Region, is_named: bool) -> None:
+    address = original.addresses()[0]
+    name = original.park()
+    deletion = HsmDeletion(hsm="hsm-a", zone=world.ZONES[0], keep=0, address=address)
+    step = Step(action="delete-hsm", says="delete hsm-a", inputs=deletion.stored())
+    connection = original.hsmctl(folder=original.folder)
+    plan = replace(
+        connection.plan("cluster", "remove", None, (step,)), cluster_id=name if is_named else "cluster-other"
+    )
+    list(connection.operations.apply(plan, Playbook({"delete-hsm": Runner(lambda *_: iter(()))})))
+    ran = original.run("cluster", "delete", name, "--confirm", name[-6:])
+    assert (ran.code, "app1 still has its addresses" in ran.out, "app1" in ran.out) == (0, is_named, is_named)

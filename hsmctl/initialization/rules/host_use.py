@@ -50,17 +50,24 @@ def other_clusters(cluster: Cluster, clusters: Iterable[Cluster]) -> list[Cluste
     return [other for other in others if other.state is not ClusterState.DELETED]
 
 
-def former_addresses(operations: Sequence[Operation], cluster: Cluster, others: Sequence[Cluster]) -> set[str]:
-    """The addresses of deleted HSMs that no other cluster has now, or asks for when it returns from parking."""
-    other_ids = {other.cluster_id for other in others}
-    last_owners: dict[str, str] = {}
+def last_owners(operations: Sequence[Operation], region: str) -> dict[str, str]:
+    """By the address of a deleted HSM, the id of the cluster that had it last, even if that is deleted too."""
+    owners = {}
     for operation in operations:
-        if operation.plan.region != cluster.region:
+        if operation.plan.region != region:
             continue
         for record in operation.steps:
             if record.changed and record.step.action == ClusterAction.DELETE_HSM:
-                last_owners[HsmDeletion.of(record.step.inputs).address or ""] = operation.target
-    addresses = {address for address, owner in last_owners.items() if owner not in other_ids}
+                owners[HsmDeletion.of(record.step.inputs).address or ""] = operation.target
+    return owners
+
+
+def former_addresses(operations: Sequence[Operation], cluster: Cluster, others: Sequence[Cluster]) -> set[str]:
+    """The addresses of deleted HSMs that no other cluster has now, or asks for when it returns from parking."""
+    other_ids = {other.cluster_id for other in others}
+    addresses = {
+        address for address, owner in last_owners(operations, cluster.region).items() if owner not in other_ids
+    }
     return addresses.difference(*map(hsm_addresses, others))
 
 
