@@ -85,10 +85,14 @@ class RegionCollector:
                 self._waiting -= 1
             return [self._results.get(name) for name in names]
 
-    def size(self) -> int:
-        """The number of clusters that are kept fresh."""
+    def asked_for(self) -> set[str]:
+        """The clusters that are kept fresh."""
         with self._changed:
-            return len(self._asked_at.keys() - {LISTING})
+            return self._asked_at.keys() - {LISTING}
+
+    def size(self) -> int:
+        """Their number."""
+        return len(self.asked_for())
 
     def stop(self) -> None:
         """Forget all clusters, which ends the thread."""

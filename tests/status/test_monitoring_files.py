@@ -66,4 +66,4 @@ def test_a_unit_for_nobody_needs_no_home(monkeypatch):
     monkeypatch.setattr(sys, "argv", ["/bin/true"])
     lines = hsmctl(World(), "metrics", "unit", "--serve", "--user", "nobody", "--", "--probe-only").out.splitlines()
     assert {"User=nobody", "ProtectHome=yes", "Environment=HSMCTL_CONFIG=/etc/hsmctl/config.toml"} <= {*lines}
-    assert "ExecStart=/bin/true metrics serve --every 60s --probe-only" in lines
+    assert "ExecStart=/bin/true metrics serve --every 60s --sync-every 300s --probe-only" in lines

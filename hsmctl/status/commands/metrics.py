@@ -4,20 +4,23 @@ from __future__ import annotations
 
 import itertools
 import logging
+import math
 import signal
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
 from ipaddress import ip_address
 from pathlib import Path
+from threading import Thread
 from types import FrameType
 
 import click
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.settings import Settings
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import OutputPath, Rare, timeout_option
 from hsmctl.cli.session import Session
@@ -25,7 +28,7 @@ from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.status.commands.json_logs import log_as_json
-from hsmctl.status.commands.monitoring_files import print_container, print_dashboard, print_rules
+from hsmctl.status.commands.monitoring_files import print_container, print_cronjob, print_dashboard, print_rules
 from hsmctl.status.commands.status import GRACE_SECONDS, HOST, regions_of
 from hsmctl.status.commands.systemd_units import print_units
 from hsmctl.status.commands.targets import (
@@ -40,10 +43,20 @@ from hsmctl.status.commands.targets import (
 )
 from hsmctl.status.io.prometheus import METRICS_FILE, serving, write_file
 from hsmctl.status.metrics import MetricsCollector
+from hsmctl.status.periodic_sync import CHECK_SECONDS, PeriodicSyncChecks
+from hsmctl.status.probes import Probes
 from hsmctl.status.rules.metrics import MetricFamily
 from hsmctl.status.status import StatusOptions
 
 _SUFFIX = ".prom"
+_SYNC_SECONDS_BEFORE_WRITING = 2 * CHECK_SECONDS
+"""How long sync checks may delay a metrics file."""
+_SYNC_EVERY = click.option(
+    "--sync-every",
+    type=Seconds(),
+    default="0",
+    help="Also run sync check on each cluster at this interval; needs a client host and stored passwords.",
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,6 +78,7 @@ class MetricsWritten:
 )
 @click.option("--listen", metavar="ADDRESS:PORT", default=ADDRESS, show_default=True, help="Address to listen on.")
 @click.option("--every", type=Seconds(), default="60s", show_default=True, help="Time between collections.")
+@_SYNC_EVERY
 @timeout_option("30s", "Time limit of a collection.")
 @click.option(
     "--max-age", cls=Rare, type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup."
@@ -90,6 +104,7 @@ def serve_metrics(
     session: Session,
     listen: str,
     every: float,
+    sync_every: float,
     deadline: float,
     max_age: float,
     regions: str | None,
@@ -114,7 +129,14 @@ def serve_metrics(
     log = _log_function(session, log_format)
     options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=deadline)
     collector = _collector(session, regions, contexts, options, clusters=not probe_only)
-    probes = probes_of(session, places_of(session, regions, contexts), options, exporters, every=every, rate=rate)
+    places = places_of(session, regions, contexts)
+    probes = probes_of(session, places, options, exporters, every=every, rate=rate)
+    sync_checks = [session.connected(place).use(PeriodicSyncChecks) for place in places if sync_every]
+    checking: Thread | None = None
+
+    def check_keys() -> None:
+        for text in _due_checks(sync_checks, timedelta(seconds=sync_every), probes if probe_only else None):
+            log(logging.WARNING, text)
 
     def families() -> tuple[MetricFamily, ...]:
         if probe_only:
@@ -126,6 +148,11 @@ def serve_metrics(
         for _ in _rounds(session.without_context.clock, every, count):
             for text in _collect(collector):
                 log(logging.WARNING, text)
+            if sync_checks and not (checking and checking.is_alive()):
+                checking = Thread(target=check_keys, name="sync checks", daemon=True)
+                checking.start()
+        if checking:
+            checking.join()
     return ExitCode.OK
 
 
@@ -135,6 +162,7 @@ def serve_metrics(
     "hsmctl -c prod metrics write hsmctl.prom --regions eu-central-1,us-east-1 --max-age 30h",
 )
 @click.argument("out", metavar="FILE", type=OutputPath(METRICS_FILE, dir_okay=False))
+@_SYNC_EVERY
 @timeout_option("30s", "Time limit; what is missing then is unknown.")
 @click.option(
     "--max-age", cls=Rare, type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup."
@@ -145,6 +173,7 @@ def serve_metrics(
 def write_metrics(
     session: Session,
     out: Path,
+    sync_every: float,
     deadline: float,
     max_age: float,
     regions: str | None,
@@ -155,11 +184,16 @@ def write_metrics(
     """Write metrics once to a file, for the node exporter's textfile collector.
 
     On Debian the collector reads /var/lib/prometheus/node-exporter. The file is also written if AWS does not answer,
-    because an old file would still report that all is well; the exit code is 3 then.
+    because an old file would still report that all is well; the exit code is 3 then. Sync checks that are due
+    come first, and can add six minutes to the time limit.
     """
     if out.suffix != _SUFFIX:
         raise UsageError(str(out), f"the textfile collector only reads files that end in {_SUFFIX}", f"{out}{_SUFFIX}")
     seconds_left = max(1.0, deadline - session.age())
+    not_checked: list[str] = []
+    if sync_every:
+        session.time_limit = deadline + _SYNC_SECONDS_BEFORE_WRITING
+        not_checked = _check_before_writing(session, places_of(session, regions, contexts), sync_every)
     options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=seconds_left)
     collector = _collector(session, regions, contexts, options)
     collection = collector.collect()
@@ -171,7 +205,7 @@ def write_metrics(
         places_read=sum(place.read for place in collection.places),
         places=len(collection.places),
     )
-    return session.show(WRITE, written, warnings=collector.unread, code=_exit_code(written))
+    return session.show(WRITE, written, warnings=(*collector.unread, *not_checked), code=_exit_code(written))
 
 
 noun = Noun(
@@ -184,7 +218,25 @@ noun = Noun(
     print_dashboard,
     print_units,
     print_container,
+    print_cronjob,
 )
+
+
+def _due_checks(sync_checks: Sequence[PeriodicSyncChecks], every: timedelta, probes: Probes | None) -> Iterator[str]:
+    """Run the due checks of each region; with `probes` only for their clusters, since other exporters have the rest."""
+    for index, checks in enumerate(sync_checks):
+        only = probes.regions[index].asked_for() if probes else None
+        yield from checks.run_due(every, math.inf, only)
+
+
+def _check_before_writing(session: Session, places: Sequence[Settings], every: float) -> list[str]:
+    """Run the due checks that there is time for; returns why some could not run."""
+    until = session.connection.clock.monotonic() + _SYNC_SECONDS_BEFORE_WRITING
+    return [
+        text
+        for place in places
+        for text in session.connected(place).use(PeriodicSyncChecks).run_due(timedelta(seconds=every), until)
+    ]
 
 
 def _log_function(session: Session, log_format: str) -> Callable[[int, str], None]:

@@ -1,7 +1,8 @@
-"""`metrics rules`, `dashboard` and `container`: the files that a monitoring system needs."""
+"""`metrics rules`, `dashboard`, `container` and `cronjob`: the files that a monitoring system needs."""
 
 from __future__ import annotations
 
+import json
 import re
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,17 +12,20 @@ import click
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.json_encoding import indented
 from hsmctl.base.output_files import FileKind, write_output
-from hsmctl.cli.parameters import OutputPath, Rare
+from hsmctl.cli.parameters import Completed, OutputPath, Rare
 from hsmctl.cli.session import Session
+from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.status.commands.systemd_units import context_words
 from hsmctl.status.rules.alerts import OWN_RUNBOOK, rules_file
 from hsmctl.status.rules.dashboard import dashboard
 
 _RULES = rb"groups:\s+- name: hsmctl\s"
 _DASHBOARD = rb'\{\s*"uid": "hsmctl"'
 _TARGETS = rb'\[\s*(\]\s*\Z|\{\s*"targets":.*"/probe")'
-_FILE = FileKind(earlier=b"|".join((_RULES, _DASHBOARD, _TARGETS, rb"# In a checkout of hsmctl")), mode=0o644)
+_JOB = rb"# A Kubernetes CronJob for hsmctl"
+_FILE = FileKind(earlier=b"|".join((_RULES, _DASHBOARD, _TARGETS, rb"# In a checkout of hsmctl", _JOB)), mode=0o644)
 OUT = click.option("--out", metavar="FILE", type=OutputPath(_FILE, dir_okay=False), help="Write or replace this file.")
 _CONTAINER = """\
 # In a checkout of hsmctl: hsmctl metrics container | docker build --tag hsmctl --file - .
@@ -40,8 +44,66 @@ VOLUME /var/lib/hsmctl
 USER 65534:65534
 EXPOSE 9555
 ENTRYPOINT ["/opt/hsmctl/bin/hsmctl", "metrics", "serve", "--listen", "0.0.0.0:9555", "--log-format", "json"]
-CMD ["--probe-only"]
+CMD ["--probe-only", "--sync-every", "5m"]
 """
+_CRONJOB = """\
+# A Kubernetes CronJob for hsmctl sync check. The Secret hsmctl has config.toml and the files that it names.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {name}
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests:
+      storage: 1Gi
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {name}
+spec:
+  schedule: {schedule}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 0
+      activeDeadlineSeconds: 300
+      template:
+        spec:
+          restartPolicy: Never
+          serviceAccountName: hsmctl
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65534
+            fsGroup: 65534
+            fsGroupChangePolicy: OnRootMismatch
+          containers:
+            - name: sync-check
+              image: {image}
+              # The Secret's files belong to root, and hsmctl reads a password only from a private file.
+              # Exit code 6 is a warning, such as for a key that is being copied.
+              command: ["/bin/sh", "-c", {script}, "hsmctl"]
+              args: {arguments}
+              env:
+                - {{name: HSMCTL_STATE_HOME, value: /var/lib/hsmctl/state}}
+              securityContext:
+                allowPrivilegeEscalation: false
+                capabilities:
+                  drop: [ALL]
+              volumeMounts:
+                - {{name: secret, mountPath: /run/hsmctl, readOnly: true}}
+                - {{name: config, mountPath: /etc/hsmctl}}
+                - {{name: state, mountPath: /var/lib/hsmctl}}
+          volumes:
+            - {{name: secret, secret: {{secretName: hsmctl}}}}
+            - {{name: config, emptyDir: {{medium: Memory}}}}
+            - {{name: state, persistentVolumeClaim: {{claimName: {name}}}}}
+"""
+_JOB_SCRIPT = (
+    'install -m 600 /run/hsmctl/* /etc/hsmctl || exit; /opt/hsmctl/bin/hsmctl "$@"; '
+    "code=$?; [ $code = 6 ] || exit $code"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,12 +122,20 @@ class MonitoringFile:
     metavar="URL",
     help="URL of your copy of `hsmctl help runbook`. Default: the exporter's /runbook.",
 )
+@click.option(
+    "--sync-max-age",
+    cls=Rare,
+    type=Seconds(),
+    default="1h",
+    show_default=True,
+    help="Alert if a cluster has had no sync check for this long.",
+)
 @OUT
-def print_rules(session: Session, runbook: str | None, out: Path | None) -> int:
+def print_rules(session: Session, runbook: str | None, sync_max_age: float, out: Path | None) -> int:
     """Print alert rules for Prometheus, each with a link to its runbook."""
     if runbook is not None and not _is_url_without_anchor(runbook):
         raise UsageError("--runbook", "not a URL without an anchor", "--runbook https://wiki.example.com/hsm")
-    return show_file(session, rules_file(runbook or OWN_RUNBOOK), out)
+    return show_file(session, rules_file(runbook or OWN_RUNBOOK, sync_max_age), out)
 
 
 @verb("dashboard", "hsmctl metrics dashboard --out cloudhsm.json")
@@ -80,6 +150,34 @@ def print_dashboard(session: Session, out: Path | None) -> int:
 def print_container(session: Session, out: Path | None) -> int:
     """Print a Containerfile for an exporter that runs unprivileged."""
     return show_file(session, _CONTAINER, out)
+
+
+@verb("cronjob", "hsmctl -c prod metrics cronjob --image registry.example.com/hsmctl --out sync-check.yml", rare=True)
+@click.argument("cluster", type=Completed("cluster"), required=False)
+@click.option("--image", metavar="NAME", default="hsmctl", show_default=True, help="Image of `metrics container`.")
+@click.option("--schedule", metavar="CRON", default="*/5 * * * *", show_default=True, help="When to run the check.")
+@OUT
+def print_cronjob(session: Session, cluster: str | None, image: str, schedule: str, out: Path | None) -> int:
+    """Print a Kubernetes CronJob that runs `sync check`; a job fails if keys differ or nothing could be checked.
+
+    It uses the context, profile and region given here. Its volume keeps earlier checks, by which new keys are known.
+    """
+    if not re.fullmatch(r"@[a-z]+|([\w*/,?-]+ +){4}[\w*/,?-]+", schedule, re.ASCII):
+        raise UsageError("--schedule", "it is not five fields of cron", "--schedule '*/5 * * * *'")
+    arguments = [*context_words(session), "sync", "check"]
+    name = "hsmctl-sync-check"
+    if cluster:
+        arguments.append(cluster)
+        # Kubernetes allows a CronJob 52 lower-case letters, digits and hyphens.
+        name = re.sub(r"[^a-z0-9]+", "-", f"{name}-{cluster}".lower())[:52].rstrip("-")
+    text = _CRONJOB.format(
+        name=name,
+        schedule=json.dumps(schedule),
+        image=json.dumps(image),
+        script=json.dumps(_JOB_SCRIPT),
+        arguments=json.dumps(arguments),
+    )
+    return show_file(session, text, out)
 
 
 def show_file(session: Session, text: str, out: Path | None, code: int = ExitCode.OK) -> int:

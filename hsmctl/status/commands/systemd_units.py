@@ -79,6 +79,9 @@ class UnitOptions:
 )
 @click.option("--serve", is_flag=True, help="Serve metrics over HTTP instead of writing a file.")
 @click.option("--every", type=Seconds(), default="60s", show_default=True, help="Time between collections.")
+@click.option(
+    "--sync-every", type=Seconds(), default="5m", show_default=True, help="Time between sync checks; 0 for none."
+)
 @click.option("--user", metavar="NAME", help="User to run as, with that user's AWS profile.")
 @click.option(
     "--out",
@@ -91,6 +94,7 @@ def print_units(
     session: Session,
     file: Path,
     every: float,
+    sync_every: float,
     user: str | None,
     out: Path | None,
     options: tuple[str, ...],
@@ -112,10 +116,13 @@ def print_units(
         _check_readable(Path(sys.argv[0]))
         if metrics_file:
             _check_readable(metrics_file)
-    verb_words = [*_verb_words(metrics_file, every), *options]
+    verb_words = _verb_words(metrics_file, every)
+    if sync_every:
+        verb_words += ["--sync-every", f"{sync_every:g}s"]
+    verb_words += options
     _check_options(verb_words)
     program = str(Path(sys.argv[0]).absolute())  # systemd needs an absolute path
-    arguments = [*_context_words(session), "metrics", *verb_words]
+    arguments = [*context_words(session), "metrics", *verb_words]
     if not all(word.isprintable() for word in (program, *arguments)):
         raise UsageError("a name or an option", "it has a control character", "remove it")
     _check_names(program, metrics_file, user)
@@ -174,7 +181,7 @@ def _check_readable(path: Path) -> None:
             raise UsageError(str(location), why, "add --user NAME, the owner of that folder")
 
 
-def _context_words(session: Session) -> list[str]:
+def context_words(session: Session) -> list[str]:
     """The options that choose this context."""
     flags = session.flags
     words = []
@@ -211,7 +218,7 @@ def _service(options: UnitOptions) -> UnitFile:
         lines += ["Restart=on-failure", "RestartSec=10s", *hardening]
         lines += ["", "[Install]", "WantedBy=multi-user.target"]
     else:  # its timer starts it
-        lines += ["TimeoutStartSec=120", "SuccessExitStatus=3 6"]
+        lines += ["TimeoutStartSec=480", "SuccessExitStatus=3 6"]
         lines += [f"ReadWritePaths={_word(str(options.writes.parent))}", *hardening]
     return UnitFile(name=f"{_NAME}.service", text="\n".join(lines) + "\n")
 

@@ -6,11 +6,14 @@ import json
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 
 OWN_RUNBOOK = "http://{{ or $labels.exporter $labels.instance `127.0.0.1:9555` }}/runbook"
 """The page that every exporter serves."""
 _CLUSTER = "{{ $labels.cluster }} {{ $labels.name }} in {{ $labels.region }}: {{ $labels.topic }} {{ $labels.about }}"
+_NAMED_CLUSTER = "{{ $labels.cluster }} {{ $labels.name }} in {{ $labels.region }}"
+_KEY_CAUSES = (Cause.MISSING, Cause.LASTING_GAP)
+"""The causes of problems with keys that have an alert of their own."""
 _TARGET = "{{ or $labels.instance $labels.exporter $labels.job }} {{ $labels.region }}"
 
 
@@ -24,18 +27,37 @@ class FindingAlert:
     after: str
     """How long a finding must last."""
     severities: tuple[StatusSeverity, ...] = (StatusSeverity.CRITICAL, StatusSeverity.WARNING)
+    key_cause: Cause | None = None
+    """The one cause of a problem with keys that it is for."""
 
     def matches(self, finding: Problem) -> bool:
         """Whether a finding meets its condition."""
-        return finding.topic in self.topics and finding.severity in self.severities
+        if finding.topic not in self.topics or finding.severity not in self.severities:
+            return False
+        if self.key_cause:
+            return finding.cause is self.key_cause
+        return not (
+            finding.topic is StatusTopic.KEYS
+            and finding.severity is StatusSeverity.CRITICAL
+            and finding.cause in _KEY_CAUSES
+        )
 
     def expression(self, severity: StatusSeverity) -> str:
         """Its condition for one severity; a change of the grade does not start it anew."""
+        if self.key_cause:
+            return f"max without (cause, hsm) ({_key_problems((self.key_cause,))} == {severity.level:d})"
         selector = ""
         if len(self.topics) < len(StatusTopic):
             pattern = "|".join(self.topics)
             selector = f'{{topic=~"{pattern}"}}'
-        return f"max without (grade) (hsmctl_finding_level{selector} == {severity.level:d})"
+        expression = f"max without (grade) (hsmctl_finding_level{selector} == {severity.level:d})"
+        if StatusTopic.KEYS in self.topics and severity is StatusSeverity.CRITICAL:
+            expression += f" unless ignoring (cause, hsm) {_key_problems(_KEY_CAUSES)}"
+        return expression
+
+
+def _key_problems(causes: tuple[Cause, ...]) -> str:
+    return f'hsmctl_problem_level{{topic="{StatusTopic.KEYS}",cause=~"{"|".join(causes)}"}}'
 
 
 _T = StatusTopic
@@ -44,6 +66,10 @@ FINDING_ALERTS = (
     FindingAlert("CloudHsmHsmFailed", "An HSM has failed, or none is active", (_T.HSM,), "1m", (_S.CRITICAL,)),
     FindingAlert("CloudHsmClusterState", "A cluster is degraded or not activated", (_T.STATE,), "5m"),
     FindingAlert("CloudHsmNoRedundancy", "One failure would stop a cluster", (_T.HSM, _T.ZONES), "15m", (_S.WARNING,)),
+    FindingAlert("CloudHsmKeyMissing", "A key is missing on an HSM", (_T.KEYS,), "1m", (_S.CRITICAL,), Cause.MISSING),
+    FindingAlert(
+        "CloudHsmKeyCountGap", "An HSM keeps having fewer keys", (_T.KEYS,), "5m", (_S.CRITICAL,), Cause.LASTING_GAP
+    ),
     FindingAlert("CloudHsmNotInSync", "Keys or users differ between HSMs", (_T.KEYS, _T.USERS), "15m"),
     FindingAlert("CloudHsmKeyStore", "A KMS key store has a problem", (_T.KMS,), "5m"),
     FindingAlert("CloudHsmClientBlocked", "A client cannot reach all HSMs", (_T.REACH,), "5m"),
@@ -64,7 +90,7 @@ MONITORING_ALERTS = (
 """Name, summary and expression of the alerts about the monitoring itself."""
 
 
-def rules_file(runbook: str) -> str:
+def rules_file(runbook: str, sync_max_age: float = 3600.0) -> str:
     """The rules as YAML; the link of each is `runbook` with its name as the anchor."""
     lines = ["groups:", "  - name: hsmctl", "    rules:"]
     for alert in FINDING_ALERTS:
@@ -73,6 +99,12 @@ def rules_file(runbook: str) -> str:
             lines += _annotations(alert.name, alert.summary, _CLUSTER, runbook)
     for name, summary, expression in MONITORING_ALERTS:
         lines += [*_rule(name, expression, "10m", _S.WARNING), *_annotations(name, summary, _TARGET, runbook)]
+    unchecked = (
+        'max without (state) (hsmctl_cluster_hsms{state="active"}) > 1'
+        f" unless time() - hsmctl_last_sync_check_time_seconds < {sync_max_age:.0f}"
+    )
+    lines += _rule("HsmctlSyncCheckStopped", unchecked, "15m", _S.WARNING)
+    lines += _annotations("HsmctlSyncCheckStopped", "The keys of a cluster are not checked", _NAMED_CLUSTER, runbook)
     return "\n".join(lines) + "\n"
 
 

@@ -5,14 +5,16 @@ Levels are 0 ok, 1 warning, 2 critical, 3 unknown. An unknown number has no seri
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
+from operator import attrgetter
 
 from hsmctl.base.text_format import printable
 from hsmctl.status.rules.problem import Problem, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
+from hsmctl.sync.rules.evidence.cluster_verdict import HsmCounts
 
 _SCALE = "0 ok, 1 warning, 2 critical, 3 unknown"
 _FIGURES: Mapping[StatusTopic, tuple[str, str]] = {
@@ -84,6 +86,13 @@ def families(collected: MetricsCollection, now: datetime) -> tuple[MetricFamily,
         _family("hsmctl_cluster_level", f"The worst finding about a cluster: {_SCALE}.", _levels(regions)),
         _family("hsmctl_cluster_hsms", "HSMs of a cluster by state.", _hsms(regions)),
         *finding_families(regions),
+        _family(
+            "hsmctl_problem_level",
+            f"A problem with its cause, for each HSM that it names: {_SCALE}.",
+            _problems(regions),
+        ),
+        _family("hsmctl_hsm_token_keys", "Token keys on an HSM.", _hsm_counts(regions, attrgetter("keys"))),
+        _family("hsmctl_hsm_users", "Users on an HSM.", _hsm_counts(regions, attrgetter("users"))),
         _family("hsmctl_not_asked", "A subject that no client host reported; always 1.", _not_asked(regions)),
         _family("hsmctl_finding_cause", "The code for the cause of a finding; always 1.", _codes(regions)),
     ]
@@ -186,6 +195,21 @@ def _finding_levels(regions: Sequence[RegionMetrics]) -> Iterator[Series]:
     for labels, finding in findings:
         about = {"topic": str(finding.topic), "about": finding.about, "grade": str(finding.grade or "")}
         yield {**labels, **about}, int(finding.severity.level)
+
+
+def _problems(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+    for labels, status in _clusters(regions):
+        for problem in status.problems:
+            about = {"topic": str(problem.topic), "about": problem.about, "cause": str(problem.cause)}
+            for hsm_id in problem.hsms or ("",):
+                yield {**labels, **about, "hsm": hsm_id}, int(problem.severity.level)
+
+
+def _hsm_counts(regions: Iterable[RegionMetrics], count_of: Callable[[HsmCounts], int | None]) -> Iterator[Series]:
+    for labels, status in _clusters(regions):
+        for counts in status.hsm_counts:
+            if (count := count_of(counts)) is not None:
+                yield {**labels, "hsm": counts.hsm_id, "zone": counts.zone}, count
 
 
 def _unfinished(regions: Iterable[RegionMetrics]) -> Iterator[Series]:

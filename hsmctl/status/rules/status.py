@@ -36,6 +36,7 @@ from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, of_error, ranked
 from hsmctl.status.rules.sync_findings import LAST_CHECK, of_coverage, of_known_problems, of_last_check
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
+from hsmctl.sync.rules.evidence.cluster_verdict import HsmCounts
 from hsmctl.sync.rules.known_problems import is_itemized
 
 T = TypeVar("T")
@@ -55,6 +56,8 @@ class ClusterStatus:
     """Why facts are unknown."""
     not_asked: tuple[str, ...] = ()
     """The subjects that were counted at most, and not read through a client host."""
+    hsm_counts: tuple[HsmCounts, ...] = ()
+    """The latest counts of each HSM, without their history."""
     facts: Facts | None = None
     """What the findings were made from."""
 
@@ -88,8 +91,15 @@ def cluster_status(facts: Facts, oldest_backup: timedelta = OLDEST_BACKUP) -> Cl
         findings=ranked(replace(finding, cluster=facts.cluster) for finding in findings),
         errors=_errors(facts),
         not_asked=_not_asked(facts),
+        hsm_counts=_hsm_counts(facts),
         facts=facts,
     )
+
+
+def _hsm_counts(facts: Facts) -> tuple[HsmCounts, ...]:
+    if isinstance(facts.coverage, Ok):
+        return tuple(replace(counts, gaps=()) for counts in facts.coverage.value.hsms)
+    return ()
 
 
 def worst_first(statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:

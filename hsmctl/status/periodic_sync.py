@@ -1,0 +1,79 @@
+"""The sync checks that an exporter runs. Their results are stored, and the next collection shows them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from datetime import datetime, timedelta
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.fanout import within
+from hsmctl.base.settings_hints import ADD_CLIENT, ADD_CRYPTO_USER
+from hsmctl.cluster.rules.safety_checks import has_keys
+from hsmctl.connection import Connection, Service, is_stored
+from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+
+CHECK_SECONDS = 180.0
+"""The time limit of one check, as that of `sync check`."""
+_LISTING_SECONDS = 30.0
+
+
+class PeriodicSyncChecks(Service):
+    """Checks the clusters of one region whose last check, by whatever command, is too old. It never prompts."""
+
+    def __init__(self, connection: Connection) -> None:
+        super().__init__(connection)
+        self._attempts: dict[str, datetime] = {}
+        """When each cluster was last tried; an attempt that fails leaves nothing in the history."""
+
+    def run_due(self, every: timedelta, until: float, only: Collection[str] | None = None) -> Iterator[str]:
+        """Check the clusters that are due, until a monotonic time; yields why a check could not run."""
+        try:
+            deadline = min(until, self.clock.monotonic() + _LISTING_SECONDS)
+            clusters = within(lambda: self._due(every, only), "CloudHSM", clock=self.clock, deadline=deadline)
+        except HsmctlError as error:
+            yield f"no sync check: {error}"
+            return
+        for cluster in clusters:
+            if self.clock.monotonic() + CHECK_SECONDS > until:
+                return  # the others are first next time
+            self._attempts[cluster.cluster_id] = self.clock.now()
+            try:
+                self._check(cluster)
+            except HsmctlError as error:
+                yield f"no sync check of {cluster.cluster_id}: {error}"
+
+    def _due(self, every: timedelta, only: Collection[str] | None) -> list[Cluster]:
+        """The clusters whose HSMs can differ and were not checked lately, the longest unchecked first."""
+        if only is not None and not only:
+            return []
+        self.account.caller()  # refuses another account than the context's
+        clusters = [
+            cluster
+            for cluster in self.account.described(tuple(self.context.clusters))
+            if has_keys(cluster) and len(cluster.active_hsms) > 1 and (only is None or cluster.cluster_id in only)
+        ]
+        ages = {cluster.cluster_id: self._unchecked_for(cluster.cluster_id, every) for cluster in clusters}
+        due = [cluster for cluster in clusters if ages[cluster.cluster_id] >= every]
+        return sorted(due, key=lambda cluster: ages[cluster.cluster_id], reverse=True)
+
+    def _unchecked_for(self, cluster_id: str, every: timedelta) -> timedelta:
+        now = self.clock.now()
+        long_ago = now - max(timedelta(days=1), every)
+        times = [check.at for check in self.connection.history.checks(cluster_id, long_ago)]
+        return now - max([self._attempts.get(cluster_id, long_ago), *times])
+
+    def _check(self, cluster: Cluster) -> None:
+        context = self.connection.context_of(cluster)
+        if not self.connection.host_names(cluster):
+            raise UsageError("it has no client host", hint=ADD_CLIENT)
+        if not context.user:
+            raise UsageError("it has no crypto user", hint=ADD_CRYPTO_USER)
+        passwords = {user.lower(): context.passwords.get(user.lower()) for user in context.crypto_users}
+        passwords[context.user.lower()] = context.password
+        for user, password in passwords.items():
+            if not is_stored(password):
+                raise UsageError(f"the password of {user} is not stored", "an exporter cannot ask for it")
+        deadline = self.clock.monotonic() + CHECK_SECONDS
+        self.use(EvidenceChecks).check_and_record(cluster, frozenset(EvidenceLevel), deadline=deadline)

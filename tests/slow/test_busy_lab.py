@@ -1,0 +1,85 @@
+"""Checks of a live lab whose keys change all the time, in an ordinary context, against what was really done to it."""
+
+import logging
+import time
+from collections.abc import Iterator
+
+import pytest
+from support.forked_runs import Operator, data, hsmctl
+from support.lab.rehearsal import rehearsal
+
+pytestmark = pytest.mark.slow
+log = logging.getLogger(__name__)
+
+LAB = "--hsms 3 --seed-keys 8 --workload --key-changes 600 --copy-time 20s"
+PAUSE = 20
+PASSED_OR_WARNING = (0, 6)
+
+
+def rounds(seconds: float, pause: float = PAUSE) -> Iterator[float]:
+    """Yields the seconds since the start. The lab's copies and metrics take real time."""
+    began = time.monotonic()
+    while (passed := time.monotonic() - began) < seconds:
+        yield passed
+        time.sleep(pause)
+
+
+def failures(codes) -> list[dict]:
+    findings = data("sync check", "findings", codes)
+    return [finding for finding in findings if finding["severity"] == "drift"]
+
+
+def named_as_certain(findings) -> set[str]:
+    return {hsm_id for finding in findings if finding["certainty"] == "certain" for hsm_id in finding["hsms"]}
+
+
+def follow(step: dict, codes=(0,)):
+    return hsmctl(step["command"].removeprefix("hsmctl "), codes, operator=Operator({}, confirms=True))
+
+
+def test_no_false_alarm_then_a_lost_key_from_the_alarm_to_a_passed_check(scale):
+    seconds = 600 * scale
+    with rehearsal(LAB):
+        faulty = data("hsm list", "[1].hsm_id")
+        hsmctl("lab fault inject metrics-late --seconds 45")
+        hsmctl("lab fault inject metrics-gaps")
+        quiet_checks = 0
+        for _ in rounds(0.6 * seconds):
+            assert failures(PASSED_OR_WARNING) == []
+            findings = data("status --no-reach", "clusters[0].findings", (0, 3, 6))
+            assert not [finding for finding in findings if finding["severity"] == "critical"]
+            quiet_checks += 1
+
+        hsmctl(f"lab fault inject key-missing --hsm {faulty} --key db-kek-000")
+        for passed in rounds(max(0.4 * seconds, 60) + 360):
+            findings = failures((1,))
+            (lost,) = findings
+            assert lost["name"] == "db-kek-000"
+            assert named_as_certain(findings) <= {faulty}
+            if passed > 0.4 * seconds and lost["hsms"]:
+                break
+        assert lost["hsms"] == [faulty]
+
+        follow(lost["next_steps"][0])
+        add, verify, release, remove, check = (step for step in lost["next_steps"] if step["action"] == "replace")
+        follow(add)
+        follow(verify, (1,))
+        follow(release)
+        follow(remove)
+        assert faulty not in data("hsm list", "[].hsm_id")
+        assert any(follow(check, PASSED_OR_WARNING).code == 0 for _ in rounds(300, pause=5))
+        log.info("%d checks without a false alarm; then %.0f s with the loss", quiet_checks, passed)
+
+
+def test_the_loss_of_another_users_key_is_reported_within_30_minutes():
+    """A gap counts after 15 minutes, so this takes that long at any scale."""
+    with rehearsal(LAB):
+        faulty = data("hsm list", "[1].hsm_id")
+        for _ in rounds(90, pause=30):
+            assert failures(PASSED_OR_WARNING) == []
+        hsmctl(f"lab fault inject key-missing --hsm {faulty} --key batch-master")
+        for passed in rounds(30 * 60, pause=45):
+            if findings := failures((1, *PASSED_OR_WARNING)):
+                log.info("reported after %.0f s", passed)
+                break
+        assert [(finding["cause"], finding["hsms"]) for finding in findings] == [("lasting gap", [faulty])]
