@@ -28,8 +28,8 @@ _FRESH = timedelta(minutes=5)
 """The age up to which counts describe the present."""
 _SAME_TIME = timedelta(minutes=5)
 """How far the minute of a count can be from the time of the log entry about the same change."""
-_COUNTED_WITHIN = timedelta(minutes=2)
-"""How long after the start of a minute a key can be made that its count includes."""
+_COUNTED_WITHIN = timedelta(minutes=3)
+"""How much later than the time of a count a key can be made that it includes: both are rounded to minutes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
