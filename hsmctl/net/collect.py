@@ -18,7 +18,7 @@ from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.answers import CollectedAnswers, MissingData
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.io.aws_network import AwsNetwork
-from hsmctl.net.needed_objects import AnswersSoFar
+from hsmctl.net.needed_objects import AnswersSoFar, listed_in_full
 from hsmctl.net.next_queries import needed_objects
 from hsmctl.net.other_accounts import without_incomplete
 from hsmctl.net.rules.endpoint import Client
@@ -46,6 +46,8 @@ class Collection:
     """Requests sent to EC2 and Direct Connect, every page counted; cached answers need none."""
     oldest: datetime
     newest: datetime
+    listed: tuple[str, ...] = ()
+    """The security groups and subnets of which all interfaces were read."""
 
     @property
     def consistent(self) -> bool:
@@ -63,7 +65,11 @@ class Collection:
         cluster = self.ends.cluster
         clients = [_client_row(client, self.ends.families) for client in self.ends.clients]
         document: dict[str, object] = {
-            "cluster": {"ClusterId": cluster.cluster_id, "SecurityGroup": cluster.security_group},
+            "cluster": {
+                "ClusterId": cluster.cluster_id,
+                "SecurityGroup": cluster.security_group,
+                "SubnetIds": sorted(cluster.subnets.values()),
+            },
             "client": clients[0],
         }
         if len(clients) > 1:
@@ -85,6 +91,7 @@ class Collection:
             "consistency": "consistent" if self.consistent else "mixed",
             "calls": self.calls,
             "members": self.ends.members,
+            "listed": list(self.listed),
             "unreadable": [asdict(hole) for hole in self.holes],
         }
 
@@ -125,6 +132,7 @@ class NetCollector(Service):
             calls=network.calls - calls_before,
             oldest=times[0],
             newest=times[-1],
+            listed=listed_in_full(answers.requested),
         )
 
     def collect_exposure(

@@ -7,7 +7,8 @@ from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.net.rules.cidr import TooFragmentedError, split_range
-from hsmctl.net.rules.endpoint import Client, Interface
+from hsmctl.net.rules.endpoint import Client, ClientKind, Interface
+from hsmctl.net.rules.members import as_range
 from hsmctl.net.rules.snapshot import Snapshot
 
 
@@ -55,11 +56,20 @@ def is_interface_of(client: Client, interface: Interface) -> bool:
     """Whether the interface belongs to the client."""
     if client.address is not None:
         return interface.answers(client.address)
-    return client.name in (interface.id, interface.instance_id)
+    if client.cidr is not None:
+        return interface.address_in(client.cidr) is not None
+    return client.name in (interface.id, interface.instance_id, interface.subnet_id, *(interface.group_ids or ()))
 
 
 def split_client(client: Client, family: int, snapshot: Snapshot) -> Iterator[Client]:
-    """The client, if it can have an address of the family; a prefix is split where routes differ."""
+    """The client, if it can have an address of the family; a prefix is split where routes differ.
+
+    A security group is given as its members.
+    """
+    if client.kind is ClientKind.GROUP:
+        yield from (Client(kind=ClientKind.ENI, name=member.id) for member in snapshot.members_of(client.name))
+        return
+    client = as_range(snapshot, client, family)
     address_or_range = client.address or client.cidr
     if address_or_range is not None and address_or_range.family != family:
         return
@@ -73,4 +83,4 @@ def split_client(client: Client, family: int, snapshot: Snapshot) -> Iterator[Cl
         parts = split_range(client.cidr, route_prefixes)
     except TooFragmentedError:  # the check reports this, whatever else is read
         parts = (client.cidr,)
-    yield from (replace(client, address=part.address) for part in parts)
+    yield from (replace(client, kind=ClientKind.CIDR, address=part.address) for part in parts)

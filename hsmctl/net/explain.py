@@ -17,6 +17,7 @@ from hsmctl.net.rules.explain import explain as explain_client
 from hsmctl.net.rules.finding import WORST_FIRST, PairResult
 from hsmctl.net.rules.json_row import Row, malformed, row_of
 from hsmctl.net.rules.open_paths import OpenPaths
+from hsmctl.net.rules.runnable_fixes import with_runnable_fixes
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
 
 
@@ -34,6 +35,12 @@ class Inquiry:
     """The address families to check; empty for each client's own."""
     group_id: str = ""
     """The cluster's security group, "" if unknown."""
+    subnet_ids: tuple[str, ...] = ()
+    """The cluster's subnets, also those without an HSM."""
+    hsm_interfaces: frozenset[str] = frozenset()
+    """The interfaces of all its HSMs, also of those that are not checked."""
+    region: str = ""
+    """The cluster's region, "" if unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,13 +78,19 @@ def load(document: object) -> Inquiry:
         hsms = (selected_hsm,)
     if not hsms:
         raise malformed(row.place, "it names no HSM in hsms or hsm")
+    snapshot = _read_snapshot(row.row("snapshot"), hsms)
+    interfaces = snapshot.interfaces or {}
+    subnet_ids = [interfaces[hsm.eni_id].subnet_id for hsm in hsms if hsm.eni_id in interfaces]
     return Inquiry(
-        snapshot=_read_snapshot(row.row("snapshot"), hsms),
+        snapshot=snapshot,
         clients=tuple(_read_client(client, platform) for client in clients),
         hsms=hsms,
         asked=selected_hsm,
         ports=_read_ports(row),
         group_id=row.row("cluster").text("SecurityGroup"),
+        subnet_ids=tuple(sorted({*subnet_ids, *row.row("cluster").texts("SubnetIds")})),
+        hsm_interfaces=frozenset(hsm.eni_id for hsm in hsms),
+        region=row.row("snapshot").row("_collection").text("region"),
     )
 
 
@@ -92,11 +105,12 @@ def explain(inquiry: Inquiry) -> NetReport:
         for pair in _explain_hsm(inquiry, client, hsm, family, open_paths)
     )
     first_client = inquiry.clients[0]
-    selected_pair = None
-    if inquiry.asked:
-        first_family = _families(first_client, inquiry.families)[0]
-        selected_pair = _explain_hsm(inquiry, first_client, inquiry.asked, first_family)[0]
-    return NetReport(pairs=pairs, asked=selected_pair)
+    if inquiry.asked is None:
+        return NetReport(pairs=with_runnable_fixes(inquiry.snapshot, pairs, inquiry.region), asked=None)
+    first_family = _families(first_client, inquiry.families)[0]
+    selected_pair = _explain_hsm(inquiry, first_client, inquiry.asked, first_family)[0]
+    all_pairs = with_runnable_fixes(inquiry.snapshot, (*pairs, selected_pair), inquiry.region)
+    return NetReport(pairs=all_pairs[:-1], asked=all_pairs[-1])
 
 
 def _read_snapshot(row: Row, hsms: tuple[Hsm, ...]) -> Snapshot:
@@ -112,7 +126,14 @@ def _read_snapshot(row: Row, hsms: tuple[Hsm, ...]) -> Snapshot:
 def _explain_hsm(
     inquiry: Inquiry, client: Client, hsm: Hsm, family: int, open_paths: OpenPaths | None = None
 ) -> tuple[PairResult, ...]:
-    question = Question(hsm=hsm, ports=inquiry.ports, family=family, group_id=inquiry.group_id)
+    question = Question(
+        hsm=hsm,
+        ports=inquiry.ports,
+        family=family,
+        group_id=inquiry.group_id,
+        subnet_ids=inquiry.subnet_ids,
+        hsm_interfaces=inquiry.hsm_interfaces,
+    )
     return explain_client(inquiry.snapshot, client, question, open_paths)
 
 
@@ -123,7 +144,7 @@ def _families(client: Client, families: tuple[int, ...]) -> tuple[int, ...]:
 
 
 def _read_client(row: Row, platform: str) -> Client:
-    """The client of a row: `kind` is eni, instance, ip or cidr; `id` or `addr` says which."""
+    """The client of a row: `kind` is a `ClientKind`; `id` or `addr` says which."""
     kind = row.need("kind")
     if kind not in set(ClientKind):
         raise malformed(f"{row.place}.kind", f"it must be one of {', '.join(ClientKind)}")

@@ -51,6 +51,11 @@ class NeededObjects:
             self.add(NetworkKind.INSTANCES, region, SelectBy.BY_ID, client.name)
         elif client.kind is ClientKind.IP:
             self.add(NetworkKind.INTERFACES, region, SelectBy.BY_ADDRESS, str(client.address))
+        elif client.kind is ClientKind.GROUP:
+            self.add(NetworkKind.INTERFACES, region, SelectBy.BY_GROUP, client.name)
+        elif client.kind is ClientKind.SUBNET:
+            self.add(NetworkKind.SUBNETS, region, SelectBy.BY_ID, client.name)
+            self.add(NetworkKind.INTERFACES, region, SelectBy.BY_SUBNET, client.name)
 
     def vpc(self, vpc_id: str, region: str) -> bool:
         """A VPC with its subnets, route tables and network ACLs."""
@@ -135,6 +140,12 @@ class NeededObjects:
                 if _is_up(row):
                     interface_id = text(row, "virtualInterfaceId")
                     self.add(NetworkKind.VIRTUAL_INTERFACE_ROUTES, interface_region, SelectBy.BY_ID, interface_id)
+
+
+def listed_in_full(requested: Iterable[NeededObject]) -> tuple[str, ...]:
+    """The security groups and subnets whose interfaces were requested."""
+    selections = ((NetworkKind.INTERFACES, SelectBy.BY_GROUP), (NetworkKind.INTERFACES, SelectBy.BY_SUBNET))
+    return tuple(sorted({value for kind, _, select_by, value in requested if (kind, select_by) in selections}))
 
 
 def _concerns_hsm_ports(rule: Permission) -> bool:

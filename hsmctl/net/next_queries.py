@@ -9,14 +9,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.endpoints import Endpoints, is_interface_of, split_client
 from hsmctl.net.needed_objects import AnswersSoFar, NeededObject, NeededObjects, text
 from hsmctl.net.rules.aws_query import NetworkKind, SelectBy
 from hsmctl.net.rules.cidr import Address
-from hsmctl.net.rules.endpoint import Client, Endpoint, Subnet
+from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface, Subnet
 from hsmctl.net.rules.locate import locate_client, locate_hsm
 from hsmctl.net.rules.on_premises import SITE_KINDS, site_gateways
+from hsmctl.net.rules.pods import node_of
 from hsmctl.net.rules.route import RouteTable, TargetKind, choose_route, unread_lists
+from hsmctl.net.rules.security_group import GroupReferences, Opening, check_opening
 from hsmctl.net.rules.transit_gateway import PEERINGS, Attachment
 from hsmctl.net.rules.transit_gateway import choose_route as choose_transit_route
 
@@ -47,16 +50,22 @@ class _Round:
         """The HSMs that were found, for the current address family."""
         self._followed: dict[tuple[str, str, Address], bool] = {}
         """Paths that were already followed: 32 HSMs share a few route tables."""
+        self._nat_senders: set[Endpoint] = set()
+        """The NAT gateways that requests pass, with each of their addresses."""
 
     def run(self) -> None:
         """Look at both ends, then follow the paths between every two of them."""
         for vpc_id in (self._ends.cluster.vpc_id, *(client.vpc_id for client in self._ends.clients)):
             self._needed.vpc(vpc_id, self._region(vpc_id))
+        for client in self._ends.clients:
+            self._query_members(client)
         for region, row in self._answers.rows(NetworkKind.INTERFACES):
             interface = self._interfaces.get(text(row, "NetworkInterfaceId"))
             if interface is not None and self._ends.own(interface):
                 self._needed.vpc(text(row, "VpcId"), region)
                 self._needed.groups(interface, region)
+                if interface.of_pods:
+                    self._query_node(interface, region)
                 if self._ends.members and any(hsm.eni_id == interface.id for hsm in self._ends.hsms):
                     self._needed.members(interface, region)
         for family in self._ends.families:
@@ -77,8 +86,53 @@ class _Round:
                 elif client_end.subnet is not None:
                     self._follow_subnet(hsm.subnet, client_end)
                     self._follow_subnet(client_end.subnet, hsm)
+                    self._follow_translations(client_end, hsm)
+                    self._query_own_groups(client, client_end, hsm)
                 elif not self._follow_subnet(hsm.subnet, client_end) and not client_end.vpc_id:
                     self._follow_site_gateways(hsm.vpc_id)
+
+    def _query_members(self, client: Client) -> None:
+        """Ask for the VPC of a subnet, and for the interfaces in the subnets of a range."""
+        for subnet in self._snapshot.subnets.values():
+            region = self._region(subnet.vpc_id)
+            if subnet.id == client.name:
+                self._needed.vpc(subnet.vpc_id, region)
+            elif client.cidr is not None and not self._ends.members and any(map(client.cidr.overlaps, subnet.cidrs)):
+                self._needed.add(NetworkKind.INTERFACES, region, SelectBy.BY_SUBNET, subnet.id)
+
+    def _query_node(self, interface: Interface, region: str) -> None:
+        """Ask for the other interfaces of a pod's node, and the groups of the one that its packets may leave by."""
+        if not interface.instance_id:
+            return
+        self._needed.add(NetworkKind.INTERFACES, region, SelectBy.BY_INSTANCE, interface.instance_id)
+        for other in self._interfaces.values():
+            if other.instance_id == interface.instance_id and other.device_index == 0:
+                self._needed.groups(other, region)
+
+    def _follow_translations(self, client: Endpoint, hsm: Endpoint) -> None:
+        """Follow the paths of the addresses that the HSM may see instead of the client's."""
+        for gateway in tuple(self._nat_senders):
+            self._follow_subnet(hsm.subnet, gateway)
+            self._follow_subnet(gateway.subnet, client)
+        interface = client.interface
+        if interface is None or client.vpc_id == hsm.vpc_id or client.address.family != 4:
+            return
+        if interface.of_pods or client.address != interface.address(4):
+            self._query_node(interface, self._region(client.vpc_id))
+            node = node_of(self._snapshot, client)
+            if node is not None:
+                self._follow_subnet(hsm.subnet, node)
+                self._follow_subnet(node.subnet, hsm)
+
+    def _query_own_groups(self, client: Client, end: Endpoint, hsm: Endpoint) -> None:
+        """If the HSM does not admit a host of its own VPC: ask who else has the groups by which a fix could name it."""
+        if end.vpc_id != hsm.vpc_id or client.kind is ClientKind.GROUP:
+            return
+        opening = Opening(egress=False, near=hsm, far=end, port=PORTS[0], references=GroupReferences())
+        denial = check_opening(opening, self._snapshot.groups)
+        if denial is not None and denial.blocks:
+            candidates = [group_id for group_id in end.group_ids or () if not self._snapshot.is_default_group(group_id)]
+            self._needed.add(NetworkKind.INTERFACES, self._region(end.vpc_id), SelectBy.BY_GROUP, *candidates)
 
     def _search_client(self, hsm: Endpoint, client: Client) -> None:
         """Look for a client without an interface in the other regions that the HSM's route table leads to."""
@@ -140,6 +194,8 @@ class _Round:
             if destination.vpc_id:
                 self._query_connections(subnet.vpc_id, destination.vpc_id)
             return False
+        if choice.route.state == "blackhole" and destination.vpc_id:
+            self._query_connections(subnet.vpc_id, destination.vpc_id)
         follow = _FOLLOW.get(choice.route.kind)
         return follow is not None and follow(self, subnet, choice.route.target, destination)
 
@@ -179,8 +235,20 @@ class _Round:
 
     def _through_nat(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
         self._needed.add(NetworkKind.NAT_GATEWAYS, self._region(subnet.vpc_id), SelectBy.BY_ID, target)
-        nat_subnet_id = self._snapshot.nat_subnets.get(target, "")
-        return self._follow_subnet(self._snapshot.subnets.get(nat_subnet_id), destination)
+        gateway = self._snapshot.nat_gateways.get(target)
+        if destination.vpc_id and (gateway is None or gateway.public):
+            self._query_connections(subnet.vpc_id, destination.vpc_id)
+        if gateway is None or gateway.subnet_id not in self._snapshot.subnets:
+            return True
+        gateway_subnet = self._snapshot.subnets[gateway.subnet_id]
+        if destination in self._hsms:
+            self._nat_senders.update(gateway.sender(address, gateway_subnet) for address in gateway.addresses)
+        return self._follow_subnet(gateway_subnet, destination)
+
+    def _through_firewall(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
+        self._needed.add(NetworkKind.VPC_ENDPOINTS, self._region(subnet.vpc_id), SelectBy.BY_ID, target)
+        endpoint = self._snapshot.firewall_endpoints.get(target)
+        return endpoint is None or self._follow_subnet(self._snapshot.subnets.get(endpoint.subnet_id), destination)
 
     def _over_transit_gateway(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
         region = self._region(subnet.vpc_id)
@@ -301,4 +369,5 @@ _FOLLOW: dict[TargetKind, Callable[[_Round, Subnet, str, Endpoint], bool]] = {
     TargetKind.VPN_GATEWAY: _Round._over_vpn_gateway,
     TargetKind.INTERFACE: _Round._through_appliance,
     TargetKind.NAT: _Round._through_nat,
+    TargetKind.ENDPOINT: _Round._through_firewall,
 }

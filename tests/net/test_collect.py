@@ -26,7 +26,11 @@ HYBRID = {kind for kind in NetworkKind if kind.startswith(("Vpn", "Dx", "Vif", "
 @pytest.mark.parametrize("name", NAMES)
 def test_a_collected_scenario_is_explained_like_the_original(name: str) -> None:
     document = scenario(name)
-    original, again = explain(load(document)), explain(load(json.loads(json.dumps(collected(document).document))))
+    collected_document = json.loads(json.dumps(collected(document).document))
+    document["cluster"] = collected_document["cluster"]
+    document["snapshot"]["_collection"] = collected_document["snapshot"]["_collection"]
+    original = explain(load(document))
+    again = explain(load(collected_document))
     asked_about = {pair.hsm for pair in original.pairs}
     assert tuple(pair for pair in again.pairs if pair.hsm in asked_about) == original.pairs
     assert again.asked == original.asked

@@ -118,7 +118,7 @@ def test_a_nat_gateway_and_an_instance_on_the_path_are_read() -> None:
     document["snapshot"]["NatGateways"] = [{"NatGatewayId": "nat-1", "SubnetId": "sn-c", "VpcId": "vpc-c"}]
     reader = SnapshotNetwork(document["snapshot"])
     found = collected(document, reader)
-    assert kinds(reader) == ALWAYS | {NetworkKind.NAT_GATEWAYS}
+    assert kinds(reader) == ALWAYS | {NetworkKind.NAT_GATEWAYS, NetworkKind.PEERINGS, NetworkKind.VPC_ATTACHMENTS}
     assert SelectBy.BY_INSTANCE in {query.select_by for query in reader.queries}
     assert answers(found.document) == explain(load(document)).pairs
 

@@ -131,7 +131,7 @@ def test_a_private_interface_may_end_at_the_gateway_itself() -> None:
 
 def test_the_fix_adds_an_allowed_prefix() -> None:
     assert "cidr=10.0.0.0/16" in finding(ask(scenario("dx-narrow-prefix")), FindingCode.DX_ALLOWED_PREFIX_MISMATCH).fix
-    assert "cidr=10.0.3.10/32" in finding(ask(scenario("transit-dx")), FindingCode.DX_ALLOWED_PREFIX_MISMATCH).fix
+    assert "cidr=10.0.3.0/24" in finding(ask(scenario("transit-dx")), FindingCode.DX_ALLOWED_PREFIX_MISMATCH).fix
 
 
 def test_an_empty_list_of_allowed_prefixes_is_unknown_for_a_virtual_private_gateway_only() -> None:

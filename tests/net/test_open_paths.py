@@ -11,20 +11,23 @@ from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.explain import Question
 from hsmctl.net.rules.explain import explain as explain_alone
 from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.runnable_fixes import with_runnable_fixes
 
 
 def same_as_alone(document):
     inquiry = load(document)
     pairs = explain(inquiry).pairs
-    assert pairs == tuple(
+    cluster = {"group_id": inquiry.group_id, "subnet_ids": inquiry.subnet_ids, "hsm_interfaces": inquiry.hsm_interfaces}
+    alone = tuple(
         pair
         for client in inquiry.clients
         for hsm in inquiry.hsms
         for family in client.families or (client.family,)
         for pair in explain_alone(
-            inquiry.snapshot, client, Question(hsm=hsm, ports=inquiry.ports, family=family, group_id=inquiry.group_id)
+            inquiry.snapshot, client, Question(hsm=hsm, ports=inquiry.ports, family=family, **cluster)
         )
     )
+    assert pairs == with_runnable_fixes(inquiry.snapshot, alone, inquiry.region)
     return pairs
 
 

@@ -48,7 +48,7 @@ def test_a_closed_egress_has_a_fix() -> None:
     assert deciding(pair) == {FindingCode.SG_EGRESS_NO_MATCH, FindingCode.SG_INGRESS_NO_MATCH}
     assert finding(pair, FindingCode.SG_EGRESS_NO_MATCH).fix == (
         "aws ec2 authorize-security-group-egress --group-id sg-app --ip-permissions "
-        "'IpProtocol=tcp,FromPort=2223,ToPort=2223,UserIdGroupPairs=[{GroupId=sg-hsm}]'"
+        "'IpProtocol=tcp,FromPort=2223,ToPort=2225,UserIdGroupPairs=[{GroupId=sg-hsm}]' --region us-east-1"
     )
 
 

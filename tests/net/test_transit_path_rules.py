@@ -154,7 +154,9 @@ def test_an_inspection_vpc_counts_as_an_appliance() -> None:
             "Routes": [{"DestinationCidrBlock": "0.0.0.0/0", "GatewayId": "vpce-fw", "State": "active"}],
         }
     )
-    assert deciding(ask(document)) == {FindingCode.RT_MIDDLEBOX, FindingCode.ASYMMETRIC_PATH}
+    pair = ask(document)
+    assert deciding(pair) == {FindingCode.RT_MIDDLEBOX, FindingCode.ASYMMETRIC_PATH, FindingCode.PERMISSION_GAP}
+    assert finding(pair, FindingCode.PERMISSION_GAP).action == "ec2:DescribeVpcEndpoints"
 
 
 def one_closed_transit_subnet() -> Document:

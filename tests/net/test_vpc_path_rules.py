@@ -42,9 +42,12 @@ def test_a_default_route_to_a_nat_gateway_continues_from_its_subnet() -> None:
     document = scenario("peering")
     client_route(document, NatGatewayId="nat-1")
     pair = ask(document)
-    assert deciding(pair) == {FindingCode.RT_MIDDLEBOX, FindingCode.PERMISSION_GAP, FindingCode.ASYMMETRIC_PATH}
+    assert deciding(pair) == {FindingCode.PERMISSION_GAP}
     assert finding(pair, FindingCode.PERMISSION_GAP).action == "ec2:DescribeNatGateways"
-    document["snapshot"]["NatGateways"] = [{"NatGatewayId": "nat-1", "SubnetId": "sn-nat"}]
+    addresses = [{"PrivateIp": "10.1.11.9"}]
+    document["snapshot"]["NatGateways"] = [
+        {"NatGatewayId": "nat-1", "SubnetId": "sn-nat", "NatGatewayAddresses": addresses}
+    ]
     document["snapshot"]["Subnets"].append({**row(document, "Subnets", "sn-c"), "SubnetId": "sn-nat"})
     document["snapshot"]["RouteTables"].append(
         {
@@ -54,7 +57,8 @@ def test_a_default_route_to_a_nat_gateway_continues_from_its_subnet() -> None:
             "Routes": [{"DestinationCidrBlock": "0.0.0.0/0", "GatewayId": "igw-1", "State": "active"}],
         }
     )
-    assert deciding(ask(document)) == {FindingCode.RT_MIDDLEBOX, FindingCode.RT_TARGET_UNSUITABLE}
+    assert deciding(ask(document)) == {FindingCode.RT_TARGET_UNSUITABLE}
+    assert "--route-table-id rtb-c " in finding(ask(document), FindingCode.RT_TARGET_UNSUITABLE).fix
 
 
 def test_a_nat_gateway_carries_no_replies() -> None:

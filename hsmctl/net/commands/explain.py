@@ -112,9 +112,10 @@ def _lines(document: NetExplained, page: Page) -> Iterator[str]:
     yield ""
     yield from matrix(document.pairs, page)
     if page.wide:
+        printed_fixes: set[str] = set()
         for row in document.pairs:
             yield ""
-            yield from draw_pairs([row], page.width, wide=True)
+            yield from draw_pairs([row], page.width, printed_fixes, wide=True)
     else:
         yield from _problem_lines(document.pairs, page.width)
 
@@ -122,9 +123,10 @@ def _lines(document: NetExplained, page: Page) -> Iterator[str]:
 def _problem_lines(rows: Sequence[PairRow], width: int | None) -> Iterator[str]:
     """One drawn path for each fix that is needed, then the remarks about all paths."""
     groups = _group_by_fix(_not_reachable(rows))
+    printed_fixes: set[str] = set()
     for group in groups[:_MAX_DRAWN]:
         yield ""
-        yield from draw_pairs(group, width, wide=False)
+        yield from draw_pairs(group, width, printed_fixes, wide=False)
     undrawn_count = sum(map(len, groups[_MAX_DRAWN:]))
     if undrawn_count:
         yield ""

@@ -50,6 +50,9 @@ class NetFindingRow:
     """The IAM action that is missing."""
     ranges: tuple[str, ...]
     """If the client is an address range: the parts that this concerns."""
+    account: str | None
+    """The account in which the fix must be run."""
+    region: str | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,13 +109,16 @@ def finding_row(finding: NetFinding) -> NetFindingRow:
         cause_of=finding.cause_of.value if finding.cause_of else None,
         action=finding.action or None,
         ranges=finding.ranges,
+        account=finding.account or None,
+        region=finding.region or None,
     )
 
 
-def draw_pairs(rows: Sequence[PairRow], width: int | None, *, wide: bool) -> Iterator[str]:
+def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[str], *, wide: bool) -> Iterator[str]:
     """Draw the first pair with its path and findings, and list the other pairs.
 
-    Only `wide` shows full ids and the remarks about the path.
+    Only `wide` shows full ids and the remarks about the path. A fix is printed once and then added to `printed_fixes`,
+    because AWS refuses most commands the second time.
     """
     row = rows[0]
     columns = width or USUAL_WIDTH
@@ -124,7 +130,7 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, *, wide: bool) -> Ite
     deciding = row.deciding
     others = [finding for finding in row.findings if finding not in deciding and (wide or finding.code not in _REMARKS)]
     for finding in (*deciding, *others):
-        yield from _finding(finding, columns)
+        yield from _finding(finding, columns, printed_fixes)
     if rows[1:]:
         yield from wrapped("   also", _similar_pairs(row, rows[1:]), columns, indent=8)
 
@@ -184,15 +190,22 @@ def _similar_pairs(drawn_row: PairRow, rows: Sequence[PairRow]) -> Iterator[str]
         yield f"and {len(rows) - _MAX_SIMILAR:,} more"
 
 
-def _finding(finding: NetFindingRow, columns: int) -> Iterator[str]:
+def _finding(finding: NetFindingRow, columns: int, printed_fixes: set[str]) -> Iterator[str]:
     heading = finding.code
     if finding.cause_of:
         heading += f" (causes {finding.cause_of})"
     if finding.ranges:
         heading += f" for {', '.join(finding.ranges)}"
     yield from wrapped("", f" {heading}: {finding.sentence}".split(" "), columns, indent=3)
-    if finding.severity in _DECIDING:
-        yield f"   fix  {finding.fix}"
+    if finding.severity not in _DECIDING:
+        return
+    if finding.fix in printed_fixes:
+        yield "   the same fix as above"
+        return
+    printed_fixes.add(finding.fix)
+    yield f"   fix  {finding.fix}"
+    if finding.account:
+        yield f"        in account {finding.account}"
 
 
 @lru_cache(maxsize=4096)

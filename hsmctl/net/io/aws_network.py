@@ -16,7 +16,7 @@ from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.connection import Connection, Service
 from hsmctl.net.io.aws_operations import OPERATIONS, AwsOperation, Request
 from hsmctl.net.rules.aws_query import JsonObject, NetworkAnswer, NetworkFailure, NetworkQuery
-from hsmctl.net.rules.endpoint import is_kms_description
+from hsmctl.net.rules.endpoint import is_cni_description, is_kms_description
 
 if TYPE_CHECKING:
     from botocore.client import BaseClient
@@ -93,8 +93,9 @@ def _kept_rows(answer: Mapping[str, Any], source: AwsOperation) -> Iterator[Json
         rows = [row for parent in rows for row in parent.get(key) or ()]
     for row in rows:
         field_names = source.kept
-        # Descriptions can hold secrets, but that of an interface of KMS is the only sign of its owner.
-        if row.get("RequesterManaged") and is_kms_description(row.get("Description", "")):
+        # Descriptions can hold secrets, but those of the interfaces of KMS and of pods are the only sign of their use.
+        description = row.get("Description", "")
+        if is_cni_description(description) or (row.get("RequesterManaged") and is_kms_description(description)):
             field_names |= {"Description"}
         yield _kept_fields(row, field_names)
 

@@ -101,7 +101,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
     NetworkKind.SUBNETS: AwsOperation(
         operation="DescribeSubnets",
         rows=("Subnets",),
-        ask={SelectBy.BY_VPC: _by_filters("vpc-id")},
+        ask={SelectBy.BY_ID: _by_filters("subnet-id"), SelectBy.BY_VPC: _by_filters("vpc-id")},
         kept=_fields("""SubnetId VpcId OwnerId AvailabilityZoneId AvailabilityZone CidrBlock
             Ipv6CidrBlockAssociationSet Ipv6CidrBlock Ipv6CidrBlockState State"""),
     ),
@@ -123,7 +123,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         operation="DescribeSecurityGroups",
         rows=("SecurityGroups",),
         ask={SelectBy.BY_ID: _by_filters("group-id")},
-        kept=_fields(f"GroupId IpPermissions IpPermissionsEgress {_PERMISSION}"),
+        kept=_fields(f"GroupId GroupName IpPermissions IpPermissionsEgress {_PERMISSION}"),
     ),
     NetworkKind.INTERFACES: AwsOperation(
         operation="DescribeNetworkInterfaces",
@@ -149,7 +149,13 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         operation="DescribeNatGateways",
         rows=("NatGateways",),
         ask={SelectBy.BY_ID: _by_filters("nat-gateway-id", parameter="Filter")},
-        kept=_fields("NatGatewayId SubnetId VpcId State ConnectivityType NatGatewayAddresses PrivateIp"),
+        kept=_fields("NatGatewayId SubnetId VpcId State ConnectivityType NatGatewayAddresses PrivateIp Status"),
+    ),
+    NetworkKind.VPC_ENDPOINTS: AwsOperation(
+        operation="DescribeVpcEndpoints",
+        rows=("VpcEndpoints",),
+        ask={SelectBy.BY_ID: _by_filters("vpc-endpoint-id")},
+        kept=_fields("VpcEndpointId VpcEndpointType VpcId State SubnetIds"),
     ),
     NetworkKind.PREFIX_LISTS: AwsOperation(
         operation="GetManagedPrefixListEntries",

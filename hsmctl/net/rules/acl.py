@@ -10,10 +10,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
+from itertools import islice
 from typing import NamedTuple
 
+from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.rules.cidr import Address, Cidr
-from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
+from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
 from hsmctl.net.rules.json_row import Row, incomplete
 
 PortRange = tuple[int, int]
@@ -29,6 +31,8 @@ _CODES = {
     (Direction.RETURN, False): FindingCode.NACL_RET_INGRESS_DENY,
 }
 _EPHEMERAL = {"linux": (32768, 60999), "windows": (49152, 65535)}
+_MOST_RULES = 40
+"""The highest quota for the rules of one direction."""
 _ANY_TCP = frozenset({"-1", "6", "tcp", "all"})
 
 
@@ -52,6 +56,8 @@ class Acl:
     subnet_ids: tuple[str, ...]
     egress: tuple[AclRule, ...]
     ingress: tuple[AclRule, ...]
+    numbers: frozenset[tuple[bool | None, int | None]] = frozenset()
+    """Whether outbound, and the number, of the rules for all protocols."""
 
     @classmethod
     def read(cls, row: Row) -> Acl:
@@ -64,6 +70,7 @@ class Acl:
             subnet_ids=tuple(association.text("SubnetId") for association in row.rows("Associations")),
             egress=tuple(entry for entry in entries if entry.egress),
             ingress=tuple(entry for entry in entries if not entry.egress),
+            numbers=frozenset((entry.flag("Egress"), entry.number("RuleNumber")) for entry in row.rows("Entries")),
         )
 
     def rules(self, *, egress: bool) -> tuple[AclRule, ...]:
@@ -87,6 +94,10 @@ class Crossing(NamedTuple):
     egress: bool
     remote: Address
     """The address of the other end: the destination on the way out, the source on the way in."""
+    prefixes: tuple[Cidr, ...] = ()
+    """The prefixes that the other end stands for, the one with its address first."""
+    ports: PortRange | None = None
+    """The ports of these packets, if a NAT gateway has replaced those of the client."""
 
 
 def ephemeral_ports(platform: str) -> PortRange:
@@ -142,6 +153,13 @@ def check_crossing(crossing: Crossing, span: PortRange, direction: Direction) ->
         return _some_subnets_deny(crossing, allowed_counts, span, direction)
     worst_index = allowed_counts.index(min(allowed_counts))
     return _partly_denied(crossing, worst_index, ports_by_subnet[worst_index], span, direction)
+
+
+def ports_to_open(span: PortRange) -> PortRange:
+    """The ports of a new rule: for one port of an HSM all of them, as in the cluster's own security group."""
+    if span[0] in PORTS and span[1] in PORTS:
+        return (PORTS[0], PORTS[-1])
+    return span
 
 
 def intersect(spans: Iterable[PortRange], other: PortRange) -> tuple[PortRange, ...]:
@@ -219,7 +237,7 @@ def _denied(crossing: Crossing, ports: AllowedPorts, span: PortRange, direction:
         direction,
         f"{opening}rule {_rule_name(ports.denied_by)} of {acl.id} denies tcp/{port_text((span,))} {route}.",
         evidence=(acl.id, f"{acl.id}#{_rule_name(ports.denied_by)}", *(subnet for subnet, _ in crossing.subnets)),
-        fix=_allow_command(acl, ports.denied_by, crossing, span),
+        fix=_allow_steps(acl, crossing, span),
     )
 
 
@@ -234,7 +252,7 @@ def _partly_denied(
         f"only {share:.0f}% of the reply ports {port_text((span,))} pass {acl.id} at {subnet_id}"
         f" ({port_text(ports.allowed)}): some connections hang, others work.",
         evidence=(acl.id, f"{acl.id}#{_rule_name(ports.denied_by)}", subnet_id),
-        fix=_allow_command(acl, ports.denied_by, crossing, span),
+        fix=_allow_steps(acl, crossing, span),
     )
 
 
@@ -249,23 +267,39 @@ def _some_subnets_deny(
         f"{len(denying_subnets)} of {len(crossing.subnets)} subnets the transit gateway may use"
         f" deny tcp/{port_text((span,))}: {', '.join(subnet_id for subnet_id, _ in denying_subnets)}.",
         evidence=(*(subnet_id for subnet_id, _ in denying_subnets), *sorted({acl.id for _, acl in denying_subnets})),
-        fix=_allow_command(acl, LAST_RULE, crossing, span),
+        fix=_allow_steps(acl, crossing, span),
     )
 
 
-def _allow_command(acl: Acl, denied_by: int, crossing: Crossing, span: PortRange) -> str:
-    """The command that adds a rule for these ports before the rule that denies them."""
-    used_numbers = {entry.number for entry in acl.rules(egress=crossing.egress)}
-    earlier_numbers = range(min(denied_by, LAST_RULE) - 1, 0, -1)
-    number = next((candidate for candidate in earlier_numbers if candidate not in used_numbers), 1)
-    direction_option = "--egress" if crossing.egress else "--ingress"
-    cidr_option = "--cidr-block" if crossing.remote.family == 4 else "--ipv6-cidr-block"
-    return aws_command(
-        *("ec2", "create-network-acl-entry", "--network-acl-id", acl.id),
-        direction_option,
-        *("--rule-number", str(number), "--protocol", "tcp", "--rule-action", "allow"),
-        *("--port-range", f"From={span[0]},To={span[1]}", cidr_option, str(crossing.remote.host)),
+def _allow_steps(acl: Acl, crossing: Crossing, span: PortRange) -> list[FixStep]:
+    """A new rule for the other end, and one for each further prefix of it that the ACL denies too."""
+    ports = ports_to_open(span)
+    own_prefix, *other_prefixes = crossing.prefixes or (crossing.remote.host,)
+    steps = [_allow_step(acl, own_prefix, crossing.remote, ports, egress=crossing.egress)]
+    for prefix in other_prefixes:
+        passing = allowed_ports(acl, egress=crossing.egress, remote=prefix.address, span=span)
+        if not passing.allowed:
+            steps.append(_allow_step(acl, prefix, prefix.address, ports, egress=crossing.egress))
+    return steps
+
+
+def _allow_step(acl: Acl, prefix: Cidr, address: Address, ports: PortRange, *, egress: bool) -> FixStep:
+    """The rule must come before every rule that denies one of the ports to this address."""
+    rules = acl.rules(egress=egress)
+    denying = (
+        rule for rule in rules if not rule.allow and rule.cidr.holds(address) and intersect((ports,), rule.ports)
     )
+    first_denial = min((LAST_RULE, *(rule.number for rule in denying)))
+    used_numbers = acl.numbers | {(egress, rule.number) for rule in rules}
+    free_numbers = (number for number in range(first_denial - 1, 0, -1) if (egress, number) not in used_numbers)
+    direction_option = "--egress" if egress else "--ingress"
+    cidr_option = "--cidr-block" if prefix.family == 4 else "--ipv6-cidr-block"
+    command = aws_command(
+        *("ec2", "create-network-acl-entry", "--network-acl-id", acl.id, direction_option),
+        *("--protocol", "tcp", "--rule-action", "allow"),
+        *("--port-range", f"From={ports[0]},To={ports[1]}", cidr_option, str(prefix)),
+    )
+    return FixStep(command, numbered_in=(acl.id, egress), free_numbers=tuple(islice(free_numbers, _MOST_RULES)))
 
 
 def _rule_name(number: int) -> str:

@@ -26,6 +26,7 @@ class NetworkKind(StrEnum):
     INTERFACES = "NetworkInterfaces"
     INSTANCES = "Instances"
     NAT_GATEWAYS = "NatGateways"
+    VPC_ENDPOINTS = "VpcEndpoints"
     PREFIX_LISTS = "PrefixLists"
     PEERINGS = "VpcPeeringConnections"
     TRANSIT_GATEWAYS = "TransitGateways"

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from hsmctl.net.rules.cidr import Address, Cidr
+from hsmctl.net.rules.endpoint import Endpoint
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
 from hsmctl.net.rules.json_row import Row, incomplete
 from hsmctl.net.rules.missing_data import not_read
@@ -160,7 +161,7 @@ def check_association(association: Association) -> Iterator[NetFinding]:
         )
 
 
-def check_allowed_prefixes(association: Association, hsm: Address, vpc_cidr: Cidr | None) -> Iterator[NetFinding]:
+def check_allowed_prefixes(association: Association, hsm: Endpoint, vpc_cidr: Cidr | None) -> Iterator[NetFinding]:
     """Check the allowed prefixes, which give the on-premises network its route to the HSM.
 
     They mean different things for a transit gateway and for a virtual private gateway.
@@ -170,7 +171,7 @@ def check_allowed_prefixes(association: Association, hsm: Address, vpc_cidr: Cid
     elif association.associated_id.startswith("tgw-"):
         yield from _check_announced(association, association.allowed, hsm)
     else:
-        yield from _check_filter(association, association.allowed, hsm, vpc_cidr)
+        yield from _check_filter(association, association.allowed, hsm.address, vpc_cidr)
 
 
 def check_interface(interface: VirtualInterface, family: int, connection_state: str) -> Iterator[NetFinding]:
@@ -207,10 +208,11 @@ def check_routes(interface: VirtualInterface, routes: VifRoutes, site: Address, 
         )
 
 
-def _check_announced(association: Association, allowed: tuple[Cidr, ...], hsm: Address) -> Iterator[NetFinding]:
+def _check_announced(association: Association, allowed: tuple[Cidr, ...], hsm: Endpoint) -> Iterator[NetFinding]:
     """For a transit gateway, AWS advertises the list itself, so an entry must contain the HSM's address."""
-    if not any(cidr.holds(hsm) for cidr in allowed):
-        yield _not_allowed(association, allowed, hsm.host, f"no entry contains the HSM's address {hsm}")
+    if not any(cidr.holds(hsm.address) for cidr in allowed):
+        missing = sorted(prefix for prefix in hsm.prefixes if not any(cidr.covers(prefix) for cidr in allowed))
+        yield _not_allowed(association, allowed, missing, f"no entry contains the HSM's address {hsm.address}")
 
 
 def _check_filter(
@@ -226,10 +228,10 @@ def _check_filter(
         yield not_read("DxAssociations", f"an allowed prefix of {association.id}", Direction.FORWARD)
     elif not any(cidr.covers(vpc_cidr) for cidr in allowed):
         why = f"the VPC can only advertise {vpc_cidr}, and no entry is equal to it or wider"
-        yield _not_allowed(association, allowed, vpc_cidr, why)
+        yield _not_allowed(association, allowed, [vpc_cidr], why)
 
 
-def _not_allowed(association: Association, allowed: tuple[Cidr, ...], missing_prefix: Cidr, why: str) -> NetFinding:
+def _not_allowed(association: Association, allowed: tuple[Cidr, ...], missing: list[Cidr], why: str) -> NetFinding:
     return make_finding(
         FindingCode.DX_ALLOWED_PREFIX_MISMATCH,
         Direction.FORWARD,
@@ -239,7 +241,7 @@ def _not_allowed(association: Association, allowed: tuple[Cidr, ...], missing_pr
         fix=aws_command(
             *("directconnect", "update-direct-connect-gateway-association"),
             *("--association-id", association.id),
-            *("--add-allowed-prefixes-to-direct-connect-gateway", f"cidr={missing_prefix}"),
+            *("--add-allowed-prefixes-to-direct-connect-gateway", *(f"cidr={prefix}" for prefix in missing)),
         ),
     )
 

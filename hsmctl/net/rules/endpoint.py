@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -73,6 +74,11 @@ def is_kms_description(text: str) -> bool:
     return text.startswith("KMS managed ENI for cluster ")
 
 
+def is_cni_description(text: str) -> bool:
+    """Whether this is the description that the VPC CNI of EKS gives the interfaces that it adds to a node."""
+    return re.fullmatch(r"aws-K8S-i-\w+", text) is not None
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Interface:
     """An elastic network interface."""
@@ -91,6 +97,8 @@ class Interface:
     device_index: int
     of_kms: bool = False
     """Whether KMS made it for a key store. Anybody can copy its description, but only AWS sets RequesterManaged."""
+    of_pods: bool = False
+    """Whether the VPC CNI of EKS made it for the pods of a node."""
 
     @classmethod
     def read(cls, row: Row) -> Interface:
@@ -113,11 +121,17 @@ class Interface:
             instance_id=attachment.text("InstanceId"),
             device_index=attachment.number("DeviceIndex") or 0,
             of_kms=row.flag("RequesterManaged") is True and is_kms_description(row.text("Description")),
+            of_pods=is_cni_description(row.text("Description")),
         )
 
     def address(self, family: int) -> Address | None:
         """Its primary address of the family, or None."""
         return next((address for address in self.addresses if address.family == family), None)
+
+    def address_in(self, cidr: Cidr) -> Address | None:
+        """Its first address in a range, or None."""
+        addresses = (*self.addresses, *(max(prefix, cidr).address for prefix in self.prefixes if prefix.overlaps(cidr)))
+        return next((address for address in addresses if cidr.holds(address)), None)
 
     def answers(self, address: Address) -> bool:
         """Whether packets to the address are delivered here."""
@@ -150,7 +164,10 @@ class ClientKind(StrEnum):
     INSTANCE = "instance"
     IP = "ip"
     CIDR = "cidr"
-    """Addresses outside AWS."""
+    """A range of addresses, inside or outside AWS."""
+    GROUP = "group"
+    """The members of a security group."""
+    SUBNET = "subnet"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -189,6 +206,14 @@ class Endpoint:
     subnet: Subnet | None = None
     hidden_vpc: str = ""
     """The VPC it is in, if this account cannot see inside that VPC."""
+    is_gateway: bool = False
+    """Whether it is a NAT gateway that stands in for the client."""
+    ranges: tuple[Cidr, ...] = ()
+    """The prefixes that it stands for, the one with its address first; empty if it is just this address."""
+    own_group: str = ""
+    """A security group that stands for it and for nobody else."""
+    shared_with: str = ""
+    """Who else has an address of its `prefixes`."""
 
     def __str__(self) -> str:
         address = str(self.address)
@@ -206,19 +231,39 @@ class Endpoint:
         """Its security groups: empty outside AWS, None if they are unknown."""
         if self.interface is not None:
             return self.interface.group_ids
-        return None if self.vpc_id else ()
+        if self.vpc_id and not self.is_gateway:
+            return None
+        return ()
+
+    @property
+    def prefixes(self) -> tuple[Cidr, ...]:
+        """What a new rule or route for this end names."""
+        return self.ranges or (self.address.host,)
+
+    @property
+    def subnet_prefix(self) -> Cidr | None:
+        """The prefix of its subnet that has its address, if that is known."""
+        cidrs = self.subnet.cidrs if self.subnet else ()
+        return next((cidr for cidr in cidrs if cidr.holds(self.address)), None)
+
+
+_KINDS_BY_ID_PREFIX = {
+    "eni-": ClientKind.ENI,
+    "i-": ClientKind.INSTANCE,
+    "sg-": ClientKind.GROUP,
+    "subnet-": ClientKind.SUBNET,
+}
 
 
 def parse_client(text: str, platform: str = "") -> Client:
-    """Parse a client from the command line: eni-..., i-..., an address, a prefix, or address@vpc-....
+    """Parse a client as typed: eni-..., i-..., sg-..., subnet-..., an address, a prefix, or address@vpc-....
 
     Raises:
         ValueError: it is none of these.
     """
-    if text.startswith("eni-"):
-        return Client(kind=ClientKind.ENI, name=text, platform=platform)
-    if text.startswith("i-"):
-        return Client(kind=ClientKind.INSTANCE, name=text, platform=platform)
+    for id_prefix, kind in _KINDS_BY_ID_PREFIX.items():
+        if text.startswith(id_prefix):
+            return Client(kind=kind, name=text, platform=platform)
     if "/" in text:
         return Client(kind=ClientKind.CIDR, name=text, cidr=Cidr.parse(text), platform=platform)
     address, _, vpc_id = text.partition("@")
@@ -234,7 +279,7 @@ def named_client(source: str, name: str = "") -> Client:
     try:
         return parse_client(source)
     except ValueError as error:
-        why = f"{source or 'nothing'} is not an instance, network interface, address or prefix"
+        why = f"{source or 'nothing'} is not an instance, network interface, security group, subnet, address or prefix"
         raise UsageError(f"client {name or source}", why, "--client 10.0.1.7") from error
 
 

@@ -25,8 +25,9 @@ from typing import NamedTuple
 
 from hsmctl.aws.cluster import Hsm
 from hsmctl.net.rules.acl import PortRange, ephemeral_ports
+from hsmctl.net.rules.alternatives import either
 from hsmctl.net.rules.cidr import Cidr, TooFragmentedError, split_range
-from hsmctl.net.rules.endpoint import Client, Endpoint
+from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint
 from hsmctl.net.rules.finding import (
     Direction,
     FindingCode,
@@ -34,18 +35,25 @@ from hsmctl.net.rules.finding import (
     NetFinding,
     NetPath,
     NetSeverity,
+    NetVerdict,
     PairResult,
+    aws_command,
     make_finding,
     merge_parts,
     too_fragmented,
     verdict_of,
 )
+from hsmctl.net.rules.lasting_names import as_client, as_cluster, as_whole_subnet
 from hsmctl.net.rules.locate import locate_client, locate_hsm, platform_of
+from hsmctl.net.rules.members import as_range, members_of_group, members_of_range
+from hsmctl.net.rules.missing_data import not_read
 from hsmctl.net.rules.open_paths import OpenPaths
 from hsmctl.net.rules.packet_path import CheckedHop, PacketFlow, PacketPath, make_hop
+from hsmctl.net.rules.pods import leaves_as_node, node_of, source_translated
 from hsmctl.net.rules.security_group import Opening, check_opening, check_stale_references
 from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.net.rules.vpc_path import follow_from_hidden_vpc, follow_from_site, follow_from_subnet
+from hsmctl.net.rules.transit_findings import appliance_mode_off
+from hsmctl.net.rules.vpc_path import follow_from_hidden_vpc, follow_from_site, follow_from_subnet, follow_reply
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,36 +65,154 @@ class Question:
     family: int = 4
     group_id: str = ""
     """The security group of the HSM's cluster, "" if unknown."""
+    subnet_ids: tuple[str, ...] = ()
+    """The subnets of the cluster."""
+    hsm_interfaces: frozenset[str] = frozenset()
+    """The interfaces of all its HSMs."""
 
 
 def explain(
     snapshot: Snapshot, client: Client, question: Question, open_paths: OpenPaths | None = None
 ) -> tuple[PairResult, ...]:
-    """The answer for each port; `known` saves work if there are many questions about one snapshot."""
-    if client.cidr is not None:
-        return _explain_range(snapshot, client, client.cidr, question, open_paths)
-    hsm, hsm_findings = locate_hsm(snapshot, question.hsm, question.family, question.group_id)
-    client_end, client_findings = locate_client(snapshot, client, question.family, hsm)
-    ends = _Ends(client.name, client_findings, hsm_findings)
-    if client_end is None or hsm is None:
-        return tuple(_pair_result(question, port, ends) for port in question.ports)
-    reply_ports = ephemeral_ports(platform_of(snapshot, client))
-    ports = (question.ports, reply_ports)
-    if open_paths and not client_findings and not hsm_findings:
-        pairs = open_paths.find(client_end, hsm, ports)
-        if pairs:
-            return pairs
-    forward, reply = _follow_both(snapshot, client_end, hsm)
-    pairs = _check_paths(forward, reply, question, ends, reply_ports)
-    if open_paths:
-        open_paths.add(client_end, hsm, ports, pairs)
-    return pairs
+    """The answer for each port; `open_paths` saves work if there are many questions about one snapshot."""
+    check = _Check(snapshot, as_range(snapshot, client, question.family), question, open_paths)
+    if check.client.cidr is not None:
+        return check.of_range(check.client.cidr)
+    if client.kind is ClientKind.GROUP:
+        return check.of_group()
+    return check.of_host(check.client)
+
+
+class _Check:
+    """The check of one client against one HSM; its methods return a result for each port."""
+
+    def __init__(self, snapshot: Snapshot, client: Client, question: Question, open_paths: OpenPaths | None) -> None:
+        self.client = client
+        self._snapshot = snapshot
+        self._question = question
+        self._open_paths = open_paths
+        self._reply_ports = ephemeral_ports(platform_of(snapshot, client))
+        self._hsm, self._hsm_findings = locate_hsm(snapshot, question.hsm, question.family, question.group_id)
+
+    def of_host(self, host: Client) -> tuple[PairResult, ...]:
+        """Check an instance, an interface or an address."""
+        end, findings = locate_client(self._snapshot, host, self._question.family, self._hsm)
+        return self._of_end(end, _Ends(host.name, findings, self._hsm_findings))
+
+    def of_group(self) -> tuple[PairResult, ...]:
+        """Check the members of a security group."""
+        name = self.client.name
+        if self._snapshot.interfaces is None:
+            return self._unchecked(not_read("NetworkInterfaces", f"the list of interfaces with {name}", Direction.BOTH))
+        members = members_of_group(self._snapshot, name, self._question.family, self._question.hsm_interfaces)
+        if not members:
+            return self._unchecked(_no_members(name, self._question.family))
+        return self._merged(self._of_members(members))
+
+    def of_range(self, cidr: Cidr) -> tuple[PairResult, ...]:
+        """Split the range where rules or routes may differ; check the members of each part, else its first address."""
+        try:
+            parts = split_range(cidr, self._snapshot.prefixes())
+        except TooFragmentedError:
+            return self._unchecked(too_fragmented(self.client.name))
+        results: dict[Cidr, tuple[PairResult, ...]] = {}
+        for part in tuple(part for part in parts if not self._snapshot.is_unused(part.address)) or parts:
+            members = members_of_range(self._snapshot, self.client, part, self._question.hsm_interfaces)
+            if members and part.family == self._question.family:
+                results |= self._of_members(members)
+            else:
+                stand_in = replace(self.client, kind=ClientKind.CIDR, name=str(part), cidr=None, address=part.address)
+                results[part] = self.of_host(stand_in)
+        return self._merged(results)
+
+    def _of_members(self, members: Sequence[Endpoint]) -> dict[Cidr, tuple[PairResult, ...]]:
+        return {
+            member.address.host: self._of_end(member, _Ends(member.name, (), self._hsm_findings)) for member in members
+        }
+
+    def _merged(self, results: Mapping[Cidr, tuple[PairResult, ...]]) -> tuple[PairResult, ...]:
+        by_port = zip(*results.values(), strict=True)
+        return tuple(merge_parts(self.client.name, dict(zip(results, pairs, strict=True))) for pairs in by_port)
+
+    def _unchecked(self, reason: NetFinding) -> tuple[PairResult, ...]:
+        return self._of_end(None, _Ends(self.client.name, (reason,)))
+
+    def _of_end(self, end: Endpoint | None, ends: _Ends) -> tuple[PairResult, ...]:
+        hsm = self._hsm
+        if end is None or hsm is None:
+            return tuple(_pair_result(self._question, port, ends) for port in self._question.ports)
+        if leaves_as_node(self._snapshot, end, hsm):
+            return self._of_pod(end, hsm, ends)
+        ports = (self._question.ports, self._reply_ports)
+        if self._open_paths and not ends.client_findings and not ends.hsm_findings:
+            pairs = self._open_paths.find(end, hsm, ports)
+            if pairs:
+                return pairs
+        pairs = self._of_every_way(as_client(self._snapshot, end, self.client), hsm, ends)
+        if self._open_paths:
+            self._open_paths.add(end, hsm, ports, pairs)
+        return pairs
+
+    def _of_pod(self, pod: Endpoint, hsm: Endpoint, ends: _Ends) -> tuple[PairResult, ...]:
+        """Check the node's address and the pod's own; if only one of them works, the result is unknown."""
+        node = node_of(self._snapshot, pod)
+        ends = ends._replace(client_findings=(*ends.client_findings, source_translated(pod, node)))
+        as_pod = self._of_every_way(as_client(self._snapshot, pod, self.client), hsm, ends)
+        if node is None:
+            as_node = self._unchecked(not_read("NetworkInterfaces", f"the node of {pod.name}", Direction.FORWARD))
+        elif self.client.kind in (ClientKind.IP, ClientKind.ENI):
+            as_node = self._of_every_way(node, hsm, ends)
+        else:
+            as_node = self._of_every_way(as_whole_subnet(node), hsm, ends)
+        return tuple(_node_or_pod(*results) for results in zip(as_node, as_pod, strict=True))
+
+    def _of_every_way(self, client: Endpoint, hsm: Endpoint, ends: _Ends) -> tuple[PairResult, ...]:
+        """If the way through a public NAT gateway is blocked, what is missing is a route that avoids it."""
+        cluster = as_cluster(self._snapshot, hsm, self._question.group_id, self._question.subnet_ids)
+        flow = PacketFlow(direction=Direction.FORWARD, source=client, destination=cluster)
+        forward, reply = _follow_both(self._snapshot, flow)
+        results = [_check_paths(forward, reply, self._question, ends, self._reply_ports)]
+        for way in range(1, max(forward.ways, reply.ways)):
+            paths = _follow_both(self._snapshot, flow._replace(way=way))
+            results.append(_check_paths(*paths, self._question, ends, self._reply_ports))
+        if all(_blocked_behind_public_nat(forward, pair) for pairs in results for pair in pairs):
+            paths = _follow_both(self._snapshot, flow._replace(avoids_public_nat=True))
+            return _check_paths(*paths, self._question, ends, self._reply_ports)
+        if len(results) == 1:
+            return results[0]
+        return tuple(either(pairs, NetSeverity.DEGRADED) for pairs in zip(*results, strict=True))
+
+
+def _node_or_pod(as_node: PairResult, as_pod: PairResult) -> PairResult:
+    if as_node.verdict is NetVerdict.BLOCKED and as_pod.verdict is NetVerdict.BLOCKED:
+        return as_node
+    return either((as_node, as_pod), NetSeverity.UNKNOWN)
+
+
+def _blocked_behind_public_nat(forward: PacketPath, pair: PairResult) -> bool:
+    """Whether a hop from the gateway on stops the request or the reply; the ends themselves do not count."""
+    if forward.public_nat_step is None:
+        return False
+    hops_before_steps = 2 if forward.sender.interface else 1  # the client and its security groups
+    hops = (*pair.forward.hops[hops_before_steps + forward.public_nat_step : -1], *pair.reply.hops[1:-1])
+    return any(hop.verdict is NetVerdict.BLOCKED for hop in hops)
+
+
+def _no_members(group_id: str, family: int) -> NetFinding:
+    return make_finding(
+        FindingCode.CLIENT_NOT_FOUND,
+        Direction.BOTH,
+        f"no interface with an IPv{family} address has {group_id}: nothing runs with it now, or it is in another"
+        " account or region.",
+        evidence=(group_id,),
+        fix=aws_command("ec2", "describe-network-interfaces", "--filters", f"Name=group-id,Values={group_id}"),
+    )
 
 
 def _check_paths(
     forward: PacketPath, reply: PacketPath, question: Question, ends: _Ends, reply_ports: PortRange
 ) -> tuple[PairResult, ...]:
-    remarks = tuple(path_remarks(forward.flow.source, forward, reply))
+    remarks = tuple(path_remarks(forward.sender, forward, reply))
     reply_hops = tuple(reply.hops_for_ports(reply_ports))
     pairs = []
     for port in question.ports:
@@ -103,22 +229,24 @@ class _Ends(NamedTuple):
     hsm_findings: tuple[NetFinding, ...] = ()
 
 
-def _follow_both(snapshot: Snapshot, client: Endpoint, hsm: Endpoint) -> tuple[PacketPath, PacketPath]:
-    """Follow both directions; the reply first, because it shows the gateway to a client outside AWS."""
-    reply = follow_from_subnet(snapshot, PacketFlow(direction=Direction.RETURN, source=hsm, destination=client))
-    flow = PacketFlow(direction=Direction.FORWARD, source=client, destination=hsm)
+def _follow_both(snapshot: Snapshot, flow: PacketFlow) -> tuple[PacketPath, PacketPath]:
+    """Follow both directions; for a client outside the visible subnets, the reply shows where its packets come in."""
+    client = flow.source
     if client.subnet:
         forward = follow_from_subnet(snapshot, flow)
-    elif client.vpc_id:
-        forward = follow_from_hidden_vpc(snapshot, flow, reply)
-    else:
-        forward = follow_from_site(snapshot, flow, reply)
+        return forward, follow_reply(forward)
+    reply = follow_reply(PacketPath(snapshot, flow))
+    if client.vpc_id:
+        return follow_from_hidden_vpc(snapshot, flow, reply), reply
+    forward = follow_from_site(snapshot, flow, reply)
+    if forward.earlier_senders or forward.has_unknown_source:
+        reply = follow_reply(forward)
     return forward, reply
 
 
 def _check_first_packet(snapshot: Snapshot, forward: PacketPath, port: int) -> Iterator[CheckedHop]:
     """Check the first packet: the client's security groups, the path, the HSM's security groups."""
-    client = forward.flow.source
+    client = forward.sender
     hsm = forward.flow.destination
     if client.interface is not None:
         egress = Opening(egress=True, near=client, far=hsm, port=port, references=forward.references)
@@ -126,9 +254,9 @@ def _check_first_packet(snapshot: Snapshot, forward: PacketPath, port: int) -> I
     yield from forward.hops_for_ports((port, port))
     if hsm.interface is None:  # a planned HSM
         return
-    ingress = Opening(egress=False, near=hsm, far=client, port=port, references=forward.references)
+    ingress = Opening(egress=False, near=hsm, far=forward.flow.source, port=port, references=forward.references)
     denial = None
-    if not forward.has_new_source:
+    if not forward.has_unknown_source:
         denial = check_opening(ingress, snapshot.groups)
     yield _group_hop(ingress, denial, check_stale_references(ingress, snapshot.groups))
 
@@ -167,23 +295,6 @@ def _findings_of(hops: Sequence[CheckedHop]) -> tuple[NetFinding, ...]:
     return tuple(finding for _, hop_findings in hops for finding in hop_findings)
 
 
-def _explain_range(
-    snapshot: Snapshot, client: Client, cidr: Cidr, question: Question, open_paths: OpenPaths | None
-) -> tuple[PairResult, ...]:
-    """Split the range where rules or routes may differ, and check the first address of each part."""
-    try:
-        parts = split_range(cidr, snapshot.prefixes())
-    except TooFragmentedError:
-        ends = _Ends(client.name, (too_fragmented(client.name),))
-        return tuple(_pair_result(question, port, ends) for port in question.ports)
-    parts = tuple(part for part in parts if not snapshot.is_unused(part.address)) or parts
-    part_clients = (replace(client, name=str(part), cidr=None, address=part.address) for part in parts)
-    pairs_by_part = [explain(snapshot, part_client, question, open_paths) for part_client in part_clients]
-    return tuple(
-        merge_parts(client.name, dict(zip(parts, pairs, strict=True))) for pairs in zip(*pairs_by_part, strict=True)
-    )
-
-
 _LINK_DOWN = frozenset(
     {
         FindingCode.NO_HYBRID_LINK,
@@ -208,6 +319,7 @@ _LINK_DOWN = frozenset(
 
 CAUSES: Mapping[FindingCode, frozenset[FindingCode]] = {
     FindingCode.RT_NO_ROUTE: _LINK_DOWN | {FindingCode.NO_CANDIDATE_PATH, FindingCode.VGW_PROPAGATION_OFF},
+    FindingCode.RT_TARGET_UNSUITABLE: _LINK_DOWN | {FindingCode.NO_CANDIDATE_PATH, FindingCode.VGW_PROPAGATION_OFF},
     FindingCode.TGW_NO_ROUTE: _LINK_DOWN,
     FindingCode.RT_BLACKHOLE: frozenset(
         {
@@ -266,6 +378,7 @@ A virtual interface may allow more.
 
 def path_remarks(client: Endpoint, forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
     """The remarks on the two directions."""
+    yield from _appliance_mode(forward, reply)
     yield from _asymmetry(forward, reply)
     yield from _packet_size(forward, reply)
     if not client.vpc_id:
@@ -278,9 +391,21 @@ def path_remarks(client: Endpoint, forward: PacketPath, reply: PacketPath) -> It
         )
 
 
+def _appliance_mode(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
+    """The attachments through which request and reply get to different appliances of one VPC."""
+    if _appliances(forward) != _appliances(reply):
+        for attachment in forward.inspections:
+            if attachment in reply.inspections and not attachment.appliance_mode:
+                yield appliance_mode_off(attachment)
+
+
+def _appliances(path: PacketPath) -> set[str]:
+    return {step.id for step in path.steps if step.kind is HopKind.APPLIANCE}
+
+
 def _asymmetry(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
     """Different paths for request and reply are allowed, but a stateful appliance on only one of them drops packets."""
-    if forward.via == reply.via or forward.blocked or reply.blocked:
+    if forward.via == reply.via or forward.blocked or reply.blocked or forward.has_unknown_source:
         return
     request_way, reply_way = (", ".join(sorted(path.via)) or "the VPC itself" for path in (forward, reply))
     finding = make_finding(
@@ -290,8 +415,7 @@ def _asymmetry(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
         evidence=tuple(sorted(forward.via ^ reply.via)),
         fix=_PROBE,
     )
-    has_appliance = any(step.kind is HopKind.APPLIANCE for path in (forward, reply) for step in path.steps)
-    if has_appliance:
+    if _appliances(forward) != _appliances(reply):
         finding = replace(finding, severity=NetSeverity.DEGRADED)
     yield finding
 

@@ -85,9 +85,11 @@ class Registered:
         """Whether the interface belongs to a registered client or to an HSM."""
         registered_ids = {*(hsm.eni_id for hsm in self.hsms), *(client.name for client in self.clients)}
         addresses = [client.address for client in self.clients if client.address is not None]
-        return not registered_ids.isdisjoint((interface.id, interface.instance_id)) or any(
-            map(interface.answers, addresses)
-        )
+        ranges = [client.cidr for client in self.clients if client.cidr is not None]
+        names = (interface.id, interface.instance_id, interface.subnet_id, *(interface.group_ids or ()))
+        if not registered_ids.isdisjoint(names):
+            return True
+        return any(map(interface.answers, addresses)) or any(map(interface.address_in, ranges))
 
     def prefixes(self, snapshot: Snapshot) -> tuple[Cidr, ...]:
         """All their addresses."""
@@ -95,6 +97,8 @@ class Registered:
         interface_addresses = [address.host for interface in interfaces for address in interface.addresses]
         client_addresses = [client.address.host for client in self.clients if client.address is not None]
         ranges = [client.cidr for client in self.clients if client.cidr is not None]
+        subnets = [snapshot.subnets[client.name] for client in self.clients if client.name in snapshot.subnets]
+        ranges += [cidr for subnet in subnets for cidr in subnet.cidrs]
         return collapse((*interface_addresses, *client_addresses, *ranges))
 
 

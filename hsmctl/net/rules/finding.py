@@ -36,6 +36,7 @@ class FindingCode(StrEnum):
     CLIENT_NOT_RUNNING = "CLIENT_NOT_RUNNING"
     CLIENT_MULTI_ENI = "CLIENT_MULTI_ENI"
     CLIENT_NO_ADDRESS = "CLIENT_NO_ADDRESS"
+    POD_SOURCE_TRANSLATED = "POD_SOURCE_TRANSLATED"
     CIDR_TOO_FRAGMENTED = "CIDR_TOO_FRAGMENTED"
     HSM_NOT_ACTIVE = "HSM_NOT_ACTIVE"
     HSM_ENI_MISSING = "HSM_ENI_MISSING"
@@ -51,6 +52,7 @@ class FindingCode(StrEnum):
     RT_MIDDLEBOX = "RT_MIDDLEBOX"
     RT_LOOP = "RT_LOOP"
     RT_AMBIGUOUS_PREFIX_LIST = "RT_AMBIGUOUS_PREFIX_LIST"
+    NAT_REWRITES_SOURCE = "NAT_REWRITES_SOURCE"
     ENI_SRC_DST_CHECK = "ENI_SRC_DST_CHECK"
     PCX_NOT_ACTIVE = "PCX_NOT_ACTIVE"
     PCX_NO_TRANSIT = "PCX_NO_TRANSIT"
@@ -70,6 +72,7 @@ class FindingCode(StrEnum):
     TGW_ATTACHMENT_STATE = "TGW_ATTACHMENT_STATE"
     TGW_ATTACHMENT_TYPE_OPAQUE = "TGW_ATTACHMENT_TYPE_OPAQUE"
     TGW_AZ_NOT_ATTACHED = "TGW_AZ_NOT_ATTACHED"
+    TGW_APPLIANCE_MODE_OFF = "TGW_APPLIANCE_MODE_OFF"
     TGW_V6_DISABLED = "TGW_V6_DISABLED"
     TGW_NO_ASSOCIATION = "TGW_NO_ASSOCIATION"
     TGW_NO_ROUTE = "TGW_NO_ROUTE"
@@ -129,12 +132,15 @@ _SEVERITIES = {
     FindingCode.NACL_EPHEMERAL_PARTIAL: NetSeverity.DEGRADED,
     FindingCode.NACL_SOME_TGW_SUBNETS_DENY: NetSeverity.DEGRADED,
     FindingCode.VPN_ONE_TUNNEL_DOWN: NetSeverity.DEGRADED,
+    FindingCode.TGW_APPLIANCE_MODE_OFF: NetSeverity.DEGRADED,
     FindingCode.CLIENT_NOT_RUNNING: NetSeverity.WARN,
     FindingCode.CLIENT_MULTI_ENI: NetSeverity.WARN,
     FindingCode.HSM_SG_DETACHED: NetSeverity.WARN,
     FindingCode.SG_REF_STALE: NetSeverity.WARN,
     FindingCode.ASYMMETRIC_PATH: NetSeverity.WARN,
     FindingCode.ENCRYPTION_CONTROL_ENFORCED: NetSeverity.WARN,
+    FindingCode.POD_SOURCE_TRANSLATED: NetSeverity.INFO,
+    FindingCode.NAT_REWRITES_SOURCE: NetSeverity.INFO,
     FindingCode.RT_SHADOWED: NetSeverity.INFO,
     FindingCode.ONPREM_UNVERIFIABLE: NetSeverity.INFO,
     FindingCode.MTU_RISK: NetSeverity.INFO,
@@ -173,6 +179,27 @@ class Direction(StrEnum):
     BOTH = "both"
 
 
+class FixStep(NamedTuple):
+    """One AWS CLI command of a fix, before `runnable_fixes` fits it to the others."""
+
+    command: str
+    creates: tuple[str, ...] = ()
+    """Names what can exist only once, if different commands could create it."""
+    numbered_in: tuple[str, bool] = ("", False)
+    """For a new rule of a network ACL: the ACL, and whether the rule is outbound."""
+    free_numbers: tuple[int, ...] | None = None
+    """The numbers that such a rule can have, best first."""
+
+    @property
+    def identity(self) -> object:
+        """Equal for steps of which only one can be run."""
+        return self.creates or self
+
+    def with_number(self, number: int) -> str:
+        """The command with this rule number."""
+        return f"{self.command} --rule-number {number}"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NetFinding:
     """One finding, with its evidence and the command that fixes it."""
@@ -191,6 +218,17 @@ class NetFinding:
     """The IAM action that is missing, if that is the problem."""
     ranges: tuple[str, ...] = ()
     """If the client is an address range: the parts that this concerns."""
+    steps: tuple[FixStep, ...] = ()
+    """If the fix changes or reads AWS: the step for this path, then those that make it last."""
+    fix_at: str = ""
+    """The resource in whose account and region the steps are run."""
+    account: str = ""
+    region: str = ""
+    """Where the fix must be run; "" if that is unknown or does not matter."""
+
+    def with_fix_of(self, cause: NetFinding) -> NetFinding:
+        """This finding with the fix of the one that explains it."""
+        return replace(self, fix=cause.fix, steps=cause.steps, fix_at=cause.fix_at)
 
     @property
     def blocks(self) -> bool:
@@ -313,19 +351,35 @@ def make_finding(
     sentence: str,
     *,
     evidence: Iterable[str],
-    fix: str,
+    fix: str | list[FixStep],
+    fix_at: str = "",
     cause_of: FindingCode | None = None,
 ) -> NetFinding:
-    """Make a finding with the severity of its code."""
+    """Make a finding with the severity of its code; by default its fix is run where its first evidence is."""
+    resources = tuple(evidence)
+    steps: tuple[FixStep, ...] = ()
+    if isinstance(fix, list):
+        steps = tuple(fix)
+        fix = _first_command(steps[0])
+    elif fix.startswith("aws ") and not fix.endswith(" help"):
+        steps = (FixStep(fix),)
     return NetFinding(
         code=code,
         severity=code.severity,
         direction=direction,
         sentence=sentence,
-        evidence=tuple(evidence),
+        evidence=resources,
         fix=fix,
         cause_of=cause_of,
+        steps=steps,
+        fix_at=fix_at or next(iter(resources), ""),
     )
+
+
+def _first_command(step: FixStep) -> str:
+    if step.free_numbers:
+        return step.with_number(step.free_numbers[0])
+    return step.command
 
 
 def verdict_of(findings: Iterable[NetFinding]) -> NetVerdict:
@@ -367,7 +421,7 @@ def too_fragmented(name: str) -> NetFinding:
 def _merge_key(finding: NetFinding) -> tuple[object, ...]:
     """What equal findings about two parts have in common: everything but the addresses."""
     resources = tuple(evidence for evidence in finding.evidence if "/" not in evidence)
-    return (finding.code, finding.severity, finding.direction, resources)
+    return (finding.code, finding.severity, finding.direction, resources, finding.fix)
 
 
 def _texts(cidrs: Sequence[Cidr]) -> tuple[str, ...]:

@@ -20,6 +20,7 @@ ACTIONS: Mapping[str, str] = {
     "NetworkInterfaces": "ec2:DescribeNetworkInterfaces",
     "Instances": "ec2:DescribeInstances",
     "NatGateways": "ec2:DescribeNatGateways",
+    "VpcEndpoints": "ec2:DescribeVpcEndpoints",
     "PrefixLists": "ec2:GetManagedPrefixListEntries",
     "VpcPeeringConnections": "ec2:DescribeVpcPeeringConnections",
     "TransitGateways": "ec2:DescribeTransitGateways",

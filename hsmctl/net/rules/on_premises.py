@@ -12,6 +12,7 @@ from hsmctl.net.rules.endpoint import Endpoint
 from hsmctl.net.rules.finding import (
     Direction,
     FindingCode,
+    FixStep,
     HopKind,
     NetFinding,
     NetSeverity,
@@ -21,6 +22,7 @@ from hsmctl.net.rules.finding import (
 )
 from hsmctl.net.rules.missing_data import not_read
 from hsmctl.net.rules.on_premises_link import SiteLink, over_association, over_interface, over_vpn
+from hsmctl.net.rules.peering import NEXT_STEPS, Side, request_peering
 from hsmctl.net.rules.route import RouteTable
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_gateway import Attachment
@@ -138,19 +140,25 @@ def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: End
     attached = any(attachment.vpc_id == table.vpc_id for attachment in snapshot.vpc_attachments)
     if attached:
         return ()
-    return (no_candidate_path(table.vpc_id, site.name),)
+    return (no_candidate_path(snapshot, table.vpc_id, site.name),)
 
 
-def no_candidate_path(vpc_id: str, other_network: str) -> NetFinding:
+def no_candidate_path(snapshot: Snapshot, vpc_id: str, other_network: str) -> NetFinding:
     """Finding: nothing connects the two networks."""
-    verb = "create-vpc-peering-connection" if other_network.startswith("vpc-") else "create-vpn-connection"
-    return make_finding(
-        FindingCode.NO_CANDIDATE_PATH,
-        Direction.BOTH,
-        f"{vpc_id} and {other_network} are not connected by peering, transit gateway, VPN or Direct Connect.",
-        evidence=(vpc_id, other_network),
-        fix=aws_command("ec2", verb, "help"),
-    )
+    sentence = f"{vpc_id} and {other_network} are not connected by peering, transit gateway, VPN or Direct Connect."
+    fix: str | list[FixStep] = aws_command("ec2", "create-vpn-connection", "help")
+    if other_network.startswith("vpc-"):
+        fix = [request_peering(_as_side(snapshot, vpc_id), _as_side(snapshot, other_network))]
+        sentence += NEXT_STEPS
+    evidence = (vpc_id, other_network)
+    return make_finding(FindingCode.NO_CANDIDATE_PATH, Direction.BOTH, sentence, evidence=evidence, fix=fix)
+
+
+def _as_side(snapshot: Snapshot, vpc_id: str) -> Side:
+    vpc = snapshot.vpcs.get(vpc_id)
+    if vpc is None:
+        return Side(vpc_id=vpc_id, region="", cidrs=())
+    return Side(vpc_id=vpc_id, region=vpc.region, cidrs=vpc.cidrs, owner_id=vpc.owner_id)
 
 
 def _links_of_vgw(snapshot: Snapshot, vgw_id: str, site: Endpoint, hsm: Endpoint) -> Iterator[SiteLink]:

@@ -49,7 +49,7 @@ def over_vpn(snapshot: Snapshot, vpn_id: str, site: Endpoint, hsm: Endpoint) -> 
     vpn = (snapshot.vpns or {}).get(vpn_id)
     if vpn is None:
         return SiteLink(HopKind.VPN, vpn_id, (of_other_account("VPN connection", vpn_id, Direction.BOTH),))
-    return SiteLink(HopKind.VPN, vpn_id, tuple(check_vpn(vpn, site.address, hsm.address)))
+    return SiteLink(HopKind.VPN, vpn_id, tuple(check_vpn(vpn, site.address, hsm.address, site.prefixes[0])))
 
 
 def over_association(snapshot: Snapshot, association: Association, site: Endpoint, hsm: Endpoint) -> Iterator[SiteLink]:
@@ -91,10 +91,15 @@ def over_interface(
     findings = [*check_interface(interface, site.address.family, connection_state)]
     if association is not None:
         findings += [*_judge_gateway(snapshot, association.gateway_id), *check_association(association)]
+    by_configuration: list[NetFinding] = []
+    if association is not None:
+        by_configuration += check_allowed_prefixes(association, hsm, snapshot.vpc_cidr_at(hsm.vpc_id, hsm.address))
     if interface.id in snapshot.vif_routes:
-        findings += check_routes(interface, snapshot.vif_routes[interface.id], site.address, hsm.address)
-    elif association is not None:
-        findings += check_allowed_prefixes(association, hsm.address, snapshot.vpc_cidr_at(hsm.vpc_id, hsm.address))
+        causes = {finding.code: finding for finding in by_configuration}
+        for finding in check_routes(interface, snapshot.vif_routes[interface.id], site.address, hsm.address):
+            findings.append(finding.with_fix_of(causes.get(finding.code, finding)))
+    else:
+        findings += by_configuration
     return SiteLink(HopKind.DIRECT_CONNECT, interface.id, tuple(findings))
 
 

@@ -9,15 +9,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from hsmctl.net.rules.acl import Crossing, PortRange, check_crossing
 from hsmctl.net.rules.endpoint import Endpoint, Subnet
 from hsmctl.net.rules.finding import Direction, Hop, HopKind, NetFinding, verdict_of
+from hsmctl.net.rules.middleboxes import NAT_PORTS
 from hsmctl.net.rules.missing_data import not_read
 from hsmctl.net.rules.on_premises import SiteGateway, links_of
+from hsmctl.net.rules.route import Route
 from hsmctl.net.rules.security_group import GroupReferences
 from hsmctl.net.rules.snapshot import Snapshot
+from hsmctl.net.rules.transit_gateway import VpcAttachment
+
+T = TypeVar("T")
 
 
 class PacketFlow(NamedTuple):
@@ -26,6 +31,10 @@ class PacketFlow(NamedTuple):
     direction: Direction
     source: Endpoint
     destination: Endpoint
+    way: int = 0
+    """Which way to take where AWS chooses among several."""
+    avoids_public_nat: bool = False
+    """Whether a public NAT gateway counts as a dead end, because the way through it was found blocked."""
 
 
 CheckedHop = tuple[Hop, tuple[NetFinding, ...]]
@@ -55,8 +64,16 @@ class PacketPath:
         """The gateways, peerings and appliances on the path."""
         self.left_subnets: set[str] = set()
         """The subnets whose route tables have forwarded the packet."""
-        self.has_new_source = False
-        """Whether a NAT gateway changed the source address, so that nothing behind it can be checked by address."""
+        self.earlier_senders: list[Endpoint] = []
+        """The senders that NAT gateways have replaced, the client first; `flow` has the present one."""
+        self.has_unknown_source = False
+        """Whether the packet passed a NAT gateway that was not read, so that nothing can be checked by address."""
+        self.public_nat_step: int | None = None
+        """The index of the first step that is a public NAT gateway."""
+        self.inspections: list[VpcAttachment] = []
+        """The attachments of the VPCs that the packet only passes through."""
+        self.ways = 1
+        """The largest number of ways among which AWS chooses at some hop."""
         self.site_gateway: SiteGateway | None = None
 
     @property
@@ -74,6 +91,31 @@ class PacketPath:
         """The destination."""
         return self.flow.destination
 
+    @property
+    def sender(self) -> Endpoint:
+        """Where the packet started."""
+        return next(iter(self.earlier_senders), self.flow.source)
+
+    def choose(self, ways: Sequence[T]) -> T:
+        """One of several ways that AWS may take; `ways` tells the caller to follow the others too."""
+        self.ways = max(self.ways, len(ways))
+        return ways[self.flow.way % len(ways)]
+
+    def avoids(self, route: Route) -> bool:
+        """Whether the route leads to a public NAT gateway that counts as a dead end."""
+        gateway = self.snapshot.nat_gateways.get(route.target)
+        return self.flow.avoids_public_nat and gateway is not None and gateway.public
+
+    def replace_sender(self, sender: Endpoint) -> None:
+        """Go on with the address of a NAT gateway."""
+        self.earlier_senders.append(self.flow.source)
+        self.flow = self.flow._replace(source=sender)
+
+    def redirect(self, destination: Endpoint) -> None:
+        """Go on from a NAT gateway to the sender that it had replaced."""
+        self.flow = self.flow._replace(destination=destination)
+        self.left_subnets.clear()
+
     def add_hop(self, kind: HopKind, identifier: str, leads_to: str = "", *, via: bool = False) -> None:
         """Add the next hop; `via` marks the hops by which the two directions are compared."""
         self.steps.append(PathStep(kind=kind, id=identifier, leads_to=leads_to))
@@ -86,7 +128,7 @@ class PacketPath:
 
     def cross_border(self, subnets: Sequence[Subnet], *, egress: bool) -> None:
         """Enter or leave a subnet, or one of several that the packet may be in."""
-        if self.has_new_source:
+        if self.has_unknown_source:
             return
         acls = self.snapshot.acls
         subnet_acls = tuple((subnet.id, acls[subnet.id]) for subnet in subnets if subnet.id in acls)
@@ -100,7 +142,15 @@ class PacketPath:
         )
         if subnet_acls:
             remote = self.destination if egress else self.flow.source
-            self.steps[-1].crossing = Crossing(subnets=subnet_acls, egress=egress, remote=remote.address)
+            own_prefix, *other_prefixes = remote.prefixes
+            beyond_border = [prefix for prefix in other_prefixes if prefix not in subnets[0].cidrs]
+            self.steps[-1].crossing = Crossing(
+                subnets=subnet_acls,
+                egress=egress,
+                remote=remote.address,
+                prefixes=(own_prefix, *beyond_border),
+                ports=NAT_PORTS if self.destination.is_gateway else None,
+            )
 
     def limit_references(self, references: GroupReferences) -> None:
         """Record that references to the sender's groups stop working here; later hops cannot restore them."""
@@ -136,7 +186,7 @@ class PacketPath:
         for step in self.steps:
             findings = tuple(step.findings)
             if step.crossing is not None:
-                denial = check_crossing(step.crossing, span, self.direction)
+                denial = check_crossing(step.crossing, step.crossing.ports or span, self.direction)
                 if denial is not None:
                     findings += (denial,)
             yield make_hop(step.kind, step.id, findings, step.leads_to), findings

@@ -10,9 +10,12 @@ from dataclasses import dataclass
 
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.endpoint import Endpoint
-from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
+from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
 from hsmctl.net.rules.json_row import Row
 from hsmctl.net.rules.security_group import GroupReferences
+
+NEXT_STEPS = " After the fix, check again with --fresh for the commands that accept the new peering and route to it."
+_COMING = frozenset({"initiating-request", "pending-acceptance", "provisioning"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -22,6 +25,7 @@ class Side:
     vpc_id: str
     region: str
     cidrs: tuple[Cidr, ...]
+    owner_id: str = ""
 
     @classmethod
     def read(cls, row: Row) -> Side:
@@ -34,6 +38,7 @@ class Side:
             vpc_id=row.need("VpcId"),
             region=row.text("Region"),
             cidrs=cidrs,
+            owner_id=row.text("OwnerId"),
         )
 
 
@@ -53,6 +58,11 @@ class Peering:
             status=row.row("Status").need("Code"),
             sides=(Side.read(row.row("RequesterVpcInfo")), Side.read(row.row("AccepterVpcInfo"))),
         )
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether it can never carry packets again."""
+        return self.status != "active" and self.status not in _COMING
 
     def far_side(self, vpc_id: str) -> Side:
         """The other VPC of the peering."""
@@ -79,14 +89,31 @@ def check_state(peering: Peering, direction: Direction) -> NetFinding | None:
             evidence=(peering.id, *(side.vpc_id for side in peering.sides)),
             fix=aws_command("ec2", "create-transit-gateway-vpc-attachment", "help"),
         )
+    requester, accepter = peering.sides
+    sentence = f"{peering.id} is {peering.status}."
+    fix: str | list[FixStep]
+    fix_at = requester.vpc_id
     if peering.status == "pending-acceptance":
         fix = aws_command("ec2", "accept-vpc-peering-connection", "--vpc-peering-connection-id", peering.id)
+        fix_at = accepter.vpc_id
+    elif peering.status in _COMING:
+        fix = aws_command("ec2", "describe-vpc-peering-connections", "--vpc-peering-connection-ids", peering.id)
     else:
-        requester, accepter = peering.sides
-        vpc_options = ("--vpc-id", requester.vpc_id, "--peer-vpc-id", accepter.vpc_id)
-        fix = aws_command("ec2", "create-vpc-peering-connection", *vpc_options)
-    sentence = f"{peering.id} is {peering.status}."
-    return make_finding(FindingCode.PCX_NOT_ACTIVE, direction, sentence, evidence=(peering.id,), fix=fix)
+        fix = [request_peering(requester, accepter)]
+        sentence += NEXT_STEPS
+    code = FindingCode.PCX_NOT_ACTIVE
+    return make_finding(code, direction, sentence, evidence=(peering.id,), fix=fix, fix_at=fix_at)
+
+
+def request_peering(requester: Side, accepter: Side) -> FixStep:
+    """The step that requests a new peering."""
+    options = ["--vpc-id", requester.vpc_id, "--peer-vpc-id", accepter.vpc_id]
+    if accepter.owner_id not in ("", requester.owner_id):
+        options += ["--peer-owner-id", accepter.owner_id]
+    if accepter.region not in ("", requester.region):
+        options += ["--peer-region", accepter.region]
+    command = aws_command("ec2", "create-vpc-peering-connection", *options)
+    return FixStep(command, creates=("peering", *sorted((requester.vpc_id, accepter.vpc_id))))
 
 
 def check_far_end(peering: Peering, near_vpc: str, destination: Endpoint, direction: Direction) -> NetFinding | None:

@@ -10,11 +10,12 @@ from collections.abc import Iterator
 
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.endpoint import Endpoint, Subnet
-from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
+from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
 from hsmctl.net.rules.missing_data import not_read
 from hsmctl.net.rules.on_premises import no_candidate_path, site_gateways, why_no_route
 from hsmctl.net.rules.packet_path import PacketPath
-from hsmctl.net.rules.route import Route, RouteChoice, RouteTable, TargetKind
+from hsmctl.net.rules.peering import Peering, check_state
+from hsmctl.net.rules.route import Route, RouteChoice, RouteTable, TargetKind, choose_route
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_gateway import PEERINGS
 
@@ -24,18 +25,21 @@ RouteTarget = tuple[str, str]
 _PRIVATE_TARGETS = frozenset({TargetKind.PEERING, TargetKind.TRANSIT_GATEWAY, TargetKind.VPN_GATEWAY})
 
 
-def check_route_state(table: RouteTable, choice: RouteChoice, direction: Direction) -> Iterator[NetFinding]:
+def check_route_state(path: PacketPath, table: RouteTable, choice: RouteChoice) -> Iterator[NetFinding]:
     """A route works only while it is active; EC2 does not explain its other state `filtered`."""
     if choice.route.state == "active":
         return
+    direction = path.direction
     route = choice.route
     route_text = f"route {choice.cidr} -> {choice.route.target} of {table.id}"
     evidence = (table.id, str(choice.cidr), route.target)
     if route.state == "blackhole":
         sentence = f"{route_text} is a blackhole route: its target does not exist or is not ready."
-        yield make_finding(
-            FindingCode.RT_BLACKHOLE, direction, sentence, evidence=evidence, fix=_describe_command(table)
-        )
+        fix = _describe_command(table)
+        target = missing_route_target(path, table.vpc_id)
+        if path.destination.vpc_id and target is not None and route.target not in target:
+            fix = _route_command("replace-route", table.id, _destination_of(choice.cidr, route), target)
+        yield make_finding(FindingCode.RT_BLACKHOLE, direction, sentence, evidence=evidence, fix=fix)
     elif route.state == "filtered":
         yield make_finding(
             FindingCode.RT_FILTERED,
@@ -67,41 +71,17 @@ def shadowed(table: RouteTable, choice: RouteChoice, direction: Direction) -> It
     if choice.runner_up is None or choice.route.kind is TargetKind.LOCAL:
         return
     cidr, route = choice.runner_up
+    fix = _describe_command(table)
+    if choice.route.kind is TargetKind.PEERING:  # a route to a gateway or firewall may be there to isolate
+        fix = _route_command("delete-route", table.id, _destination_of(choice.cidr, choice.route))
     if route.kind in _PRIVATE_TARGETS:
         yield make_finding(
             FindingCode.RT_SHADOWED,
             direction,
             f"in {table.id} {choice.cidr} -> {choice.route.target} takes precedence over {cidr} -> {route.target}.",
             evidence=(table.id, str(choice.cidr), choice.route.target, str(cidr), route.target),
-            fix=_delete_command(table, choice.cidr, choice.route),
+            fix=fix,
         )
-
-
-def no_route(
-    table: RouteTable, subnet_id: str, destination: Endpoint, cidr: Cidr, target: RouteTarget, direction: Direction
-) -> NetFinding:
-    """A packet without a matching route is dropped."""
-    return make_finding(
-        FindingCode.RT_NO_ROUTE,
-        direction,
-        f"{table.id} of {subnet_id} has no route to {destination}.",
-        evidence=(table.id, subnet_id, str(cidr)),
-        fix=_create_command(table.id, cidr, target),
-    )
-
-
-def unsuitable_target(
-    table_id: str, route: Route, destination: Endpoint, cidr: Cidr, target: RouteTarget, direction: Direction
-) -> NetFinding:
-    """Internet, carrier and local gateways drop packets for private addresses; NAT gateways carry no replies."""
-    return make_finding(
-        FindingCode.RT_TARGET_UNSUITABLE,
-        direction,
-        f"{table_id} sends packets for {destination} to {route.target} ({route.kind}), which cannot deliver them:"
-        f" a separate route for {cidr} is missing.",
-        evidence=(table_id, route.target, str(cidr)),
-        fix=_create_command(table_id, cidr, target),
-    )
 
 
 def local_route_captures(vpc_id: str, cidr: Cidr | None, destination: Endpoint, direction: Direction) -> NetFinding:
@@ -152,7 +132,7 @@ def source_dest_check(interface_id: str, direction: Direction) -> NetFinding:
 
 
 def middlebox(identifier: str, kind: TargetKind, direction: Direction) -> NetFinding:
-    """No AWS API shows what an appliance, firewall endpoint or NAT gateway does with a packet."""
+    """No AWS API shows what an appliance or a firewall does with a packet."""
     sentence = f"the path runs through {identifier} ({kind}), whose rules are not visible."
     fix = "hsmctl net probe"
     return make_finding(FindingCode.RT_MIDDLEBOX, direction, sentence, evidence=(identifier,), fix=fix)
@@ -191,16 +171,14 @@ def encryption_enforced(vpc_id: str, through: str, direction: Direction) -> NetF
     )
 
 
-def _create_command(table_id: str, cidr: Cidr, target: RouteTarget) -> str:
-    return aws_command("ec2", "create-route", "--route-table-id", table_id, *_destination_option(cidr), *target)
+def _route_command(verb: str, table_id: str, destination: tuple[str, str], target: tuple[str, ...] = ()) -> str:
+    return aws_command("ec2", verb, "--route-table-id", table_id, *destination, *target)
 
 
-def _delete_command(table: RouteTable, cidr: Cidr, route: Route) -> str:
+def _destination_of(cidr: Cidr, route: Route) -> tuple[str, str]:
     if route.prefix_list:
-        destination = ("--destination-prefix-list-id", route.prefix_list)
-    else:
-        destination = _destination_option(cidr)
-    return aws_command("ec2", "delete-route", "--route-table-id", table.id, *destination)
+        return ("--destination-prefix-list-id", route.prefix_list)
+    return _destination_option(cidr)
 
 
 def _destination_option(cidr: Cidr) -> tuple[str, str]:
@@ -213,21 +191,87 @@ def _describe_command(table: RouteTable) -> str:
     return aws_command("ec2", "describe-route-tables", "--route-table-ids", table.id)
 
 
-UNKNOWN_TARGET: RouteTarget = ("--gateway-id", "TARGET")
+_LINK_IS_UP = frozenset({FindingCode.VGW_PROPAGATION_OFF, FindingCode.VPN_STATIC_ROUTE_MISSING})
+"""Reasons for a missing route to a site that a static route may go with."""
 
 
 def missing_route(path: PacketPath, table: RouteTable, subnet: Subnet) -> Iterator[NetFinding]:
     """No route matches the destination; if the snapshot shows why, that comes first."""
+    cidr = _missing_route_prefix(path)
+    finding = make_finding(
+        FindingCode.RT_NO_ROUTE,
+        path.direction,
+        f"{table.id} of {subnet.id} has no route to {path.destination}.",
+        evidence=(table.id, subnet.id, str(cidr)),
+        fix=_add_route(path, table, cidr),
+    )
+    return _with_causes(path, table, finding)
+
+
+def unsuitable_target(path: PacketPath, table: RouteTable, route: Route) -> Iterator[NetFinding]:
+    """Internet, carrier and local gateways drop packets for private addresses; NAT gateways carry no replies."""
+    cidr = _missing_route_prefix(path)
+    outcome = "which cannot deliver them"
+    if route.kind is TargetKind.NAT and path.direction is Direction.FORWARD:
+        outcome = "and that way is blocked"
+    finding = make_finding(
+        FindingCode.RT_TARGET_UNSUITABLE,
+        path.direction,
+        f"{table.id} sends packets for {path.destination} to {route.target} ({route.kind}), {outcome}:"
+        f" a separate route for {cidr} is missing.",
+        evidence=(table.id, route.target, str(cidr)),
+        fix=_add_route(path, table, cidr),
+    )
+    return _with_causes(path, table, finding)
+
+
+def _add_route(path: PacketPath, table: RouteTable, cidr: Cidr) -> str | list[FixStep]:
+    """The step that routes the prefix to the destination; it replaces a route that would take precedence."""
+    target = missing_route_target(path, table.vpc_id)
+    if target is None:
+        return _describe_command(table)
+    verb = "create-route"
+    destination = _destination_option(cidr)
+    choice = choose_route(table, path.destination.address)
+    if choice is not None and cidr.covers(choice.cidr):
+        verb = "replace-route"
+        destination = _destination_of(choice.cidr, choice.route)
+    return [FixStep(_route_command(verb, table.id, destination, target), creates=(table.id, *destination))]
+
+
+def _with_causes(path: PacketPath, table: RouteTable, finding: NetFinding) -> Iterator[NetFinding]:
+    """Why a route is missing, then the finding. A route that went with its link comes back with it, too."""
+    causes = tuple(_why_missing(path, table))
+    yield from causes
+    obstacles = [cause for cause in causes if cause.blocks and cause.code not in _LINK_IS_UP]
+    if obstacles:
+        yield finding.with_fix_of(obstacles[0])
+    else:
+        yield finding
+
+
+def _why_missing(path: PacketPath, table: RouteTable) -> Iterator[NetFinding]:
     snapshot = path.snapshot
-    target = missing_route_target(path, subnet.vpc_id)
-    connections_were_read = snapshot.peerings is not None and snapshot.vpc_attachments is not None
     if not path.destination.vpc_id:
         yield from why_no_route(snapshot, table, path.destination, path.flow.source)
-    elif target is None and connections_were_read and not snapshot.is_shared(table.vpc_id):
-        yield no_candidate_path(subnet.vpc_id, path.destination.vpc_id)
-    yield no_route(
-        table, subnet.id, path.destination, missing_route_prefix(path), target or UNKNOWN_TARGET, path.direction
-    )
+        return
+    peering = peering_to_destination(path, table.vpc_id)
+    connections_were_read = snapshot.peerings is not None and snapshot.vpc_attachments is not None
+    if peering is not None:
+        yield from filter(None, (check_state(peering, path.direction),))
+    elif (
+        connections_were_read and not snapshot.is_shared(table.vpc_id) and not missing_route_target(path, table.vpc_id)
+    ):
+        yield no_candidate_path(snapshot, table.vpc_id, path.destination.vpc_id)
+
+
+def peering_to_destination(path: PacketPath, vpc_id: str) -> Peering | None:
+    """The peering between this VPC and that of the destination that is active or about to be, or None."""
+    peerings = (path.snapshot.peerings or {}).values()
+    usable = [
+        peering for peering in peerings if peering.joins(vpc_id, path.destination.vpc_id) and not peering.has_ended
+    ]
+    return min(usable, key=lambda peering: peering.status != "active", default=None)
 
 
 def missing_route_target(path: PacketPath, vpc_id: str) -> RouteTarget | None:
@@ -236,9 +280,9 @@ def missing_route_target(path: PacketPath, vpc_id: str) -> RouteTarget | None:
     destination_vpc_id = path.destination.vpc_id
     if not destination_vpc_id:
         return _site_gateway_target(snapshot, vpc_id)
-    for peering in (snapshot.peerings or {}).values():
-        if peering.status == "active" and peering.joins(vpc_id, destination_vpc_id):
-            return ("--vpc-peering-connection-id", peering.id)
+    peering = peering_to_destination(path, vpc_id)
+    if peering is not None:
+        return ("--vpc-peering-connection-id", peering.id)
     near_gateways = _transit_gateways_of(snapshot, vpc_id)
     far_gateways = _transit_gateways_of(snapshot, destination_vpc_id)
     common_gateways = near_gateways & far_gateways
@@ -263,7 +307,7 @@ def _transit_gateways_of(snapshot: Snapshot, vpc_id: str) -> set[str]:
     return {attachment.gateway_id for attachment in snapshot.vpc_attachments or () if attachment.vpc_id == vpc_id}
 
 
-def missing_route_prefix(path: PacketPath) -> Cidr:
-    """The prefix for a missing route: the VPC's prefix with the destination, or its address alone."""
+def _missing_route_prefix(path: PacketPath) -> Cidr:
+    """The prefix for a missing route: the VPC's prefix with the destination, or the range that it stands for."""
     destination = path.destination
-    return path.snapshot.vpc_cidr_at(destination.vpc_id, destination.address) or destination.address.host
+    return path.snapshot.vpc_cidr_at(destination.vpc_id, destination.address) or destination.prefixes[0]

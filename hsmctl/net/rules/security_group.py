@@ -15,6 +15,7 @@ from hsmctl.net.rules.acl import PortRange
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.endpoint import Endpoint
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
+from hsmctl.net.rules.group_fixes import GroupFix, admit_client, let_client_out
 from hsmctl.net.rules.json_row import Row, incomplete
 from hsmctl.net.rules.missing_data import not_read
 
@@ -45,6 +46,7 @@ class SecurityGroup:
     egress: tuple[Permission, ...]
     udp_ingress: bool = False
     """Whether an inbound rule opens UDP ports."""
+    is_default: bool = False
 
     @classmethod
     def read(cls, row: Row, lists: PrefixLists) -> SecurityGroup:
@@ -54,6 +56,7 @@ class SecurityGroup:
             ingress=tuple(_read_permissions(row, "IpPermissions", lists)),
             egress=tuple(_read_permissions(row, "IpPermissionsEgress", lists)),
             udp_ingress=any(rule.text("IpProtocol").lower() in ("udp", "17") for rule in row.rows("IpPermissions")),
+            is_default=row.text("GroupName") == "default",
         )
 
     def rules(self, *, egress: bool) -> tuple[Permission, ...]:
@@ -108,7 +111,7 @@ def check_opening(opening: Opening, groups: Mapping[str, SecurityGroup]) -> NetF
     if rules_naming_far_end and opening.references_work:
         return None
     gap = _missing_data(opening, group_ids, groups, rules, rules_naming_far_end)
-    return gap or _not_allowed(opening, group_ids, reference_lost=bool(rules_naming_far_end))
+    return gap or _not_allowed(opening, _fix(opening, groups), reference_lost=bool(rules_naming_far_end))
 
 
 def check_stale_references(opening: Opening, groups: Mapping[str, SecurityGroup]) -> NetFinding | None:
@@ -178,11 +181,12 @@ def _unknown_groups(opening: Opening, group_ids: tuple[str, ...]) -> NetFinding:
     )
 
 
-def _not_allowed(opening: Opening, group_ids: tuple[str, ...], *, reference_lost: bool) -> NetFinding:
+def _not_allowed(opening: Opening, fix: GroupFix, *, reference_lost: bool) -> NetFinding:
     """No rule matches, or one would match if the path kept the sender's groups."""
     near = opening.near
     far = opening.far
     references = opening.references
+    group_ids = near.group_ids or ()
     groups = ", ".join(group_ids)
     interface = near.interface.id if near.interface else near.name
     if reference_lost:
@@ -190,9 +194,9 @@ def _not_allowed(opening: Opening, group_ids: tuple[str, ...], *, reference_lost
             FindingCode.SG_REF_NOT_PRESERVED,
             Direction.FORWARD,
             f"a rule of {groups} on {interface} names a security group of {far.name}, but {references.broken_at}"
-            f" {references.why}, so the rule cannot match.",
+            f" {references.why}, so the rule cannot match.{fix.remark}",
             evidence=(interface, *group_ids, references.broken_at),
-            fix=_authorize_command(opening, group_ids, by_group=False),
+            fix=fix.command,
         )
     if opening.egress:
         code = FindingCode.SG_EGRESS_NO_MATCH
@@ -202,30 +206,25 @@ def _not_allowed(opening: Opening, group_ids: tuple[str, ...], *, reference_lost
         code = FindingCode.SG_INGRESS_NO_MATCH
         kind = "ingress"
         far_end = f"from {far.address}"
-    by_group = near.vpc_id == far.vpc_id and bool(opening.references_work)
     return make_finding(
         code,
         Direction.FORWARD,
-        f"no {kind} rule of {groups or 'any group'} on {interface} allows tcp/{opening.port} {far_end}.",
+        f"no {kind} rule of {groups or 'any group'} on {interface} allows tcp/{opening.port} {far_end}.{fix.remark}",
         evidence=(interface, *group_ids),
-        fix=_authorize_command(opening, group_ids, by_group=by_group),
+        fix=fix.command,
     )
 
 
-def _authorize_command(opening: Opening, group_ids: tuple[str, ...], *, by_group: bool) -> str:
-    """The command that allows this connection: by the other end's group within a VPC, else by its address."""
-    far_groups = opening.far.group_ids or ()
-    if by_group and far_groups:
-        shared_groups = [group_id for group_id in far_groups if group_id in group_ids]
-        far_end = f"UserIdGroupPairs=[{{GroupId={(shared_groups or far_groups)[0]}}}]"
-    elif opening.far.address.family == 4:
-        far_end = f"IpRanges=[{{CidrIp={opening.far.address.host}}}]"
-    else:
-        far_end = f"Ipv6Ranges=[{{CidrIpv6={opening.far.address.host}}}]"
-    verb = "authorize-security-group-egress" if opening.egress else "authorize-security-group-ingress"
-    ports = f"IpProtocol=tcp,FromPort={opening.port},ToPort={opening.port}"
-    group = group_ids[0] if group_ids else "GROUP"
-    return aws_command("ec2", verb, "--group-id", group, "--ip-permissions", f"{ports},{far_end}")
+def _fix(opening: Opening, groups: Mapping[str, SecurityGroup]) -> GroupFix:
+    """Outside its VPC a host is named by its address, which works over every link; a group only by itself."""
+    same_vpc = opening.near.vpc_id == opening.far.vpc_id
+    if not opening.egress:
+        by_group = bool(opening.references_work) and (same_vpc or bool(opening.far.ranges))
+        return admit_client(opening.near, opening.far, opening.port, by_group=by_group)
+    near_groups = (groups[group_id] for group_id in opening.near.group_ids or () if group_id in groups)
+    default_group = next((group.id for group in near_groups if group.is_default), "")
+    by_group = bool(opening.references_work) and same_vpc
+    return let_client_out(opening.near, opening.far, opening.port, default_group, by_group=by_group)
 
 
 def _read_permissions(row: Row, key: str, lists: PrefixLists) -> Iterator[Permission]:

@@ -17,6 +17,7 @@ from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.direct_connect import Association, DxGateway, VifRoutes, VirtualInterface
 from hsmctl.net.rules.endpoint import Instance, Interface, Subnet, Vpc
 from hsmctl.net.rules.json_row import IncompleteRow, Row, malformed, row_of
+from hsmctl.net.rules.middleboxes import FirewallEndpoint, NatGateway
 from hsmctl.net.rules.peering import Peering
 from hsmctl.net.rules.route import RouteTable, table_users
 from hsmctl.net.rules.security_group import SecurityGroup
@@ -66,8 +67,8 @@ class Snapshot:
     groups: Mapping[str, SecurityGroup]
     interfaces: Mapping[str, Interface] | None
     instances: Mapping[str, Instance] | None
-    nat_subnets: Mapping[str, str]
-    """The subnet of each NAT gateway."""
+    nat_gateways: Mapping[str, NatGateway]
+    firewall_endpoints: Mapping[str, FirewallEndpoint]
     peerings: Mapping[str, Peering] | None
     transit_gateways: Mapping[str, TransitGateway]
     attachments: Mapping[tuple[str, str], Attachment] | None
@@ -89,6 +90,9 @@ class Snapshot:
     """The users of route tables that lack members."""
     account: str = ""
     """The account that read the snapshot, "" if unknown."""
+
+    listed: frozenset[str] = frozenset()
+    """The security groups and subnets of which all interfaces were read."""
 
     def lacks(self, section: str) -> bool:
         """Whether an object may be missing in this section although it exists."""
@@ -164,6 +168,15 @@ class Snapshot:
         """The interfaces that have an address; several if VPCs overlap."""
         return tuple(interface for interface in (self.interfaces or {}).values() if interface.answers(address))
 
+    def members_of(self, group_id: str) -> tuple[Interface, ...]:
+        """The interfaces with a security group."""
+        interfaces = (self.interfaces or {}).values()
+        return tuple(interface for interface in interfaces if group_id in (interface.group_ids or ()))
+
+    def is_default_group(self, group_id: str) -> bool:
+        """Whether it is the group that every interface of its VPC gets unless it names another."""
+        return group_id in self.groups and self.groups[group_id].is_default
+
     def vpc_of(self, interface: Interface) -> str:
         """The VPC of an interface, "" if its subnet is unknown."""
         subnet = self.subnets.get(interface.subnet_id)
@@ -215,7 +228,8 @@ def read_snapshot(document: object, account: str = "") -> Snapshot:
         groups=groups,
         interfaces=reader.by_id("NetworkInterfaces", Interface.read),
         instances=reader.by_id("Instances", Instance.read),
-        nat_subnets={gateway.text("NatGatewayId"): gateway.text("SubnetId") for gateway in row.rows("NatGateways")},
+        nat_gateways=reader.by_id("NatGateways", NatGateway.read) or {},
+        firewall_endpoints=reader.by_id("VpcEndpoints", FirewallEndpoint.read) or {},
         peerings=reader.by_id("VpcPeeringConnections", Peering.read),
         transit_gateways=reader.by_id("TransitGateways", TransitGateway.read) or {},
         attachments=attachments_by_key,
@@ -232,6 +246,7 @@ def read_snapshot(document: object, account: str = "") -> Snapshot:
             for connection in row.rows("DxConnections")
         },
         vif_routes={name: VifRoutes.read(rows) for name, rows in _tables(row, "VifRoutes")},
+        listed=frozenset(row.row("_collection").texts("listed")),
         incomplete=frozenset(reader.incomplete),
         unread_tables=frozenset(user for table in reader.incomplete.get("RouteTables", ()) for user in _users(table)),
         account=account or row.row("_collection").text("account"),
@@ -281,6 +296,8 @@ _ID_KEYS = {
     "SecurityGroups": "GroupId",
     "NetworkInterfaces": "NetworkInterfaceId",
     "Instances": "InstanceId",
+    "NatGateways": "NatGatewayId",
+    "VpcEndpoints": "VpcEndpointId",
     "VpcPeeringConnections": "VpcPeeringConnectionId",
     "TransitGateways": "TransitGatewayId",
     "VpnGateways": "VpnGatewayId",

@@ -6,10 +6,10 @@ propagation, black-hole routes), "Transit gateway peering attachments" (static r
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
-from hsmctl.net.rules.cidr import Address
-from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
+from hsmctl.net.rules.cidr import Address, Cidr
+from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
 from hsmctl.net.rules.missing_data import not_read
 from hsmctl.net.rules.transit_gateway import Attachment, TransitRoute, VpcAttachment
 
@@ -18,7 +18,7 @@ _USABLE_STATES = frozenset({"", "available", "modifying"})
 
 def check_attachment(attachment: VpcAttachment, family: int, direction: Direction) -> Iterator[NetFinding]:
     """An attachment works while it is available, and carries IPv6 only if that is enabled."""
-    yield from check_state(attachment.id, attachment.state, direction)
+    yield from check_state(attachment, direction)
     if family == 6 and attachment.carries_ipv6 is None:
         yield not_read("TransitGatewayVpcAttachments", f"the IPv6 support of {attachment.id}", direction)
     elif family == 6 and not attachment.carries_ipv6:
@@ -31,20 +31,21 @@ def check_attachment(attachment: VpcAttachment, family: int, direction: Directio
         )
 
 
-def check_state(attachment_id: str, state: str, direction: Direction) -> Iterator[NetFinding]:
+def check_state(attachment: Attachment | VpcAttachment, direction: Direction) -> Iterator[NetFinding]:
     """An attachment works while it is available or being modified."""
-    if state in _USABLE_STATES:
+    if attachment.state in _USABLE_STATES:
         return
-    if state == "pendingAcceptance":
+    if attachment.state == "pendingAcceptance":
         command = ("accept-transit-gateway-vpc-attachment", "--transit-gateway-attachment-id")
     else:
         command = ("describe-transit-gateway-attachments", "--transit-gateway-attachment-ids")
     yield make_finding(
         FindingCode.TGW_ATTACHMENT_STATE,
         direction,
-        f"attachment {attachment_id} is {state}.",
-        evidence=(attachment_id,),
-        fix=aws_command("ec2", *command, attachment_id),
+        f"attachment {attachment.id} is {attachment.state}.",
+        evidence=(attachment.id,),
+        fix=aws_command("ec2", *command, attachment.id),
+        fix_at=attachment.gateway_id,
     )
 
 
@@ -56,28 +57,42 @@ def not_in_zone(attachment: VpcAttachment, subnet_id: str, zone: str, direction:
         direction,
         f"{subnet_id} is in {zone} and the attachment {attachment.id} has no subnet there, so {consequence}.",
         evidence=(subnet_id, zone, attachment.id),
-        fix=_modify_command(attachment, "--add-subnet-ids", subnet_id),
+        fix=[FixStep(_modify_command(attachment, "--add-subnet-ids", subnet_id), creates=(attachment.id, zone))],
     )
 
 
-def not_attached(vpc_id: str, gateway_id: str, subnet_id: str, direction: Direction) -> NetFinding:
+def appliance_mode_off(attachment: VpcAttachment) -> NetFinding:
+    """Without appliance mode, request and reply each stay in the zone where they entered the gateway."""
+    return make_finding(
+        FindingCode.TGW_APPLIANCE_MODE_OFF,
+        Direction.BOTH,
+        f"appliance mode is off for {attachment.id} of {attachment.vpc_id}, so request and reply pass the firewall in"
+        " different zones: a stateful firewall drops them.",
+        evidence=(attachment.id, attachment.vpc_id),
+        fix=_modify_command(attachment, "--options", "ApplianceModeSupport=enable"),
+        cause_of=FindingCode.ASYMMETRIC_PATH,
+    )
+
+
+def not_attached(vpc_id: str, gateway_id: str, subnet_ids: Sequence[str], direction: Direction) -> NetFinding:
     """A VPC needs its own attachment to use a transit gateway."""
+    command = aws_command(
+        *("ec2", "create-transit-gateway-vpc-attachment", "--transit-gateway-id", gateway_id),
+        *("--vpc-id", vpc_id, "--subnet-ids", *subnet_ids),
+    )
     return make_finding(
         FindingCode.TGW_ATTACHMENT_MISSING,
         direction,
         f"{vpc_id} has no attachment to {gateway_id}.",
         evidence=(vpc_id, gateway_id),
-        fix=aws_command(
-            *("ec2", "create-transit-gateway-vpc-attachment", "--transit-gateway-id", gateway_id),
-            *("--vpc-id", vpc_id, "--subnet-ids", subnet_id),
-        ),
+        fix=[FixStep(command, creates=(gateway_id, vpc_id))],
     )
 
 
 def no_table(attachment: Attachment, other_table: str, direction: Direction) -> NetFinding:
     """Without an associated route table, an attachment's packets are dropped; policy tables are not checked.
 
-    `other_table` is one that other attachments use.
+    `other_table` is one that other attachments use, "" if there is none.
     """
     if attachment.policy_table_id:
         return make_finding(
@@ -90,26 +105,32 @@ def no_table(attachment: Attachment, other_table: str, direction: Direction) -> 
                 *("--transit-gateway-policy-table-id", attachment.policy_table_id),
             ),
         )
+    if other_table:
+        command = aws_command(
+            *("ec2", "associate-transit-gateway-route-table", "--transit-gateway-attachment-id", attachment.id),
+            *("--transit-gateway-route-table-id", other_table),
+        )
+    else:
+        of_gateway = f"Name=transit-gateway-id,Values={attachment.gateway_id}"
+        command = aws_command("ec2", "describe-transit-gateway-route-tables", "--filters", of_gateway)
     return make_finding(
         FindingCode.TGW_NO_ASSOCIATION,
         direction,
         f"{attachment.id} of {attachment.resource_id} has no associated route table in {attachment.gateway_id}.",
         evidence=(attachment.id, attachment.gateway_id),
-        fix=aws_command(
-            *("ec2", "associate-transit-gateway-route-table", "--transit-gateway-attachment-id", attachment.id),
-            *("--transit-gateway-route-table-id", other_table),
-        ),
+        fix=[FixStep(command, creates=("association", attachment.id))],
+        fix_at=attachment.gateway_id,
     )
 
 
-def no_route(table_id: str, destination: Address, attachment_id: str, direction: Direction) -> NetFinding:
+def no_route(table_id: str, destination: Address, new_routes: list[FixStep], direction: Direction) -> NetFinding:
     """A packet without a matching route is dropped."""
     return make_finding(
         FindingCode.TGW_NO_ROUTE,
         direction,
         f"{table_id} has no route to {destination}.",
         evidence=(table_id, str(destination.host)),
-        fix=_create_route_command(table_id, destination, attachment_id),
+        fix=new_routes or _search_command(table_id, destination.host),
     )
 
 
@@ -127,32 +148,34 @@ def not_propagated(table_id: str, attachment_id: str, direction: Direction) -> N
     )
 
 
-def needs_static(table_id: str, destination: Address, peering: Attachment, direction: Direction) -> NetFinding:
+def needs_static(
+    table_id: str, destination: Address, peering: Attachment, new_routes: list[FixStep], direction: Direction
+) -> NetFinding:
     """Networks behind a peered transit gateway need static routes."""
     return make_finding(
         FindingCode.TGW_PEERING_NO_STATIC,
         direction,
         f"{destination} is behind {peering.resource_id}, but {table_id} has no static route to it over {peering.id}.",
         evidence=(table_id, peering.id),
-        fix=_create_route_command(table_id, destination, peering.id),
+        fix=new_routes,
     )
 
 
-def blackhole_route(table_id: str, route: TransitRoute, direction: Direction) -> NetFinding:
+def blackhole_route(table_id: str, route: TransitRoute, new_routes: list[FixStep], direction: Direction) -> NetFinding:
     """A blackhole route takes part in the choice like any other, and drops the packet."""
     return make_finding(
         FindingCode.TGW_BLACKHOLE,
         direction,
-        f"route {route.cidr} of {table_id} is a blackhole route.",
+        f"route {route.cidr} of {table_id} is a blackhole route. It may be there to keep networks apart: leave it,"
+        " a narrower route takes precedence.",
         evidence=(table_id, str(route.cidr)),
-        fix=aws_command(
-            *("ec2", "delete-transit-gateway-route", "--transit-gateway-route-table-id", table_id),
-            *("--destination-cidr-block", str(route.cidr)),
-        ),
+        fix=new_routes or _search_command(table_id, route.cidr),
     )
 
 
-def leads_elsewhere(table_id: str, route: TransitRoute, destination: str, direction: Direction) -> NetFinding:
+def leads_elsewhere(
+    table_id: str, route: TransitRoute, destination: str, new_routes: list[FixStep], direction: Direction
+) -> NetFinding:
     """The chosen route leads somewhere else than wanted, or to something that cannot be checked."""
     attachment_id, kind, resource_id = route.attachments[0]
     if kind in _CHECKED_KINDS:
@@ -161,25 +184,23 @@ def leads_elsewhere(table_id: str, route: TransitRoute, destination: str, direct
     else:
         code = FindingCode.TGW_ATTACHMENT_TYPE_OPAQUE
         what = f"an attachment of type {kind or 'unknown'}, which hsmctl does not check"
+        new_routes = []
     return make_finding(
         code,
         direction,
         f"route {route.cidr} of {table_id} leads to {resource_id} ({attachment_id}), {what}.",
         evidence=(table_id, str(route.cidr), attachment_id, resource_id),
-        fix=aws_command(
-            *("ec2", "search-transit-gateway-routes", "--transit-gateway-route-table-id", table_id),
-            *("--filters", f"Name=route-search.exact-match,Values={route.cidr}"),
-        ),
+        fix=new_routes or _search_command(table_id, route.cidr),
     )
 
 
 _CHECKED_KINDS = frozenset({"vpc", "vpn", "direct-connect-gateway", "peering", "tgw-peering"})
 
 
-def _create_route_command(table_id: str, destination: Address, attachment_id: str) -> str:
+def _search_command(table_id: str, cidr: Cidr) -> str:
     return aws_command(
-        *("ec2", "create-transit-gateway-route", "--transit-gateway-route-table-id", table_id),
-        *("--destination-cidr-block", str(destination.host), "--transit-gateway-attachment-id", attachment_id),
+        *("ec2", "search-transit-gateway-routes", "--transit-gateway-route-table-id", table_id),
+        *("--filters", f"Name=route-search.longest-prefix-match,Values={cidr}"),
     )
 
 

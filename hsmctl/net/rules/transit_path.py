@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from hsmctl.net.rules.endpoint import Subnet
-from hsmctl.net.rules.finding import HopKind, NetFinding
+from hsmctl.net.rules.finding import Direction, HopKind, NetFinding
 from hsmctl.net.rules.missing_data import not_read, of_other_account
-from hsmctl.net.rules.on_premises import SITE_KINDS, SiteGateway, links_of
+from hsmctl.net.rules.on_premises import SITE_KINDS, SiteGateway
 from hsmctl.net.rules.packet_path import PacketPath
 from hsmctl.net.rules.route import Route, TargetKind
 from hsmctl.net.rules.route import choose_route as choose_vpc_route
@@ -29,9 +29,10 @@ from hsmctl.net.rules.transit_findings import (
     not_in_zone,
     not_propagated,
 )
+from hsmctl.net.rules.transit_fixes import has_static_routing, new_routes, peering_to_destination, site_links
 from hsmctl.net.rules.transit_gateway import PEERINGS, TransitRoute, VpcAttachment, choose_route, references_across
 
-_MIDDLEBOXES = frozenset({TargetKind.INTERFACE, TargetKind.ENDPOINT, TargetKind.NAT})
+_MIDDLEBOXES = frozenset({TargetKind.INTERFACE, TargetKind.ENDPOINT})
 
 
 class _Entrance(NamedTuple):
@@ -98,7 +99,7 @@ def _follow(path: PacketPath, gateway_id: str, attachment_id: str, entrance: _En
     if kind in PEERINGS and resource_id not in path.via:
         path.add_hop(HopKind.TRANSIT_GATEWAY, resource_id, via=True)
         return _follow(path, resource_id, next_attachment, entrance)
-    path.add_findings(_leads_elsewhere(path, route))
+    path.add_findings(_leads_elsewhere(path, gateway_id, route))
     return _continue_anyway(path, gateway_id, entrance)
 
 
@@ -108,7 +109,7 @@ def _look_up(path: PacketPath, gateway_id: str, attachment_id: str) -> TransitRo
     if attachment is None:
         path.add_findings(_unread_attachment(path, gateway_id, attachment_id))
         return None
-    path.add_findings(*check_state(attachment.id, attachment.state, path.direction))
+    path.add_findings(*check_state(attachment, path.direction))
     if attachment.table_unread:
         path.add_findings(not_read("TransitGatewayAttachments", f"the route table of {attachment.id}", path.direction))
         return None
@@ -117,10 +118,7 @@ def _look_up(path: PacketPath, gateway_id: str, attachment_id: str) -> TransitRo
         path.add_findings(of_other_account(f"the route table of {attachment.id} at", gateway_id, path.direction))
         return None
     if not attachment.table_id:
-        other_tables = (
-            other.table_id for other in (path.snapshot.attachments or {}).values() if other.gateway_id == gateway_id
-        )
-        path.add_findings(no_table(attachment, next(filter(None, other_tables), "TABLE"), path.direction))
+        path.add_findings(no_table(attachment, _table_to_associate(path, gateway_id), path.direction))
         return None
     table = path.snapshot.transit_tables.get(attachment.table_id)
     route = None
@@ -135,12 +133,25 @@ def _look_up(path: PacketPath, gateway_id: str, attachment_id: str) -> TransitRo
     elif route is None:
         path.add_findings(*_why_no_route(path, gateway_id, attachment.table_id))
     elif route.state == "blackhole":
-        path.add_findings(blackhole_route(attachment.table_id, route, path.direction))
+        narrower_routes = new_routes(path, gateway_id, attachment.table_id)
+        path.add_findings(blackhole_route(attachment.table_id, route, narrower_routes, path.direction))
     elif not route.attachments:
         path.add_findings(not_read("TgwRoutes", f"the target of route {route.cidr}", path.direction))
     else:
         return route
     return None
+
+
+def _table_to_associate(path: PacketPath, gateway_id: str) -> str:
+    """A table that other attachments use, if possible one with a route to the destination; "" if there is none."""
+    attachments = (path.snapshot.attachments or {}).values()
+    table_ids = [other.table_id for other in attachments if other.gateway_id == gateway_id and other.table_id]
+    for table_id in table_ids:
+        table = path.snapshot.transit_tables.get(table_id)
+        route = choose_route(table, path.destination.address) if table else None
+        if route is not None and route.attachments:
+            return table_id
+    return next(iter(table_ids), "")
 
 
 def _into_vpc(path: PacketPath, gateway_id: str, route: TransitRoute, entrance: _Entrance) -> tuple[Subnet, ...]:
@@ -150,8 +161,10 @@ def _into_vpc(path: PacketPath, gateway_id: str, route: TransitRoute, entrance: 
         path.add_findings(_hidden_attachment(path, vpc_id))
         return ()
     if vpc_id != path.destination.vpc_id and not _leads_to_appliance(path, far):
-        path.add_findings(_leads_elsewhere(path, route))
+        path.add_findings(_leads_elsewhere(path, gateway_id, route))
         return _continue_anyway(path, gateway_id, entrance)
+    if vpc_id != path.destination.vpc_id:
+        path.inspections.append(far)
     return _come_out(path, far, entrance)
 
 
@@ -189,7 +202,7 @@ def _to_site(path: PacketPath, gateway_id: str, route: TransitRoute) -> None:
     path.add_findings(*(_unread_attachment(path, *key) for key in keys if key not in attachments_by_key))
     attachments = tuple(attachments_by_key[key] for key in keys if key in attachments_by_key)
     for attachment in attachments:
-        path.add_findings(*check_state(attachment.id, attachment.state, path.direction))
+        path.add_findings(*check_state(attachment, path.direction))
     if attachments:
         path.follow_links(SiteGateway(gateway_id, attachments))
 
@@ -199,7 +212,14 @@ def _leads_to_appliance(path: PacketPath, far: VpcAttachment) -> bool:
     subnets = path.snapshot.subnets
     tables = [path.snapshot.table_of(subnets[subnet_id]) for subnet_id in far.subnet_ids if subnet_id in subnets]
     choices = [choose_vpc_route(table, path.destination.address) for table in tables if table]
-    return any(choice is not None and choice.route.kind in _MIDDLEBOXES for choice in choices)
+    routes = [choice.route for choice in choices if choice is not None]
+    return any(_passes_on(path, route) for route in routes)
+
+
+def _passes_on(path: PacketPath, route: Route) -> bool:
+    if route.kind is TargetKind.NAT:
+        return path.direction is Direction.FORWARD and not path.avoids(route)
+    return route.kind in _MIDDLEBOXES
 
 
 def _why_no_route(path: PacketPath, gateway_id: str, table_id: str) -> Iterator[NetFinding]:
@@ -208,22 +228,15 @@ def _why_no_route(path: PacketPath, gateway_id: str, table_id: str) -> Iterator[
     if destination.vpc_id:
         yield _no_route_to_vpc(path, gateway_id, table_id)
         return
-    attachments = (path.snapshot.attachments or {}).values()
-    sites = [
-        attachment
-        for attachment in attachments
-        if attachment.gateway_id == gateway_id and attachment.kind in SITE_KINDS
-    ]
-    not_propagating = [site for site in sites if not _propagates(path, table_id, site.id)]
-    if not_propagating:
-        yield not_propagated(table_id, not_propagating[0].id, path.direction)
-        return
-    attachment_id = "ATTACHMENT"
-    if sites:
-        attachment_id = sites[0].id
-        links = links_of(path.snapshot, SiteGateway(gateway_id, (sites[0],)), destination, path.flow.source)
-        yield from links.weigh(path.direction)
-    yield no_route(table_id, destination.address, attachment_id, path.direction)
+    links_by_site = site_links(path, gateway_id)
+    working_sites = [site for site, links in links_by_site.items() if links.usable]
+    for site in working_sites or links_by_site:
+        if not _propagates(path, table_id, site.id) and not has_static_routing(path, site):
+            yield not_propagated(table_id, site.id, path.direction)
+            return
+    for site in working_sites or links_by_site:
+        yield from links_by_site[site].weigh(path.direction)
+    yield no_route(table_id, destination.address, new_routes(path, gateway_id, table_id), path.direction)
 
 
 def _no_route_to_vpc(path: PacketPath, gateway_id: str, table_id: str) -> NetFinding:
@@ -232,12 +245,12 @@ def _no_route_to_vpc(path: PacketPath, gateway_id: str, table_id: str) -> NetFin
     far = path.snapshot.vpc_attachment(gateway_id, destination.vpc_id)
     if far is not None:
         if _propagates(path, table_id, far.id):
-            return no_route(table_id, destination.address, far.id, path.direction)
+            return no_route(table_id, destination.address, new_routes(path, gateway_id, table_id), path.direction)
         return not_propagated(table_id, far.id, path.direction)
-    for attachment in (path.snapshot.attachments or {}).values():
-        leads_to_peer = attachment.gateway_id == gateway_id and attachment.kind in PEERINGS
-        if leads_to_peer and path.snapshot.vpc_attachment(attachment.resource_id, destination.vpc_id):
-            return needs_static(table_id, destination.address, attachment, path.direction)
+    peering = peering_to_destination(path, gateway_id)
+    if peering is not None:
+        static_routes = new_routes(path, gateway_id, table_id)
+        return needs_static(table_id, destination.address, peering, static_routes, path.direction)
     return _not_attached(path, destination.vpc_id, gateway_id)
 
 
@@ -258,9 +271,18 @@ def _not_attached(path: PacketPath, vpc_id: str, gateway_id: str) -> NetFinding:
         return not_read("TransitGatewayVpcAttachments", f"the attachment of {vpc_id} to {gateway_id}", path.direction)
     if path.snapshot.is_shared(vpc_id) or vpc_id not in path.snapshot.vpcs:
         return _hidden_attachment(path, vpc_id)
-    ends = (path.flow.source.subnet, path.destination.subnet)
-    subnet_id = next((end.id for end in ends if end and end.vpc_id == vpc_id), "")
-    return not_attached(vpc_id, gateway_id, subnet_id, path.direction)
+    return not_attached(vpc_id, gateway_id, _subnets_to_attach(path, vpc_id), path.direction)
+
+
+def _subnets_to_attach(path: PacketPath, vpc_id: str) -> list[str]:
+    """A subnet in each zone of the VPC, if possible one of the client or of the cluster."""
+    prefixes = (*path.flow.source.prefixes, *path.destination.prefixes)
+    subnet_ids_by_zone: dict[str, str] = {}
+    for subnet in path.snapshot.subnets.values():
+        has_an_end = any(cidr.overlaps(prefix) for cidr in subnet.cidrs for prefix in prefixes)
+        if subnet.vpc_id == vpc_id and (has_an_end or subnet.zone not in subnet_ids_by_zone):
+            subnet_ids_by_zone[subnet.zone] = subnet.id
+    return sorted(subnet_ids_by_zone.values())
 
 
 def _unread_attachment(path: PacketPath, gateway_id: str, attachment_id: str) -> NetFinding:
@@ -269,6 +291,8 @@ def _unread_attachment(path: PacketPath, gateway_id: str, attachment_id: str) ->
     return of_other_account(f"attachment {attachment_id} at", gateway_id, path.direction)
 
 
-def _leads_elsewhere(path: PacketPath, route: TransitRoute) -> NetFinding:
+def _leads_elsewhere(path: PacketPath, gateway_id: str, route: TransitRoute) -> NetFinding:
     destination = path.destination
-    return leads_elsewhere(path.steps[-1].id, route, destination.vpc_id or destination.name, path.direction)
+    table_id = path.steps[-1].id
+    narrower_routes = new_routes(path, gateway_id, table_id) if destination.vpc_id else []
+    return leads_elsewhere(table_id, route, destination.vpc_id or destination.name, narrower_routes, path.direction)

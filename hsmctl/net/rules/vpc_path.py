@@ -10,13 +10,13 @@ from collections.abc import Callable, Iterator
 
 from hsmctl.net.rules.endpoint import Subnet
 from hsmctl.net.rules.finding import Direction, HopKind, NetFinding, NetVerdict, verdict_of
+from hsmctl.net.rules.middleboxes import source_rewritten
 from hsmctl.net.rules.missing_data import not_read, of_other_account
 from hsmctl.net.rules.on_premises import SiteGateway, site_gateways
 from hsmctl.net.rules.packet_path import PacketFlow, PacketPath
 from hsmctl.net.rules.peering import check_far_end, check_state, references_across
 from hsmctl.net.rules.route import Route, TargetKind, choose_route, unread_lists
 from hsmctl.net.rules.route_findings import (
-    UNKNOWN_TARGET,
     ambiguous_prefix_lists,
     check_route_state,
     core_network,
@@ -24,8 +24,7 @@ from hsmctl.net.rules.route_findings import (
     local_route_captures,
     middlebox,
     missing_route,
-    missing_route_prefix,
-    missing_route_target,
+    peering_to_destination,
     routing_loop,
     shadowed,
     source_dest_check,
@@ -39,14 +38,33 @@ from hsmctl.net.rules.transit_path import from_site, from_subnet
 
 
 def follow_from_subnet(snapshot: Snapshot, flow: PacketFlow) -> PacketPath:
-    """The path of a packet that starts in a subnet; within one subnet, routes and ACLs do not apply."""
+    """The path of a packet that starts in a subnet."""
     path = PacketPath(snapshot, flow)
-    start = flow.source.subnet
-    end = flow.destination.subnet
+    _leave(path, flow.source.subnet)
+    return path
+
+
+def follow_reply(forward: PacketPath) -> PacketPath:
+    """The path of the reply: to the address that the HSM sees, and from each NAT gateway on to the sender before it."""
+    request = forward.flow
+    flow = PacketFlow(Direction.RETURN, source=request.destination, destination=request.source, way=request.way)
+    if forward.has_unknown_source:
+        return PacketPath(forward.snapshot, flow)
+    path = follow_from_subnet(forward.snapshot, flow)
+    for sender in reversed(forward.earlier_senders):
+        gateway = path.destination
+        path.add_hop(HopKind.APPLIANCE, gateway.name, via=True)
+        path.redirect(sender)
+        _leave(path, gateway.subnet)
+    return path
+
+
+def _leave(path: PacketPath, start: Subnet | None) -> None:
+    """Send the packet out of a subnet; within one subnet, routes and ACLs do not apply."""
+    end = path.destination.subnet
     if start is not None and not (end is not None and start.id == end.id):
         path.cross_border((start,), egress=True)
         _follow_table(path, start)
-    return path
 
 
 def follow_from_site(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
@@ -104,7 +122,7 @@ def _come_in(path: PacketPath, gateway_id: str) -> None:
         _arrive(path)
         return
     path.add_hop(HopKind.ROUTE_TABLE, gateway_table.id, choice.route.target)
-    path.add_findings(*check_route_state(gateway_table, choice, path.direction))
+    path.add_findings(*check_route_state(path, gateway_table, choice))
     _FOLLOW[choice.route.kind](path, path.destination.subnet, choice.route)
 
 
@@ -132,7 +150,7 @@ def _follow_table(path: PacketPath, subnet: Subnet) -> None:
         path.add_findings(*(uncertainties or missing_route(path, table, subnet)))
         _arrive(path)
         return
-    path.add_findings(*check_route_state(table, choice, path.direction))
+    path.add_findings(*check_route_state(path, table, choice))
     _FOLLOW[choice.route.kind](path, subnet, choice.route)
     if path.blocked:
         table_step.findings.extend(shadowed(table, choice, path.direction))
@@ -151,11 +169,12 @@ def _come_out(path: PacketPath, subnets: tuple[Subnet, ...]) -> None:
 
     In the destination's own subnet no ACL is checked (transit gateway guide, "How network ACLs work").
     """
-    for subnet in subnets:
-        if not _is_local(path, subnet):
-            path.cross_border((subnet,), egress=True)
-            _follow_table(path, subnet)
-            return
+    forwarding_subnets = [subnet for subnet in subnets if not _is_local(path, subnet)]
+    if forwarding_subnets:
+        subnet = path.choose(forwarding_subnets)
+        path.cross_border((subnet,), egress=True)
+        _follow_table(path, subnet)
+        return
     if path.destination.subnet not in subnets:
         if subnets:
             path.cross_border(subnets, egress=True)
@@ -186,6 +205,8 @@ def _over_peering(path: PacketPath, subnet: Subnet, route: Route) -> None:
     if path.snapshot.peerings is None:
         path.add_findings(not_read("VpcPeeringConnections", f"peering {route.target}", path.direction))
     elif peering is not None:
+        if peering.has_ended:
+            peering = peering_to_destination(path, subnet.vpc_id) or peering
         path.add_findings(check_state(peering, path.direction))
         path.add_findings(check_far_end(peering, subnet.vpc_id, path.destination, path.direction))
         path.add_findings(*_check_encryption(path, subnet.vpc_id, "VpcPeering"))
@@ -230,19 +251,50 @@ def _through_appliance(path: PacketPath, _subnet: Subnet, route: Route) -> None:
     _arrive(path)
 
 
-def _through_nat(path: PacketPath, subnet: Subnet, route: Route) -> None:
-    """A NAT gateway opens connections with its own address from its own subnet; it carries no replies."""
-    if path.direction is Direction.RETURN:
-        _to_unsuitable_target(path, subnet, route)
-        return
+def _through_firewall(path: PacketPath, subnet: Subnet, route: Route) -> None:
+    """A packet that the firewall passes goes on, unchanged, from the subnet of the endpoint."""
+    endpoint = path.snapshot.firewall_endpoints.get(route.target)
+    endpoint_subnet = path.snapshot.subnets.get(endpoint.subnet_id) if endpoint else None
+    if endpoint_subnet is not None:
+        path.cross_border((endpoint_subnet,), egress=False)
     path.add_hop(HopKind.APPLIANCE, route.target, via=True)
     _pass_unknown_device(path, route)
-    path.has_new_source = True
-    nat_subnet = path.snapshot.subnets.get(path.snapshot.nat_subnets.get(route.target, ""))
-    if nat_subnet is not None:
-        _follow_table(path, nat_subnet)
+    if endpoint_subnet is None:
+        path.add_findings(_unread_device(path, "VpcEndpoints", subnet, route))
+        _arrive(path)
     else:
-        path.add_findings(not_read("NatGateways", f"the subnet of {route.target}", path.direction))
+        _leave(path, endpoint_subnet)
+
+
+def _through_nat(path: PacketPath, subnet: Subnet, route: Route) -> None:
+    """A NAT gateway opens IPv4 connections with its own address from its own subnet; it carries no replies."""
+    gateway = path.snapshot.nat_gateways.get(route.target)
+    if path.direction is Direction.RETURN or path.family == 6 or path.avoids(route):
+        _to_unsuitable_target(path, subnet, route)
+        return
+    gateway_subnet = path.snapshot.subnets.get(gateway.subnet_id) if gateway else None
+    path.limit_references(
+        GroupReferences(ingress=False, egress=False, broken_at=route.target, why="hides the source address")
+    )
+    if gateway is None or gateway_subnet is None or not gateway.addresses:
+        path.add_hop(HopKind.APPLIANCE, route.target, via=True)
+        path.add_findings(_unread_device(path, "NatGateways", subnet, route))
+        path.has_unknown_source = True
+        return
+    if gateway.public and path.public_nat_step is None:
+        path.public_nat_step = len(path.steps)
+    path.cross_border((gateway_subnet,), egress=False)
+    path.add_hop(HopKind.APPLIANCE, gateway.id, via=True)
+    path.add_findings(source_rewritten(gateway, path.flow.source))
+    path.replace_sender(gateway.sender(path.choose(gateway.addresses), gateway_subnet))
+    _leave(path, gateway_subnet)
+
+
+def _unread_device(path: PacketPath, section: str, subnet: Subnet, route: Route) -> NetFinding:
+    """Only the owner of a shared VPC sees its NAT gateways and endpoints."""
+    if path.snapshot.is_shared(subnet.vpc_id):
+        return of_other_account(route.kind, route.target, path.direction)
+    return not_read(section, f"the subnet and address of {route.target}", path.direction)
 
 
 def _pass_unknown_device(path: PacketPath, route: Route) -> None:
@@ -260,10 +312,9 @@ def _over_core_network(path: PacketPath, _subnet: Subnet, route: Route) -> None:
     _arrive(path)
 
 
-def _to_unsuitable_target(path: PacketPath, subnet: Subnet, route: Route) -> None:
-    target = missing_route_target(path, subnet.vpc_id) or UNKNOWN_TARGET
-    cidr = missing_route_prefix(path)
-    path.add_findings(unsuitable_target(path.steps[-1].id, route, path.destination, cidr, target, path.direction))
+def _to_unsuitable_target(path: PacketPath, _subnet: Subnet, route: Route) -> None:
+    table = next(table for table in path.snapshot.tables.values() if table.id == path.steps[-1].id)
+    path.add_findings(*unsuitable_target(path, table, route))
     _arrive(path)
 
 
@@ -274,7 +325,7 @@ _FOLLOW: dict[TargetKind, Callable[[PacketPath, Subnet, Route], None]] = {
     TargetKind.VPN_GATEWAY: _over_vpn_gateway,
     TargetKind.INTERFACE: _through_appliance,
     TargetKind.NAT: _through_nat,
-    TargetKind.ENDPOINT: _through_appliance,
+    TargetKind.ENDPOINT: _through_firewall,
     TargetKind.OTHER: _through_appliance,
     TargetKind.CORE_NETWORK: _over_core_network,
     TargetKind.INTERNET: _to_unsuitable_target,

@@ -75,14 +75,14 @@ class Vpn:
         )
 
 
-def check_vpn(vpn: Vpn, site: Address, hsm: Address) -> Iterator[NetFinding]:
+def check_vpn(vpn: Vpn, site: Address, hsm: Address, site_range: Cidr | None = None) -> Iterator[NetFinding]:
     """All findings about this connection for packets between the on-premises address and the HSM."""
     if vpn.state not in ("", "available"):
         yield _finding(vpn, FindingCode.VPN_STATE, f"{vpn.id} is {vpn.state}.")
         return
     yield from _check_family(vpn, site.family)
     yield from _check_tunnels(vpn)
-    yield from _check_routes(vpn, site)
+    yield from _check_routes(vpn, site, site_range or site.host)
     yield from _check_selectors(vpn, vpn.site_selectors, site)
     yield from _check_selectors(vpn, vpn.aws_selectors, hsm)
 
@@ -118,7 +118,7 @@ def _check_tunnels(vpn: Vpn) -> Iterator[NetFinding]:
         yield _finding(vpn, FindingCode.VPN_TUNNELS_ALL_DOWN, sentence, *outside_addresses)
 
 
-def _check_routes(vpn: Vpn, site: Address) -> Iterator[NetFinding]:
+def _check_routes(vpn: Vpn, site: Address, site_range: Cidr) -> Iterator[NetFinding]:
     """AWS needs a route to the customer's network: a static route of the connection (with a VGW), or one by BGP."""
     if vpn.static is None:
         yield not_read("VpnConnections", f"the routing option of {vpn.id}", Direction.RETURN)
@@ -132,7 +132,7 @@ def _check_routes(vpn: Vpn, site: Address) -> Iterator[NetFinding]:
                 evidence=(vpn.id,),
                 fix=aws_command(
                     *("ec2", "create-vpn-connection-route", "--vpn-connection-id", vpn.id),
-                    *("--destination-cidr-block", str(site.host)),
+                    *("--destination-cidr-block", str(site_range)),
                 ),
             )
         return

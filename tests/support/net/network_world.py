@@ -26,6 +26,8 @@ REGION = "us-east-1"
 
 _IDS = {
     NetworkKind.VPCS: "VpcId",
+    NetworkKind.SUBNETS: "SubnetId",
+    NetworkKind.VPC_ENDPOINTS: "VpcEndpointId",
     NetworkKind.SECURITY_GROUPS: "GroupId",
     NetworkKind.INTERFACES: "NetworkInterfaceId",
     NetworkKind.INSTANCES: "InstanceId",
@@ -92,6 +94,7 @@ class SnapshotNetwork:
         values = set(query.values)
         sides = {row[side]["VpcId"] for side in ("RequesterVpcInfo", "AccepterVpcInfo") if side in row}
         addresses = {row.get("PrivateIpAddress"), *(each["Ipv6Address"] for each in row.get("Ipv6Addresses", ()))}
+        addresses |= {entry["PrivateIpAddress"] for entry in row.get("PrivateIpAddresses", ())}
         attached = {each["VpcId"] for each in row.get("VpcAttachments", ())}
         rules: dict[SelectBy, Callable[[], bool]] = {
             SelectBy.ALL: lambda: True,

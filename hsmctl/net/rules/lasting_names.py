@@ -1,0 +1,60 @@
+"""The names by which a fix refers to each end, so that it outlives an HSM or a task: groups and prefixes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
+from hsmctl.net.rules.snapshot import Snapshot
+
+
+def as_cluster(snapshot: Snapshot, hsm: Endpoint, group_id: str, subnet_ids: Sequence[str]) -> Endpoint:
+    """The HSM with the names of its cluster: the next HSM can have any address of these subnets."""
+    own_prefix = hsm.subnet_prefix or snapshot.vpc_cidr_at(hsm.vpc_id, hsm.address) or hsm.address.host
+    subnets = [snapshot.subnets[subnet_id] for subnet_id in subnet_ids if subnet_id in snapshot.subnets]
+    other_prefixes = [cidr for subnet in subnets for cidr in subnet.cidrs if cidr.family == hsm.address.family]
+    groups = hsm.group_ids or ()
+    if not group_id and len(groups) == 1:
+        group_id = groups[0]
+    return replace(
+        hsm,
+        ranges=tuple(dict.fromkeys((own_prefix, *other_prefixes))),
+        own_group=group_id if group_id in groups else "",
+    )
+
+
+def as_client(snapshot: Snapshot, end: Endpoint, client: Client) -> Endpoint:
+    """The end with the names of the client that it is, or that it is a member of."""
+    if client.cidr is not None:
+        return replace(end, ranges=(client.cidr,))
+    if client.kind is not ClientKind.GROUP:
+        return replace(end, own_group=_exclusive_group(snapshot, end))
+    if not snapshot.is_default_group(client.name):
+        end = replace(end, own_group=client.name)
+    return as_whole_subnet(end)
+
+
+def as_whole_subnet(end: Endpoint) -> Endpoint:
+    """The end with the prefix of its subnet, because its successor will have another address."""
+    if end.subnet is None or end.subnet_prefix is None:
+        return end
+    return replace(end, ranges=(end.subnet_prefix,), shared_with=f"every other host in {end.subnet.id}")
+
+
+def _exclusive_group(snapshot: Snapshot, end: Endpoint) -> str:
+    """A group that is known to have no member but this host, else ""."""
+    if end.interface is None:
+        return ""
+    for group_id in end.group_ids or ():
+        if group_id not in snapshot.listed or snapshot.is_default_group(group_id):
+            continue
+        if all(_same_host(member, end.interface) for member in snapshot.members_of(group_id)):
+            return group_id
+    return ""
+
+
+def _same_host(interface: Interface, other: Interface) -> bool:
+    if interface.instance_id:
+        return interface.instance_id == other.instance_id
+    return interface.id == other.id

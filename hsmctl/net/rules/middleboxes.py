@@ -1,0 +1,70 @@
+"""NAT gateways and firewall endpoints: where a packet goes on behind them, and with which address.
+
+Sources: VPC user guide, "NAT gateway basics"; Network Firewall guide, "Route table configurations"; transit gateway
+guide, "Appliance in a shared services VPC".
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from hsmctl.net.rules.cidr import Address
+from hsmctl.net.rules.endpoint import Endpoint, Subnet
+from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, make_finding
+from hsmctl.net.rules.json_row import Row
+
+NAT_PORTS = (1024, 65535)
+"""The ports from which a NAT gateway sends."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NatGateway:
+    """A NAT gateway; it has no rules and no security group."""
+
+    id: str
+    subnet_id: str
+    public: bool
+    addresses: tuple[Address, ...]
+    """Its private addresses; a connection may get any of them."""
+
+    @classmethod
+    def read(cls, row: Row) -> NatGateway:
+        """The gateway of a DescribeNatGateways row."""
+        in_use = [entry for entry in row.rows("NatGatewayAddresses") if entry.text("Status") in ("", "succeeded")]
+        addresses = (entry.address("PrivateIp") for entry in in_use)
+        return cls(
+            id=row.need("NatGatewayId"),
+            subnet_id=row.text("SubnetId"),
+            public=row.text("ConnectivityType") != "private",
+            addresses=tuple(address for address in addresses if address is not None),
+        )
+
+    def sender(self, address: Address, subnet: Subnet) -> Endpoint:
+        """The gateway as the sender of the packets that it passes on."""
+        shared_with = f"every other host that sends through {self.id}"
+        return Endpoint(name=self.id, address=address, subnet=subnet, is_gateway=True, shared_with=shared_with)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FirewallEndpoint:
+    """An endpoint of Network Firewall or of a Gateway Load Balancer; it has one subnet."""
+
+    id: str
+    subnet_id: str
+
+    @classmethod
+    def read(cls, row: Row) -> FirewallEndpoint:
+        """The endpoint of a DescribeVpcEndpoints row."""
+        return cls(id=row.need("VpcEndpointId"), subnet_id=next(iter(row.texts("SubnetIds")), ""))
+
+
+def source_rewritten(gateway: NatGateway, sender: Endpoint) -> NetFinding:
+    """A remark: the address that rules and routes behind a NAT gateway must name."""
+    addresses = " or ".join(map(str, gateway.addresses))
+    return make_finding(
+        FindingCode.NAT_REWRITES_SOURCE,
+        Direction.FORWARD,
+        f"behind {gateway.id}, packets of {sender.name} come from {addresses}, like those of every host that uses it.",
+        evidence=(gateway.id,),
+        fix="hsmctl net exposure",
+    )

@@ -1,0 +1,57 @@
+"""Pods of EKS: by default the VPC CNI gives IPv4 packets that leave the VPC the primary address of the node.
+
+No EC2 call shows whether that is switched off. Source: EKS user guide, "SNAT for Pods".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from hsmctl.net.rules.endpoint import Endpoint, Interface
+from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, make_finding
+from hsmctl.net.rules.snapshot import Snapshot
+
+_SETTING = "AWS_VPC_K8S_CNI_EXTERNALSNAT"
+
+
+def leaves_as_node(snapshot: Snapshot, client: Endpoint, hsm: Endpoint) -> bool:
+    """Whether the client is a pod whose packets to this HSM may get the address of its node."""
+    interface = client.interface
+    if interface is None or client.address.family != 4 or client.vpc_id == hsm.vpc_id:
+        return False
+    if interface.of_pods:
+        return True
+    is_secondary = client.address != interface.address(4)
+    return is_secondary and any(sibling.of_pods for sibling in _interfaces_of_node(snapshot, client))
+
+
+def node_of(snapshot: Snapshot, pod: Endpoint) -> Endpoint | None:
+    """The primary interface of a pod's node, or None if the snapshot does not have it."""
+    for interface in _interfaces_of_node(snapshot, pod):
+        address = interface.address(4)
+        subnet = snapshot.subnets.get(interface.subnet_id)
+        if interface.device_index == 0 and address is not None and subnet is not None:
+            shared_with = f"the node {interface.instance_id} and all its pods"
+            return Endpoint(name=pod.name, address=address, interface=interface, subnet=subnet, shared_with=shared_with)
+    return None
+
+
+def source_translated(pod: Endpoint, node: Endpoint | None) -> NetFinding:
+    """A remark: the address that the HSM sees."""
+    address = "the primary address"
+    if node is not None:
+        address = f"{node.address}, the address"
+    return make_finding(
+        FindingCode.POD_SOURCE_TRANSLATED,
+        Direction.FORWARD,
+        f"{pod.address} belongs to a pod: the HSM sees {address} of its node, which all pods there share,"
+        f" unless {_SETTING} is true. AWS does not show that setting.",
+        evidence=(pod.interface.id if pod.interface else pod.name,),
+        fix="hsmctl net probe",
+    )
+
+
+def _interfaces_of_node(snapshot: Snapshot, pod: Endpoint) -> Iterator[Interface]:
+    instance_id = pod.interface.instance_id if pod.interface else ""
+    if instance_id:
+        yield from (other for other in (snapshot.interfaces or {}).values() if other.instance_id == instance_id)

@@ -1,0 +1,99 @@
+"""The static routes that a transit gateway route table needs for a destination, where a static route is right.
+
+A static route beats a propagated one and does not fail over, and a blackhole route may keep other networks apart. So no
+route is removed, and none leads to a link that is down. Source: transit gateway guide, "Route evaluation order".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from hsmctl.net.rules.cidr import ADDRESS_BITS, Address, Cidr
+from hsmctl.net.rules.finding import FixStep, aws_command
+from hsmctl.net.rules.on_premises import SITE_KINDS, SiteGateway, SiteLinks, links_of
+from hsmctl.net.rules.packet_path import PacketPath
+from hsmctl.net.rules.transit_gateway import PEERINGS, Attachment, TransitRoute, choose_route
+
+
+def new_routes(path: PacketPath, gateway_id: str, table_id: str) -> list[FixStep]:
+    """Routes for the prefixes of the destination that fare like its address; empty if no static route is right."""
+    attachment_id = _attachment_to_destination(path, gateway_id)
+    table = path.snapshot.transit_tables.get(table_id)
+    if not attachment_id or table is None:
+        return []
+    destination = path.destination
+    present_route = choose_route(table, destination.address)
+    own_prefix, *other_prefixes = destination.prefixes
+    cidrs = list(_narrower_than(present_route, own_prefix, destination.address))
+    for prefix in other_prefixes:
+        if choose_route(table, prefix.address) == present_route:
+            cidrs += _narrower_than(present_route, prefix, prefix.address)
+    return [_create_route(table_id, cidr, attachment_id) for cidr in cidrs]
+
+
+def peering_to_destination(path: PacketPath, gateway_id: str) -> Attachment | None:
+    """The attachment to a peered gateway that has the destination's VPC, or None."""
+    for attachment in _attachments_of(path, gateway_id):
+        if attachment.kind in PEERINGS and path.snapshot.vpc_attachment(
+            attachment.resource_id, path.destination.vpc_id
+        ):
+            return attachment
+    return None
+
+
+def site_links(path: PacketPath, gateway_id: str) -> dict[Attachment, SiteLinks]:
+    """The gateway's attachments to sites, each with its links as a reply to the destination finds them."""
+    return {
+        site: links_of(path.snapshot, SiteGateway(gateway_id, (site,)), path.destination, path.flow.source)
+        for site in _attachments_of(path, gateway_id)
+        if site.kind in SITE_KINDS
+    }
+
+
+def has_static_routing(path: PacketPath, site: Attachment) -> bool:
+    """Whether the attachment is a VPN without BGP, which has no routes to propagate."""
+    vpn = (path.snapshot.vpns or {}).get(site.resource_id)
+    return vpn is not None and bool(vpn.static)
+
+
+def _attachment_to_destination(path: PacketPath, gateway_id: str) -> str:
+    if not path.destination.vpc_id:
+        return _attachment_to_site(path, gateway_id)
+    attachment = path.snapshot.vpc_attachment(gateway_id, path.destination.vpc_id)
+    if attachment is not None:
+        return attachment.id
+    peering = peering_to_destination(path, gateway_id)
+    return peering.id if peering else ""
+
+
+def _attachment_to_site(path: PacketPath, gateway_id: str) -> str:
+    """A link that works and has no other to fail over to, or the one working link that needs static routes."""
+    links_by_site = site_links(path, gateway_id)
+    sites = [site for site, links in links_by_site.items() if links.usable]
+    if len(links_by_site) > 1:
+        sites = [site for site in sites if has_static_routing(path, site)]
+    if len(sites) == 1:
+        return sites[0].id
+    return ""
+
+
+def _attachments_of(path: PacketPath, gateway_id: str) -> Iterator[Attachment]:
+    attachments = (path.snapshot.attachments or {}).values()
+    return (attachment for attachment in attachments if attachment.gateway_id == gateway_id)
+
+
+def _narrower_than(route: TransitRoute | None, prefix: Cidr, address: Address) -> list[Cidr]:
+    """The prefix if it takes precedence over the route, else the halves of the route, that of the address first."""
+    if route is None or prefix.bits > route.cidr.bits:
+        return [prefix]
+    if route.cidr.bits == ADDRESS_BITS[address.family]:
+        return []
+    return sorted(route.cidr.halves(), key=lambda half: not half.holds(address))
+
+
+def _create_route(table_id: str, cidr: Cidr, attachment_id: str) -> FixStep:
+    command = aws_command(
+        *("ec2", "create-transit-gateway-route", "--transit-gateway-route-table-id", table_id),
+        *("--destination-cidr-block", str(cidr), "--transit-gateway-attachment-id", attachment_id),
+    )
+    return FixStep(command, creates=(table_id, str(cidr)))
