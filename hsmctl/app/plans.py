@@ -11,13 +11,13 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
     from hsmctl.access.client_updates import PlanChoice
     from hsmctl.app.left_behind import LeftBehind
     from hsmctl.change.operations import Playbook
+    from hsmctl.change.rules.client_options import ClientOptions
     from hsmctl.change.rules.operation import Operation
     from hsmctl.change.rules.plan import Plan
     from hsmctl.cli.session import Session
@@ -135,6 +135,8 @@ def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:
 
 def with_clients(connection: Connection, plan: Plan, options: ClientOptions) -> Plan:
     """The plan with the updates of client hosts if the options or the context ask for them, else with warnings."""
+    from hsmctl.change.rules.client_options import ALLOW_STALE
+
     choice = client_choice(connection, plan)
     if choice is None:
         return plan
