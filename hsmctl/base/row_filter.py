@@ -1,6 +1,7 @@
 """The filter grammar: `text`, `!text`, `te*t`, `column:value`, `"two words"`, `-f fuzzy`; all terms must match.
 
-Filters ignore case and do not depend on the kind of rows.
+Filters ignore case and do not depend on the kind of rows. A term about a property that is no column, such as
+`age:>90d`, is only parsed here: whoever names the property tests it.
 """
 
 from __future__ import annotations
@@ -8,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 GRAMMAR = (
     ("text", "rows with this text in any column"),
@@ -22,6 +24,16 @@ GRAMMAR = (
 
 _WORD = re.compile(r'(?P<not>!?)(?:(?P<column>[^\s":]+):)?(?:"(?P<quoted>[^"]*)"?|(?P<bare>\S*))(?:\s+|$)')
 _FUZZY = "-f"
+_COMPARISON = re.compile(r"[<>=]")
+
+
+class Condition(NamedTuple):
+    """A term `property:value`."""
+
+    name: str
+    value: str
+    wanted: bool
+    """False if it is negated."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +44,8 @@ class _Term:
     wanted: bool
     pattern: re.Pattern[str] | None = None
     """The pattern to match; None searches for `needle` as plain text."""
+    like_column: bool = False
+    """Whether it is text only because it names no column, or has `=`, `<` or `>` instead of the colon."""
 
     def keeps(self, row: str) -> bool:
         within = row if self.column is None else row.split("\n")[self.column]
@@ -45,15 +59,32 @@ class Filter:
     """A parsed filter; the empty filter keeps all rows."""
 
     terms: tuple[_Term, ...] = ()
+    conditions: tuple[Condition, ...] = ()
+    """The terms about properties; `keeps` and `selects` do not test them."""
+    unfinished: tuple[str, ...] = ()
+    """The terms without a value, which have no effect."""
 
     @classmethod
-    def parse(cls, query: str, columns: Sequence[str]) -> Filter:
-        """Parse a query; if the word before a colon is not a column, the whole term is plain text."""
+    def parse(cls, query: str, columns: Sequence[str], properties: Collection[str] = ()) -> Filter:
+        """Parse a query; if the word before a colon is neither a column nor a property, the whole term is text."""
         names = [column.lower() for column in columns]
-        words = list(_WORD.finditer(query.lower().strip()))
+        words = [word for word in _WORD.finditer(query.lower().strip()) if word[0]]
         fuzzy = any(word[0].strip() == _FUZZY for word in words)
-        terms = (_term(word, names, fuzzy=fuzzy) for word in words if word[0].strip() != _FUZZY)
-        return cls(tuple(term for term in terms if term.needle))
+        terms = []
+        conditions = []
+        unfinished = []
+        for word in words:
+            if word[0].strip() == _FUZZY:
+                continue
+            if word["column"] in properties and word["column"] not in names:
+                conditions.append(Condition(word["column"], word["quoted"] or word["bare"] or "", not word["not"]))
+                continue
+            term = _term(word, names, properties, fuzzy=fuzzy)
+            if term.needle:
+                terms.append(term)
+            else:
+                unfinished.append(word[0].strip())
+        return cls(tuple(terms), tuple(conditions), tuple(unfinished))
 
     def keeps(self, row: str) -> bool:
         """Whether the filter keeps a row, given as text from `searchable`."""
@@ -72,8 +103,19 @@ class Filter:
         meaningful = searchable(cell for number, cell in enumerate(cells) if number not in random)
         return all(term.keeps(meaningful if term.column is None else whole) for term in self.terms)
 
+    def names_column(self, column: int) -> bool:
+        """Whether a term searches only the column with this number."""
+        return any(term.column == column for term in self.terms)
+
+    def unknown_column(self, rows: Sequence[str]) -> str | None:
+        """The first term that seems to name a column that does not exist: no row has it as text either."""
+        for term in self.terms:
+            if term.like_column and not any(term.keeps(row) is term.wanted for row in rows):
+                return term.needle
+        return None
+
     def __bool__(self) -> bool:
-        return bool(self.terms)
+        return bool(self.terms or self.conditions)
 
 
 def searchable(cells: Iterable[str]) -> str:
@@ -81,16 +123,21 @@ def searchable(cells: Iterable[str]) -> str:
     return "\n".join(cells).lower()
 
 
-def _term(word: re.Match[str], columns: Sequence[str], *, fuzzy: bool) -> _Term:
+def _term(word: re.Match[str], columns: Sequence[str], properties: Collection[str], *, fuzzy: bool) -> _Term:
     """One term; an incomplete term has no needle and no effect."""
     column = word["column"]
     quoted = word["quoted"]
     needle = word["bare"] if quoted is None else quoted
+    like_column = False
+    if column is None and quoted is None:
+        name, *compared = _COMPARISON.split(needle)
+        like_column = bool(compared) and (name in columns or name in properties)
     if column is not None and column not in columns:
         needle = f"{column}:{needle}"
         column = None
+        like_column = True
     place = None if column is None else columns.index(column)
-    return _Term(needle, place, not word["not"], _pattern(needle, quoted=quoted is not None, fuzzy=fuzzy))
+    return _Term(needle, place, not word["not"], _pattern(needle, quoted=quoted is not None, fuzzy=fuzzy), like_column)
 
 
 def _pattern(needle: str, *, quoted: bool, fuzzy: bool) -> re.Pattern[str] | None:

@@ -25,7 +25,9 @@ from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cli.change_view import CHANGE, PLAN, CompletedChange, change_document, plan_document, plan_lines
+from hsmctl.change.rules.plan_summary import is_summarized, summarized
+from hsmctl.cli.change_view import CHANGE, CompletedChange, change_document, plan_document, plan_lines, plan_view
+from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.progress_line import LINE
 from hsmctl.cli.session import Session
@@ -35,6 +37,8 @@ T = TypeVar("T")
 
 _REPEATED_AFTER = timedelta(seconds=30)
 """How often the same progress message is repeated during a long step."""
+_STEPS_PER_LINE = 50
+"""How often the progress of a summarized plan is reported."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -123,12 +127,13 @@ def run_change(
     plan = connection.operations.with_preconditions(plan)
     if options.dry_run:
         code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
-        return session.show(PLAN, plan_document(plan), region=plan.region, code=code)
-    for line in plan_lines(plan_document(plan)):
+        return session.show(plan_view(plan), plan_document(plan), region=plan.region, code=code)
+    shown = plan if session.out.format is Format.WIDE else summarized(plan)
+    for line in plan_lines(plan_document(shown)):
         session.out.say(clipped(line))
     from hsmctl.change.operations import check_preconditions
 
-    check_preconditions(plan)
+    check_preconditions(shown)
     if plan.destructive:
         confirm(clipped(plan.title), plan.confirmation, options.confirm)
     elif plan.confirmed_by:
@@ -225,6 +230,9 @@ class _Narrator:
     headings: Mapping[int, str] | None
     operation_id: str = ""
     _plan: Plan | None = None
+    _counts_steps: bool = False
+    """Whether steps about single keys are only counted."""
+    _skips_text: bool = False
     _text: str = ""
     _shown_at: timedelta = field(default_factory=timedelta)
 
@@ -233,16 +241,22 @@ class _Narrator:
             case OperationStarted(operation_id, plan):
                 self.operation_id = operation_id
                 self._plan = plan
+                self._counts_steps = is_summarized(plan)
                 self._say(f"operation {operation_id}")
             case StepStarted(number, step):
                 self._text = ""
                 self._shown_at = timedelta()
-                if self.headings is None:
+                self._skips_text = self._counts_steps and bool(step.group)
+                if self._skips_text:
+                    self._count(number)
+                elif self.headings is None:
                     self._say(f"  {number} {step.says}")
                 elif number in self.headings:
                     self._say(f"  {self.headings[number]}")
             case StepProgress(_, text, elapsed, usual):
-                if text != self._text or elapsed - self._shown_at >= _REPEATED_AFTER:
+                if self._skips_text:  # the first text of such a step repeats what the step does
+                    self._skips_text = False
+                elif text != self._text or elapsed - self._shown_at >= _REPEATED_AFTER:
                     self._text = text
                     self._shown_at = elapsed
                     self._say(f"    {text}{_duration_note(elapsed, usual)}")
@@ -265,6 +279,10 @@ class _Narrator:
         operations = self.session.connection.operations
         if self.operation_id and operations.find(self.operation_id).state is OperationState.OPEN:
             self._say(f"{why}; to continue: hsmctl operation resume {self.operation_id}")
+
+    def _count(self, number: int) -> None:
+        if self._plan and number % _STEPS_PER_LINE == 1:
+            self._say(f"  step {number:,} of {len(self._plan.steps):,}")
 
     def _say(self, line: str) -> None:
         self.session.out.say(clipped(line))

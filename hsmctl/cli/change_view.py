@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clipped, lasting
 from hsmctl.change.rules.event import OperationFinished
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan_summary import is_summarized, summarized
 from hsmctl.cli.view import Page, View
 
 
@@ -174,6 +175,21 @@ def _dry_run_lines(plan: PlanShown, page: Page) -> Iterator[str]:
     if plan.confirmation:
         advice += f" and confirm with {plan.confirmation}"
     yield f"Nothing was changed. To apply the plan, {advice}"
+
+
+def plan_view(plan: Plan) -> View[PlanShown]:
+    """The output of a dry run. The text of a plan for many keys is a summary; `-o wide` and JSON have every step."""
+    if not is_summarized(plan):
+        return PLAN
+
+    def lines(document: PlanShown, page: Page) -> Iterator[str]:
+        if page.wide:
+            yield from _dry_run_lines(document, page)
+            return
+        yield from _dry_run_lines(plan_document(summarized(plan)), page)
+        yield "To list every key, add -o wide"
+
+    return replace(PLAN, lines=lines)
 
 
 def _precondition_mark(precondition: PreconditionRow) -> Mark:

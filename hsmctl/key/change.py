@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from hsmctl.aws.cluster import Backup
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed, Grade, Ok, Outcome
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import shell_word
@@ -43,6 +43,7 @@ from hsmctl.key.rules.change_steps import (
     is_only_unwrapper,
     key_inputs,
     key_of_inputs,
+    plan_names,
     rename_record,
     value_as_text,
 )
@@ -54,7 +55,7 @@ from hsmctl.token.rules.cloudhsm import CloudHsm
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_pairs import group_pairs, other_halves
 from hsmctl.token.rules.key_purpose import HALVES, USES
-from hsmctl.token.rules.pkcs11_uri import exact_uris, fingerprints_for_uris, uri_of
+from hsmctl.token.rules.pkcs11_uri import exact_uris, fingerprints_for_uris
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import permanent_identity
 
@@ -113,13 +114,19 @@ class KeyChange(Service):
                     "first wrap those keys again with another key",
                 )
         uri = exact_uris(keys)
-        steps = tuple(delete_step(key, token, uri(key)) for key in chosen)
+        name = plan_names(keys)
+        only_here = self._on_no_other(scope, replica, chosen, seconds)
+        steps = tuple(delete_step(key, token, name(key), replica.name if key in only_here else "") for key in chosen)
         preconditions = []
         if scope.cluster_id:
             preconditions.append(self._not_on_hold(scope.cluster_id))
         records = list(self.journal.records())
         disabled = disabled_keys(records, token.identity)
-        preconditions += [self._disabled_long_enough(key, uri(key), disabled(key), waiver_reason) for key in chosen]
+        for key in chosen:
+            disable = "run the same command with disable instead of delete"
+            if len(chosen) == 1:
+                disable = f"hsmctl key disable {shell_word(uri(key))}"
+            preconditions.append(self._disabled_long_enough(key, name(key), disabled(key), disable, waiver_reason))
         warnings = (
             *self._backup_warnings(scope, keys, chosen),
             *import_warnings(records, chosen),
@@ -137,14 +144,17 @@ class KeyChange(Service):
         replica, token, keys, chosen = self.chosen(scope, choose, seconds)
         usable = [key for key in chosen if key.attributes & {*USES}]
         if not usable:
-            raise Conflict(f"cannot disable {_count_or_name(chosen)}", "no permitted uses are left", "hsmctl key show")
+            raise Conflict(
+                f"cannot disable {_count_or_name(chosen)}", "no permitted uses are left", "hsmctl key list -o wide"
+            )
         uri = exact_uris(keys)
+        name = plan_names(keys)
         steps = tuple(
             change_step(
                 key,
                 token,
                 dict.fromkeys((use for use in USES if use in key.attributes), False),
-                f"disable {key.identity.object_class} {uri(key)}",
+                f"disable {key.identity.object_class} {name(key)}",
                 "disable",
             )
             for key in usable
@@ -163,6 +173,7 @@ class KeyChange(Service):
         replica, token, keys, chosen = self.chosen(scope, choose, seconds)
         steps = []
         uri = exact_uris(keys)
+        name = plan_names(keys)
         disabled = disabled_keys(self.journal.records(), token.identity)
         was_disabled = [key for key in chosen if disabled(key)]
         never_disabled = set(other_halves(was_disabled, keys))
@@ -175,9 +186,9 @@ class KeyChange(Service):
                 raise Conflict(
                     f"cannot enable {key.identity}",
                     why,
-                    "set its uses one by one, such as hsmctl key set KEY sign=true",
+                    f"set each use that it needs: hsmctl key set {shell_word(uri(key))} USE=true",
                 )
-            says = f"enable {key.identity.object_class} {uri(key)}: {', '.join(record.uses)}"
+            says = f"enable {key.identity.object_class} {name(key)}: {', '.join(record.uses)}"
             steps.append(change_step(key, token, dict.fromkeys(record.uses, True), says, "enable"))
         disabled_halves = [half for half in other_halves(chosen, keys) if disabled(half)]
         warning = _unchanged_halves(disabled_halves, "not enabled", lambda key: f"enable {shell_word(uri(key))}")
@@ -196,14 +207,17 @@ class KeyChange(Service):
         replica, token, keys, chosen = self.chosen(scope, choose, seconds)
         if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in chosen):
             self._check_changeable(scope)
-        uri = exact_uris(keys)
+        name = plan_names(keys)
         if len(chosen) > 1:
             settings = {key: attributes_of_half(key, wanted) for key in chosen}
         else:
             settings = {key: dict(wanted) for key in chosen}
         changed = [key for key in chosen if settings[key]]
         steps = tuple(
-            change_step(key, token, settings[key], f"set {_as_text(settings[key])} of {uri(key)}") for key in changed
+            change_step(
+                key, token, settings[key], f"set {_as_text(settings[key])} of {key.identity.object_class} {name(key)}"
+            )
+            for key in changed
         )
         unchanged_halves = [half for half in other_halves(chosen, keys) if attributes_of_half(half, wanted)]
         warnings = _irreversible_warning(wanted), _unchanged_halves(unchanged_halves, "not changed")
@@ -253,13 +267,31 @@ class KeyChange(Service):
             identity = permanent_identity(replica, token)
             inputs = self.use(PlannedTokens).inputs(replica, token)
             changed_token = ChangedToken(name=replica.name, identity=identity, inputs=inputs)
-            return ChosenKeys(replica, changed_token, keys, tuple(choose(keys)))
+            return ChosenKeys(replica, changed_token, keys, ())
 
-        keys = self.connection.token_opener.look(scope.replicas, seconds, look)
-        if not keys.chosen:
-            raise Conflict("no matching key", f"no key on {keys.replica.name} matches", "hsmctl key list")
-        check_no_backing_key(keys.chosen)
-        return keys
+        listed = self.connection.token_opener.look(scope.replicas, seconds, look)
+        chosen = tuple(choose(listed.keys))
+        if not chosen:
+            where = scope.cluster_id or listed.replica.name
+            raise Conflict("no matching key", f"no key on {where} matches", "hsmctl key list")
+        check_no_backing_key(chosen)
+        return listed._replace(chosen=chosen)
+
+    def _on_no_other(self, scope: ChangeScope, replica: Replica, chosen: Sequence[Key], seconds: float) -> set[Key]:
+        """The keys that only this replica is known to have; of a cluster that is seen as one token, none."""
+        others = [other for other in scope.replicas if other != replica]
+        if scope.cluster_id and not others:
+            return set()
+        unseen = {key.identity for key in chosen}
+        for other in others:
+            try:
+                inventory = self.connection.token_opener.look([other], seconds / 4, lambda _, token: token.inventory())
+            except HsmctlError:
+                return set()
+            unseen -= {key.identity for key in inventory.keys}
+            if not unseen:
+                break
+        return {key for key in chosen if key.identity in unseen}
 
     def _check_changeable(self, scope: ChangeScope) -> None:
         self.use(CloudHsmLimits).check(scope.replicas, "change the attributes of keys", CloudHsm.changing)
@@ -284,25 +316,34 @@ class KeyChange(Service):
             hold = Failed(error)
         return replace(no_hold(cluster_id, hold), inputs=_HoldInputs(cluster_id=cluster_id).stored())
 
-    def _disabled_long_enough(self, key: Key, uri: str, disabled: Disabled | None, waiver_reason: str) -> Precondition:
-        """Whether the key has been disabled for a week."""
-        what = f"{uri} disabled for {QUARANTINE.days} days"
+    def _disabled_long_enough(
+        self, key: Key, name: str, disabled: Disabled | None, disable: str, waiver_reason: str
+    ) -> Precondition:
+        """Whether the key has been disabled for a week; `disable` says how to disable it."""
+        days = f"{QUARANTINE.days} days"
+        passed = Precondition(
+            what=f"{name} disabled for {days}", holds=True, group=f"disabled for {days}", key_label=str(key.identity)
+        )
         if key.identity.object_class not in (ObjectClass.PRIVATE, ObjectClass.SECRET):
-            return Precondition(what=f"{uri} has no secret value", holds=True)
+            return replace(
+                passed, what=f"{key.identity.object_class} {name} has no secret value", group="no secret value"
+            )
         why = "this machine has no record that it was disabled"
-        problem = f"{uri} must be disabled for {QUARANTINE.days} days first"
+        problem = f"{name} must be disabled for {days} first"
+        fix = f"add --now REASON, or first: {disable}"
         if disabled:
             since = f"since {disabled.at:%Y-%m-%d %H:%M} UTC"
             still_disabled = not key.attributes & {*USES}
             if still_disabled and self.clock.now() - disabled.at >= QUARANTINE:
-                return Precondition(what=what, holds=True, why=since)
+                return replace(passed, why=since)
             why = f"{since} only"
             problem += f" (disabled {since})"
-        fix = "hsmctl key disable KEY, or --now REASON"
-        return Precondition(
-            what=what,
+            if still_disabled:
+                fix = f"wait until {disabled.at + QUARANTINE:%Y-%m-%d %H:%M} UTC, or add --now REASON"
+        return replace(
+            passed,
             holds=False,
-            grade=Grade.REPORTED,
+            group=f"must be disabled for {days} first",
             why=why,
             problem=problem,
             fix=fix,
@@ -323,7 +364,7 @@ class KeyChange(Service):
 
     def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
         key = key_of_inputs(step.inputs)
-        yield f"deleting {uri_of(key.identity)}"
+        yield f"deleting {key.identity}"
         with self.use(PlannedTokens).opened_for(step, results) as (_, token):
             token.objects.destroy(key)
         self.journal.append("key-deleted", {**key_inputs(key), "on": TokenInputs.at(step.inputs).name})

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, UsageError
 from hsmctl.base.evidence import Grade
@@ -17,17 +16,14 @@ from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
-from hsmctl.key.cluster_keys import ClusterKeys, matching
+from hsmctl.key.cluster_keys import ClusterKeys, matching, reports_for
 from hsmctl.key.planned_tokens import step_seconds
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs, value_as_text
+from hsmctl.key.rules.sharing import Reports
 from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.token.rules.key import Identity, Key, text
 from hsmctl.token.rules.key_data import Value
-from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
-
-if TYPE_CHECKING:
-    from hsmctl.host.io.cli_session import CliSession
 
 
 class ClusterAttributes(Service):
@@ -40,7 +36,8 @@ class ClusterAttributes(Service):
         keys = [key_of_inputs(step.inputs) for step in steps]
         try:
             with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (console, session):
-                reports = [_key_of_step(session, step) for step in steps]
+                listed = reports_for(session, keys)
+                reports = [_key_of_step(listed, step) for step in steps]
         except HsmctlError as error:
             return steps, (_cli_unavailable(replica, error, steps),)
         available = Precondition(
@@ -90,15 +87,15 @@ def _cli_value(name: str, value: Value) -> str:
         ) from error
 
 
-def _key_of_step(session: CliSession, step: Step) -> ReportedKey:
+def _key_of_step(listed: Reports, step: Step) -> ReportedKey:
     """The key that a step changes. Of keys that nothing distinguishes, any can get a new label.
 
     Raises:
         Conflict: cloudhsm-cli lists none, or several.
     """
     key = key_of_inputs(step.inputs)
-    reports = reported_keys(session, key.identity)
-    candidates = matching(key, {key.identity: reports})
+    reports = listed.get(key.identity, ())
+    candidates = matching(key, listed)
     if len(candidates) == 1 or (candidates and "label" in attributes_of_inputs(step.inputs)):
         return candidates[0]
     raise Conflict(
@@ -111,18 +108,28 @@ def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:
     holds = True
     why = ""
     fix = ""
+    group = ""
     if reported.coverage != FULL:
         holds = False
         why = f"its coverage is {reported.coverage}"
+        group = "not on every HSM"
         fix = "hsmctl sync check --via login"
     elif reported.manage_quorum != 0:
         why = f"changing it needs approvals (its manage quorum is {reported.manage_quorum or 'unknown'})"
         fix = f"on a client host: cloudhsm-cli key set-attribute --filter key-reference={reported.reference} --approval"
         fix += " FILE"
+        group = "changes need approvals"
         holds = False
-    what = f"{uri_of(key.identity)} can be changed by its owner"
+    what = f"{key.identity} can be changed by its owner"
     return Precondition(
-        what=what, problem=f"cannot change {key.identity}", holds=holds, grade=Grade.REPORTED, why=why, fix=fix
+        what=what,
+        problem=f"cannot change {key.identity}",
+        holds=holds,
+        grade=Grade.REPORTED,
+        why=why,
+        fix=fix,
+        group=group,
+        key_label=str(key.identity),
     )
 
 

@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 QUORUM_REFUSALS = ("CKR_FUNCTION_FAILED", "CKR_FUNCTION_REJECTED", "CKR_ACTION_PROHIBITED", "CKR_USER_NOT_LOGGED_IN")
 """UNCONFIRMED: AWS does not document what its library returns for a key that needs approvals."""
 _GUARDED = (ObjectClass.SECRET, ObjectClass.PRIVATE)
+_KEYS = (*_GUARDED, ObjectClass.PUBLIC)
+_MOST_ASKED_SINGLY = 4
 
 
 class ClusterKeys(Service):
@@ -52,12 +54,7 @@ class ClusterKeys(Service):
     def reports(self, replica: Replica, keys: Sequence[Key], seconds: float) -> list[ReportedKey | None]:
         """The report of each key; None if cloudhsm-cli lists none for it, or several."""
         with self.session(replica, seconds) as (_console, session):
-            reported: Sequence[ReportedKey]
-            if len(keys) == 1:
-                reported = reported_keys(session, keys[0].identity)
-            else:
-                reported, _ = session.keys()
-        reports = reports_of(reported)
+            reports = reports_for(session, keys)
         return [_only_match(key, reports) for key in keys]
 
     def resolved(self, replicas: Sequence[Replica], name: KeyName, seconds: float) -> KeyName:
@@ -114,6 +111,13 @@ class ClusterKeys(Service):
             )
             fix = f"use cloudhsm-cli with --approval FILE on a client host; its key-reference is {report.reference}"
             raise DeviceError(error.what, why, fix, ckr=error.ckr) from error
+
+
+def reports_for(session: CliSession, keys: Sequence[Key]) -> Reports:
+    """The reports that may be about these keys; many keys are read in one listing."""
+    if len(keys) > _MOST_ASKED_SINGLY:
+        return reports_of(session.keys()[0])
+    return {key.identity: reported_keys(session, key.identity) for key in keys if key.identity.object_class in _KEYS}
 
 
 def matching(key: Key, reports: Reports) -> Sequence[ReportedKey]:

@@ -29,7 +29,7 @@ from hsmctl.key.new_keys import narrowed, rejected
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.refusals import explained_storage
 from hsmctl.key.replication_check import replication_check
-from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_of_inputs
+from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_of_inputs, plan_names
 from hsmctl.key.rules.copy_rules import (
     SECRET,
     CopyEnd,
@@ -38,6 +38,8 @@ from hsmctl.key.rules.copy_rules import (
     check_copyable,
     check_direction,
     check_keys,
+    check_mechanisms,
+    check_token_takes,
     copy_step,
     copy_template,
     only_related,
@@ -105,6 +107,7 @@ class KeyCopy(Service):
         if not chosen:
             raise Conflict("no key to copy", f"no key on {source.replica.name} matches", "hsmctl key list")
         objects = (*chosen, *public_keys_of(chosen, source_content.keys))
+        name = plan_names(source_content.keys)
         noun = "objects" if len(objects) > 1 else "object"
         return Plan(
             title=f"copy {len(objects)} {noun} to {target.replica.name}",
@@ -115,11 +118,14 @@ class KeyCopy(Service):
             subject="" if target.cluster_id else target.replica.name,
             noun="key",
             steps=(
-                *(copy_step(key, source, target, source_inputs | target_inputs) for key in objects),
+                *(copy_step(key, name(key), source, target, source_inputs | target_inputs) for key in objects),
                 *replication_check(objects, target.replica, target.cluster_id),
             ),
             preconditions=(
                 *check_direction(source, target, source_content, target_content),
+                *check_mechanisms(objects, source, source_content.facts, "wrap"),
+                *check_mechanisms(objects, target, target_content.facts, "unwrap"),
+                *check_token_takes(objects, target, target_content.facts),
                 *check_copyable(objects, source_content.keys),
                 *check_cloudhsm_takes(objects, self.use(CloudHsmLimits).for_replica(target.replica)),
                 *check_keys(objects, target_content.keys),

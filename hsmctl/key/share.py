@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -19,7 +19,7 @@ from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role, find
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
-from hsmctl.key.cluster_keys import ClusterKeys, matching
+from hsmctl.key.cluster_keys import ClusterKeys, matching, reports_for
 from hsmctl.key.planned_tokens import PlannedTokens, step_seconds, token_uses
 from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.rules.share_checks import (
@@ -30,14 +30,12 @@ from hsmctl.key.rules.share_checks import (
     key_checks,
     user_check,
 )
-from hsmctl.sync.key_coverage import reported_keys
-from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.key.rules.sharing import Reports
+from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_pairs import group_pairs
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
-
-_KEYS = (ObjectClass.SECRET, ObjectClass.PRIVATE, ObjectClass.PUBLIC)
 
 
 class KeyShare(Service):
@@ -61,11 +59,12 @@ class KeyShare(Service):
         with self.use(ClusterKeys).session(replica, seconds) as (console, session):
             users = console.users()
             connected = len(console.hsms())
-            reports = [only_report(session, key) for key in chosen]
-            for half in halves:
-                candidates = _reports(session, half)
-                if len(candidates) == 1 and owner in candidates[0].owners:
-                    reports.append(candidates[0])
+            listed = reports_for(session, (*chosen, *halves))
+        reports = [_only_one(key, listed) for key in chosen]
+        for half in halves:
+            candidates = matching(half, listed)
+            if len(candidates) == 1 and owner in candidates[0].owners:
+                reports.append(candidates[0])
         preconditions = (
             self.reaches_all(scope.cluster_id, console.host, connected),
             *(user_check(find(users, name), owner, shared=wanted.shared) for name in wanted.users),
@@ -142,18 +141,13 @@ def _step(key: ReportedKey, user: str, wanted: SharingWanted, token: Mapping[str
         action=KeyAction.SHARE_KEY if wanted.shared else KeyAction.UNSHARE_KEY,
         says=f"{wanted.verb} {key.object_class} {printable(key.label)} ({key.reference}) with {user}",
         inputs={**token, **ShareInputs(reference=key.reference, with_user=user, bundle=wanted.bundle).stored()},
+        group=f"{wanted.verb} {key.object_class} with {user}",
+        key_label=printable(key.label) or key.reference,
     )
 
 
 def _uses(step: Step, results: StepResults) -> Uses:
     return replace(token_uses(step, results), files=(ShareInputs.of(step.inputs).bundle,))
-
-
-def _reports(session: CliSession, key: Key) -> Sequence[ReportedKey]:
-    is_key = key.identity.object_class in _KEYS
-    if is_key:
-        return matching(key, {key.identity: reported_keys(session, key.identity)})
-    return ()
 
 
 def only_report(session: CliSession, key: Key) -> ReportedKey:
@@ -162,7 +156,11 @@ def only_report(session: CliSession, key: Key) -> ReportedKey:
     Raises:
         Conflict: It does not list the key exactly once.
     """
-    reports = _reports(session, key)
+    return _only_one(key, reports_for(session, [key]))
+
+
+def _only_one(key: Key, listed: Reports) -> ReportedKey:
+    reports = matching(key, listed)
     if len(reports) != 1:
         why = f"cloudhsm-cli lists {len(reports)} keys with its class, id and label"
         raise Conflict(f"cannot find {key.identity.object_class} {key.identity}", why, "hsmctl key list -o wide")

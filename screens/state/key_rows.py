@@ -25,8 +25,10 @@ from hsmctl.host.rules.user import FULL, UNKNOWN
 from hsmctl.key.cluster_keys import ClusterKeys, matching
 from hsmctl.key.keys import Keys, Listing
 from hsmctl.key.linter import KeyLinter
+from hsmctl.key.rules.key_age import KeyOrigins, ages_of
+from hsmctl.key.rules.key_conditions import KeyAge
 from hsmctl.key.rules.lint import KeyRecords, LintOptions, judge
-from hsmctl.key.rules.lint_rules import Violation
+from hsmctl.key.rules.lint_rules import Doubt, Violation
 from hsmctl.key.rules.sharing import Reports, reports_of
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.evidence.cluster_evidence import SESSION, ClusterEvidence
@@ -91,6 +93,7 @@ class KeyRow(NamedTuple):
     """The most severe first."""
     reports: Sequence[ReportedKey | None]
     """What cloudhsm-cli reports of each half."""
+    age: KeyAge | None = None
 
     @property
     def key(self) -> Key:
@@ -173,7 +176,13 @@ def key_rows(
 ) -> KeyRows:
     """Join the listing with the last check and with cloudhsm-cli's reports. Keys that only other HSMs have count."""
     keys = (*listing.inventory.keys, *_elsewhere(listing, check))
-    violations = _violations(connection, cluster, listing, reports, connection.clock.now())
+    now = connection.clock.now()
+    names = [listing.replica.name, *(hsm.hsm_id for hsm in cluster.hsms)]
+    origins = connection.use(KeyLinter).origins(listing.replica, names)
+    ages = {}
+    if origins and not isinstance(origins, Doubt):
+        ages = ages_of(keys, origins, now)
+    violations = _violations(listing, origins, reports, now)
     evidence = check.coverage.evidence if check.coverage else None
     checked_reports: Reports = {}
     if evidence:
@@ -207,9 +216,10 @@ def key_rows(
         sync = min(map(sync_of, halves, half_reports), key=lambda half_sync: rank(half_sync.mark))
         broken = [violation for half in halves for violation in violations.get((half.identity, half.material), ())]
         broken.sort(key=lambda violation: rank(lint_mark(violation)))
+        age = ages.get(group.key)
         if broken and not sync.differs:
-            return KeyRow(group, lint_mark(broken[0]), _lint_words(broken[0]), sync, broken, half_reports)
-        return KeyRow(group, sync.mark, sync.brief, sync, broken, half_reports)
+            return KeyRow(group, lint_mark(broken[0]), _lint_words(broken[0]), sync, broken, half_reports, age)
+        return KeyRow(group, sync.mark, sync.brief, sync, broken, half_reports, age)
 
     rows = sorted(map(row_of, group_pairs(keys)), key=_order)
     marks = Counter(row.mark for row in rows)
@@ -239,10 +249,8 @@ def _lint_words(violation: Violation) -> str:
 
 
 def _violations(
-    connection: Connection, cluster: Cluster, listing: Listing, reports: Reports | None, now: datetime
+    listing: Listing, births: KeyOrigins | Doubt, reports: Reports | None, now: datetime
 ) -> Mapping[tuple[Identity, object], Sequence[Violation]]:
-    names = [listing.replica.name, *(hsm.hsm_id for hsm in cluster.hsms)]
-    births = connection.use(KeyLinter).origins(listing.replica, names)
     if reports:
         records = KeyRecords(now=now, births=births, reports=reports)
     else:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import ClassVar
 
@@ -22,7 +23,7 @@ from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, apart
 from hsmctl.screens.widgets.facts import marked, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, role, sign
-from hsmctl.screens.widgets.table import Table
+from hsmctl.screens.widgets.table import RowProperties, Table
 from textual import work
 from textual.geometry import Size
 
@@ -30,8 +31,16 @@ from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.row_filter import Condition, Filter
 from hsmctl.base.text_format import counted
 from hsmctl.key.keys import Listing
+from hsmctl.key.rules.key_conditions import (
+    PROPERTIES,
+    KeyFacts,
+    parse_condition,
+    unknown_conditions,
+    unreported_attributes,
+)
 from hsmctl.key.rules.sharing import Reports
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.token.rules.key import Key, text
@@ -181,6 +190,34 @@ def _filter_cells(row: KeyRow) -> list[str]:
     return [text(row.key.identity.label), *(column.text(row) for column in _COLUMNS[1:])]
 
 
+def _meeting(conditions: Sequence[Condition], rows: Sequence[KeyRow]) -> tuple[Sequence[KeyRow], str]:
+    """The rows that meet the conditions, and a note about those of which that is unknown."""
+    try:
+        tests = [parse_condition(condition) for condition in conditions]
+    except UsageError as error:
+        return (), error.why
+    meeting = []
+    unknown_names = []
+    for row in rows:
+        unknown = unknown_conditions(tests, KeyFacts(row.halves, row.reports[0], row.age))
+        if unknown:
+            unknown_names.append(unknown[0])
+        elif unknown is not None:
+            meeting.append(row)
+    if unknown_names:
+        return meeting, f"{' or '.join(sorted({*unknown_names}))} unknown for {counted(len(unknown_names), 'key')}"
+    return meeting, ""
+
+
+def _selected_by_text(row_filter: Filter, row: KeyRow) -> bool:
+    """Whether the terms select a key, whatever the attributes are that its token does not report."""
+    variants = [row]
+    if unreported := unreported_attributes(row.key):
+        key = replace(row.key, attributes=row.key.attributes | unreported)
+        variants.append(row._replace(group=row.group._replace(key=key)))
+    return all(row_filter.selects(_filter_cells(variant), _RANDOM_COLUMNS) for variant in variants)
+
+
 class KeyScreen(ClusterBaseScreen):
     """The list of keys."""
 
@@ -198,6 +235,7 @@ class KeyScreen(ClusterBaseScreen):
         self._reported_in: int | None = None
         """The epoch in which cloudhsm-cli was asked. It is slow, so only a change or `r` asks it again."""
         self.keys_table: Table[KeyRow] = Table(_COLUMNS, lambda row: (row.key.identity, row.key.material), id="keys")
+        self.keys_table.rows.properties = RowProperties(PROPERTIES, _meeting)
         self.own = OwnData(self, "the keys", self._ask, show=self._listed, judge=self._verdict)
         super().__init__(session, cluster, self.keys_table)
 
@@ -268,13 +306,23 @@ class KeyScreen(ClusterBaseScreen):
             self.update_header()
 
     def action_mark_all(self) -> None:
-        """Mark all keys shown, or unmark them if all are marked; not those that the filter matches by chance."""
+        """Mark all keys shown, or unmark them if all are marked; not those that match by chance or by ignorance."""
         rows = self.keys_table.rows
-        selected = rows.shown
-        if rows.filter:
-            selected = [row for row in rows.shown if rows.filter.selects(_filter_cells(row), _RANDOM_COLUMNS)]
-        if by_chance := len(rows.shown) - len(selected):
-            self.warn(f"not marked: {counted(by_chance, 'key')} matched only by id or fingerprint; filter with id:HEX")
+        if term := rows.unknown_column():
+            self.warn(f"not marked: unknown column in {term}")
+            return
+        # While typing, owner: finds parts of names. For a change it is a condition, as on the command line.
+        columns = ["" if name == "OWNER" else name for name in rows.names]
+        row_filter = Filter.parse(rows.query, columns, PROPERTIES)
+        selected, unknown = _meeting(row_filter.conditions, rows.shown)
+        if unknown:
+            self.warn(f"not marked: {unknown}")
+        if row_filter.terms:
+            meeting = len(selected)
+            selected = [row for row in selected if _selected_by_text(row_filter, row)]
+            if by_chance := meeting - len(selected):
+                why = "matched only by id or fingerprint, or by an unknown attribute; filter with id:HEX"
+                self.warn(f"not marked: {counted(by_chance, 'key')} {why}")
         self.keys_table.mark(selected)
         self.update_header()
 

@@ -35,6 +35,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan_summary import summarized
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.key.rules.change_steps import KeyAction
 
@@ -161,7 +162,7 @@ class ConfirmWindow(ModalScreen[Plan | None]):
 
     def compose(self) -> ComposeResult:
         """The plan, which scrolls; below it what must be seen and typed, and the buttons."""
-        plan = self._plan
+        plan = self._shown(self._plan)
         done = self._done
         passed = [check for check in plan_text.checks_of(plan) if check.holds and not plan_text.to_compare(check)]
         with self._frame:
@@ -244,9 +245,17 @@ class ConfirmWindow(ModalScreen[Plan | None]):
             keys.append("pgup pgdn scroll")
         self._frame.name_keys((*keys, "tab details", "esc cancel"))
 
+    def _shown(self, plan: Plan) -> Plan:
+        """The summary of a plan for many keys; a resumed one keeps its steps, which say what is done."""
+        if self._done:
+            return plan
+        return summarized(plan)
+
     def _final_lines(self, width: int) -> Iterator[Spans]:
         irreversible = [
-            numbered for numbered in enumerate(self._plan.steps, 1) if plan_text.is_final(numbered, self._done)
+            numbered
+            for numbered in enumerate(self._shown(self._plan).steps, 1)
+            if plan_text.is_final(numbered, self._done)
         ]
         yield from plan_text.step_lines(irreversible[:_PINNED], width)
         if more := len(irreversible[_PINNED:]):
@@ -328,7 +337,7 @@ def _verb_of(title: str) -> str:
 
 
 def _failed(plan: Plan) -> Sequence[Precondition]:
-    return [check for check in plan_text.checks_of(plan) if not check.holds]
+    return [check for check in plan_text.checks_of(summarized(plan)) if not check.holds]
 
 
 def _part(lines: Callable[[int], Iterable[Spans]], classes: str = "") -> Detail:

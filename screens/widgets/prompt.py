@@ -64,9 +64,10 @@ class FilterLine(Horizontal):
         self._input.value = ""
         self.screen.set_focus(self._input)
 
-    def say(self, matching: int, total: int) -> None:
-        """Show the number of matching rows."""
-        self._count.update(f"{matching:,} of {total:,}")
+    def say(self, matching: int, total: int, note: str) -> None:
+        """Show the number of matching rows, after a note about the filter."""
+        count = f"{matching:,} of {total:,}"
+        self._count.update(f"{note} · {count}" if note else count)
 
     def action_drop(self) -> None:
         """Remove the filter."""

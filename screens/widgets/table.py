@@ -6,7 +6,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
+from dataclasses import dataclass
 from functools import lru_cache
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeVar
@@ -27,7 +28,7 @@ from textual.scroll_view import ScrollView
 from textual.strip import Strip
 
 if TYPE_CHECKING:
-    from hsmctl.base.row_filter import Filter
+    from hsmctl.base.row_filter import Condition, Filter
 
 Item = TypeVar("Item")
 
@@ -63,6 +64,15 @@ def next_order(order: SortOrder | None, name: str) -> SortOrder | None:
     return SortOrder(name, descending=True)
 
 
+@dataclass(frozen=True, slots=True)
+class RowProperties(Generic[Item]):
+    """What a filter can ask about items, beside their columns."""
+
+    names: Collection[str]
+    matching: Callable[[Sequence[Condition], Sequence[Item]], tuple[Sequence[Item], str]]
+    """The items that meet the conditions, and a note about those of which that is unknown."""
+
+
 class TableRows(Generic[Item]):
     """The items of a table, and those that are shown."""
 
@@ -70,6 +80,10 @@ class TableRows(Generic[Item]):
         self.columns = columns
         self.order: SortOrder | None = None
         self.filter: Filter | None = None
+        self.query = ""
+        self.properties: RowProperties[Item] | None = None
+        self.filter_note = ""
+        """What is wrong with the filter, or what it cannot know."""
         self.items: Sequence[Item] = ()
         """In the original order."""
         self.shown: Sequence[Item] = ()
@@ -103,6 +117,7 @@ class TableRows(Generic[Item]):
     def filter_rows(self) -> None:
         """Apply the filter."""
         row_filter = self.filter
+        self.filter_note = ""
         if not row_filter:
             self.shown = self._ordered
             return
@@ -110,6 +125,16 @@ class TableRows(Generic[Item]):
             self._texts = filter_texts(self._ordered, self.columns)
         items_with_text = zip(self._ordered, self._texts, strict=True)
         self.shown = [item for item, text in items_with_text if row_filter.keeps(text)]
+        if self.properties and row_filter.conditions:
+            self.shown, self.filter_note = self.properties.matching(row_filter.conditions, self.shown)
+        if term := self.unknown_column():
+            self.filter_note = f"unknown column in {term}"
+
+    def unknown_column(self) -> str | None:
+        """The term of the filter that names no column, and that no row has as text."""
+        if self.filter and self._texts:
+            return self.filter.unknown_column(self._texts)
+        return None
 
     def sort_work(self) -> Callable[[], tuple[Sequence[Item], list[str]]]:
         """Return a function that sorts the items and prepares their text on a thread."""
@@ -509,7 +534,9 @@ class Table(TableView[Item], can_focus=True):
         from hsmctl.base.row_filter import Filter
 
         current = self.current
-        self.rows.filter = Filter.parse(query, self.rows.names)
+        properties = self.rows.properties.names if self.rows.properties else ()
+        self.rows.query = query
+        self.rows.filter = Filter.parse(query, self.rows.names, properties)
         self.rows.filter_rows()
         self._place_cursor(current)
 

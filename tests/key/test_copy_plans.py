@@ -48,7 +48,7 @@ def looked_for(tokens: FakeTokens) -> StepResults | None:
     copy = connected(tokens=tokens, replica=lambda name, _: {"here": HERE, "there": THERE}[name]).use(KeyCopy)
     look = copy.runners[KeyAction.COPY_KEY].look
     assert look is not None
-    return look(copy_step(WHOLE, CopyEnd(replica=HERE), CopyEnd(replica=THERE), {}), {})
+    return look(copy_step(WHOLE, "whole", CopyEnd(replica=HERE), CopyEnd(replica=THERE), {}), {})
 
 
 def test_a_resumed_copy_is_made_sensitive() -> None:

@@ -87,7 +87,7 @@ def test_a_copy_is_never_trusted_and_has_only_the_originals_uses() -> None:
 
 def test_a_step_of_an_earlier_version_is_tied_to_the_serial_numbers_of_its_plan() -> None:
     target = CopyEnd(replica=Replica(name="to"), serial="2")
-    step, must = copy_step(KEY, FROM, target, {}), check_direction(FROM, target, HARD, OTHER)
+    step, must = copy_step(KEY, "key", FROM, target, {}), check_direction(FROM, target, HARD, OTHER)
     plan = Plan(
         title="", region="", account="", made_at=datetime.now(UTC), cluster_id=None, steps=(step,), preconditions=must
     )

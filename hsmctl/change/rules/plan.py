@@ -65,6 +65,9 @@ class Step:
     """How long it usually takes."""
     preconditions: tuple[Precondition, ...] = ()
     """What must hold when this step starts."""
+    group: str = ""
+    """For a step about one of many keys: what it does, without the key's name. A summary lists each group once."""
+    key_label: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -167,6 +170,8 @@ def _step_of(record: Mapping[str, Any]) -> Step:
         permissions=tuple(record["permissions"]),
         usual=usual,
         preconditions=tuple(map(_precondition_of, record.get("preconditions", ()))),
+        group=str(record.get("group", "")),
+        key_label=str(record.get("key_label", "")),
     )
 
 

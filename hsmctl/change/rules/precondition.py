@@ -33,6 +33,9 @@ class Precondition:
     """The operator's reason for waiving it."""
     problem: str = ""
     """What is wrong if it does not hold, as a sentence for the error."""
+    group: str = ""
+    """For a check of one of many keys: its result, without the key's name. A summary lists each group once."""
+    key_label: str = ""
 
     @property
     def met(self) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -12,7 +12,6 @@ import click
 from hsmctl.aws.cluster import called, is_id
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.output_files import check_outputs
-from hsmctl.base.row_filter import Filter
 from hsmctl.base.settings import ContextKind
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
@@ -26,7 +25,7 @@ from hsmctl.cluster.backups import Backups
 from hsmctl.host.bundle_file import BUNDLE
 from hsmctl.host.rules.user import ADMIN_NAME, check_name
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
-from hsmctl.key.commands.key_table import COLUMNS, RANDOM_COLUMNS, filter_cells, key_row
+from hsmctl.key.commands.key_filter import KeyFilter
 from hsmctl.key.commands.token_options import TokenChoice, token_name, with_token_options
 from hsmctl.key.copy import KeyCopy
 from hsmctl.key.replication import KeyLeftOut, KeyReplication, Replication
@@ -40,9 +39,22 @@ from hsmctl.token.rules.key_pairs import group_of, other_halves, with_unknown_ha
 from hsmctl.token.rules.key_purpose import parse_attributes
 from hsmctl.token.token_opener import no_hsm_error
 
-_FILTER = "All keys that match these terms; they are shown first. Only id:HEX matches an id."
+_FILTER = "All keys that match these terms, as in key list; they are shown first. Only id:HEX matches an id."
 _LOOKUP_SECONDS = 60.0
 _pair_option = click.option("--pair", is_flag=True, help="Include the other half of each key pair.")
+
+
+@dataclass(frozen=True, slots=True)
+class _Selection:
+    """The keys that a command names or filters."""
+
+    pick: ChooseKeys
+    names: Sequence[KeyName]
+    warnings: list[str] = field(default_factory=list)
+    """About the keys that `pick` has left out because something is unknown."""
+
+    def with_warnings(self, plan: Plan) -> Plan:
+        return replace(plan, warnings=(*self.warnings, *plan.warnings))
 
 
 def _key_selection(function: Callable[..., int]) -> Callable[..., int]:
@@ -56,7 +68,7 @@ def _key_selection(function: Callable[..., int]) -> Callable[..., int]:
     "delete",
     "hsmctl key delete old-kek --confirm 4d5e6f",
     "hsmctl key delete tls-2025 --pair --dry-run",
-    "hsmctl key delete --filter 'tmp-* class:secret' --dry-run",
+    "hsmctl key delete --filter 'tmp-* class:secret age:>90d' --dry-run",
     "hsmctl key delete 'pkcs11:object=tls;type=public' --now 'it was a test' --confirm 4d5e6f",
 )
 @_key_selection
@@ -77,12 +89,14 @@ def delete_keys(
     pair: bool,
 ) -> int:
     """Delete keys permanently. Only a backup can restore them; the plan names the latest one."""
-    pick, names = _choose_keys(choice, keys, terms, pair=pair)
+    selection = _choose_keys(choice, keys, terms, pair=pair)
     return run_change(
         session,
         options,
-        lambda: session.connection.use(KeyChange).plan_delete(
-            _scope(choice, names), pick, waiver_reason=now, seconds=choice.seconds
+        lambda: selection.with_warnings(
+            session.connection.use(KeyChange).plan_delete(
+                _scope(choice, selection.names), selection.pick, waiver_reason=now, seconds=choice.seconds
+            )
         ),
     )
 
@@ -99,11 +113,15 @@ def disable_keys(
 
     `key enable` undoes it.
     """
-    pick, names = _choose_keys(choice, keys, terms, pair=pair)
+    selection = _choose_keys(choice, keys, terms, pair=pair)
     return run_change(
         session,
         options,
-        lambda: session.connection.use(KeyChange).plan_disable(_scope(choice, names), pick, seconds=choice.seconds),
+        lambda: selection.with_warnings(
+            session.connection.use(KeyChange).plan_disable(
+                _scope(choice, selection.names), selection.pick, seconds=choice.seconds
+            )
+        ),
     )
 
 
@@ -116,11 +134,15 @@ def enable_keys(
     session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str, *, pair: bool
 ) -> int:
     """Enable disabled keys again. The journal of this machine has their previous uses."""
-    pick, names = _choose_keys(choice, keys, terms, pair=pair)
+    selection = _choose_keys(choice, keys, terms, pair=pair)
     return run_change(
         session,
         options,
-        lambda: session.connection.use(KeyChange).plan_enable(_scope(choice, names), pick, seconds=choice.seconds),
+        lambda: selection.with_warnings(
+            session.connection.use(KeyChange).plan_enable(
+                _scope(choice, selection.names), selection.pick, seconds=choice.seconds
+            )
+        ),
     )
 
 
@@ -134,7 +156,7 @@ def set_attributes(
     session: Session, choice: TokenChoice, options: ChangeOptions, key: str, attributes: tuple[str, ...], *, pair: bool
 ) -> int:
     """Change attributes of one key. For a cluster this uses cloudhsm-cli on a client host."""
-    pick, names = _choose_keys(choice, (key,), "", pair=pair)
+    selection = _choose_keys(choice, (key,), "", pair=pair)
     settings = parse_attributes(attributes)
     if pair and any("." in name for name in settings):
         raise UsageError(
@@ -142,7 +164,10 @@ def set_attributes(
             "each key of the pair gets the attributes that apply to it",
             "such as: sign=false verify=false",
         )
-    if any(name.startswith("public.") for name in settings) and names[0].uri.object_class is not ObjectClass.PUBLIC:
+    if (
+        any(name.startswith("public.") for name in settings)
+        and selection.names[0].uri.object_class is not ObjectClass.PUBLIC
+    ):
         raise UsageError(
             "cannot set public.NAME",
             "key set changes only the key that you name",
@@ -152,7 +177,11 @@ def set_attributes(
     return run_change(
         session,
         options,
-        lambda: session.connection.use(KeyChange).plan_set(_scope(choice, names), pick, wanted, seconds=choice.seconds),
+        lambda: selection.with_warnings(
+            session.connection.use(KeyChange).plan_set(
+                _scope(choice, selection.names), selection.pick, wanted, seconds=choice.seconds
+            )
+        ),
     )
 
 
@@ -166,12 +195,16 @@ def rename_key(
     session: Session, choice: TokenChoice, options: ChangeOptions, key: str, label: str, *, pair: bool
 ) -> int:
     """Change the label of one key. For a cluster this uses cloudhsm-cli on a client host."""
-    pick, names = _choose_keys(choice, (key,), "", _one_of_equal_keys, pair=pair)
+    selection = _choose_keys(choice, (key,), "", _one_of_equal_keys, pair=pair)
     wanted = {"label": label.encode(errors="surrogateescape")}
     return run_change(
         session,
         options,
-        lambda: session.connection.use(KeyChange).plan_set(_scope(choice, names), pick, wanted, seconds=choice.seconds),
+        lambda: selection.with_warnings(
+            session.connection.use(KeyChange).plan_set(
+                _scope(choice, selection.names), selection.pick, wanted, seconds=choice.seconds
+            )
+        ),
     )
 
 
@@ -231,12 +264,12 @@ def copy_keys(
     if replicate:
         wanted = None
         if keys or terms:
-            wanted, _ = _choose_keys(choice, keys, terms)
+            wanted = _choose_keys(choice, keys, terms)
         return _replicate(session, options, wanted, (source, target), client, admin)
     if client or admin != ADMIN_NAME:
         raise UsageError("cannot use --client or --admin", "they work only with --replicate", "add --replicate")
-    pick, names = _choose_keys(choice, keys, terms)
-    _token_of_all(choice, names)
+    selection = _choose_keys(choice, keys, terms)
+    _token_of_all(choice, selection.names)
 
     def plan() -> Plan:
         source_end = _copy_end(session, source, cluster)
@@ -244,7 +277,9 @@ def copy_keys(
         account = ""
         if source_end.cluster_id or target_end.cluster_id:
             account = session.connection.account.caller().account
-        return session.connection.use(KeyCopy).plan(source_end, target_end, pick, account)
+        return selection.with_warnings(
+            session.connection.use(KeyCopy).plan(source_end, target_end, selection.pick, account)
+        )
 
     with choice.quorum_explained():
         return run_change(session, options, plan)
@@ -341,11 +376,15 @@ def _change_sharing(
     wanted = replace(typed, users=tuple(dict.fromkeys(map(check_name, typed.users))), bundle=absolute(typed.bundle))
     if wanted.bundle:
         check_outputs((Path(wanted.bundle), BUNDLE))
-    pick, names = _choose_keys(choice, keys, terms, _whole_key)
+    selection = _choose_keys(choice, keys, terms, _whole_key)
     return run_change(
         session,
         options,
-        lambda: session.connection.use(KeyShare).plan(_scope(choice, names), pick, wanted, seconds=choice.seconds),
+        lambda: selection.with_warnings(
+            session.connection.use(KeyShare).plan(
+                _scope(choice, selection.names), selection.pick, wanted, seconds=choice.seconds
+            )
+        ),
     )
 
 
@@ -356,24 +395,22 @@ def _choose_keys(
     key_named: Callable[[KeyName, Sequence[Key]], Key] | None = None,
     *,
     pair: bool = False,
-) -> tuple[ChooseKeys, list[KeyName]]:
-    """The function that chooses the keys, by names or by filter, and the names; `pair` adds the other halves."""
+) -> _Selection:
+    """Choose the keys by names or by filter; `pair` adds the other halves."""
     if bool(names) == bool(terms.strip()):
         raise UsageError(
             "cannot choose keys", "give key names or --filter, but not both", "such as: hsmctl key delete old-kek"
         )
     key_names = [choice.key_name(name) for name in names]
+    warnings: list[str] = []
     pick: ChooseKeys
     if key_names:
         pick = partial(_by_names, key_names, key_named or _one_key)
     else:
-        wanted = Filter.parse(terms, COLUMNS)
-        if not wanted:
-            raise UsageError(f"--filter {terms}", "it has no search terms", "--filter 'tmp-* class:secret'")
-        pick = partial(_filtered, wanted, terms)
+        pick = partial(_filtered, KeyFilter(choice, terms, for_change=True), warnings)
     if pair:
         pick = _with_halves(pick)
-    return pick, key_names
+    return _Selection(pick, key_names, warnings)
 
 
 def _by_names(
@@ -383,20 +420,17 @@ def _by_names(
     return list(dict.fromkeys(key_named(name, keys) for name in names))
 
 
-def _filtered(wanted: Filter, terms: str, keys: Sequence[Key]) -> list[Key]:
-    """The keys that the filter of a change selects.
+def _filtered(key_filter: KeyFilter, warnings: list[str], keys: Sequence[Key]) -> list[Key]:
+    """The keys that the filter selects, by label; adds to `warnings`.
 
     Raises:
-        UsageError: A term is meant to leave a key out by its id, but does not say `id:`.
+        Conflict: It selects none because something is unknown.
     """
-    selected = [key for key in keys if wanted.selects(filter_cells(key_row(key)), RANDOM_COLUMNS)]
-    words = terms.lower().split()
-    for key in selected:
-        key_id = key.identity.key_id.hex()
-        if key_id and f"!{key_id}" in words:
-            why = f"it would not leave out {key.identity}: a change matches ids only with id:"
-            raise UsageError(f"--filter !{key_id}", why, f"write !id:{key_id}")
-    return selected
+    matches = key_filter.matches(keys)
+    if matches.warnings and not matches.keys:
+        raise Conflict("no key is known to match", matches.warnings[0], "select the keys by label")
+    warnings += matches.warnings
+    return sorted(matches.keys, key=lambda key: (key.identity.label, key.identity))
 
 
 def _with_halves(pick: ChooseKeys) -> ChooseKeys:
@@ -466,7 +500,7 @@ def _scope(choice: TokenChoice, names: Sequence[KeyName]) -> ChangeScope:
 def _replicate(
     session: Session,
     options: ChangeOptions,
-    pick: ChooseKeys | None,
+    selection: _Selection | None,
     ends: tuple[str, str],
     client: str | None,
     admin: str,
@@ -478,7 +512,9 @@ def _replicate(
         source, clone = (_cluster_of(session, name) for name in ends)
         host = client or connection.console.speaker(clone)
         route = Replication(source=source, clone=clone, host=host, admin=check_name(admin))
-        return connection.use(KeyReplication).plan(route, pick)
+        if selection is None:
+            return connection.use(KeyReplication).plan(route, None)
+        return selection.with_warnings(connection.use(KeyReplication).plan(route, selection.pick))
 
     def finish(finished_plan: Plan, events: Iterator[Event]) -> int:
         answer = completed(session, run_with_progress(session, events), finished_plan)

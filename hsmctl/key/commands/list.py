@@ -8,8 +8,7 @@ from datetime import datetime
 
 import click
 
-from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, UsageError
-from hsmctl.base.row_filter import Filter, searchable
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
 from hsmctl.base.text_format import counted, counted_of, shell_word, shortened, user_names
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
@@ -18,10 +17,8 @@ from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.key_table import (
-    COLUMNS,
     KeyRow,
     KeySharing,
-    filter_cells,
     fingerprint,
     key_row,
     key_rows,
@@ -84,6 +81,7 @@ class KeyShown:
     "list",
     "hsmctl key list",
     "hsmctl key list --filter 'db-* class:secret' --sort type --limit 20",
+    "hsmctl key list --filter 'extractable:true shared:true'",
     "hsmctl key list --on hsm-aaaaaaaaaaa -o wide",
     "hsmctl key list -o jsonl",
 )
@@ -92,7 +90,11 @@ class KeyShown:
     "--on", type=Completed("replica"), metavar="HSM", help="HSM or token to use. Default: the first that answers."
 )
 @click.option(
-    "--filter", "terms", metavar="TERMS", default="", help="Show only matching keys: text, !text, te*t, column:value."
+    "--filter",
+    "terms",
+    metavar="TERMS",
+    default="",
+    help="Show only matching keys: text, !text, te*t, column:value, sign:true, owner:USER, shared:USER, age:>90d.",
 )
 @click.option("--sort", type=click.Choice(list(_SORTS)), default="label", show_default=True, help="Sort order.")
 @click.option("--limit", type=click.IntRange(1), metavar="N", help="Maximum number of keys.")
@@ -119,24 +121,30 @@ def list_keys(
     For the details of one key use `key show`, for totals by type `key inventory`.
     """
     choice = TokenChoice(session=session, cluster=cluster, name=on, time_limit=deadline)
-    document = _list(choice, terms, sort, limit, sharing=sharing)
+    document, warnings = _list(choice, terms, sort, limit, sharing=sharing)
     view = LIST
     if document.seen:
         view = replace(LIST, nothing=_no_match(document, terms))
-    return session.show(view, document)
+    if warnings and not document.keys:
+        view = replace(LIST, nothing="no key is known to match the filter")
+        return session.show(view, document, warnings=warnings, code=ExitCode.PARTIAL)
+    return session.show(view, document, warnings=warnings)
 
 
 @verb("find", "hsmctl key find 'pin-*'", "hsmctl key find type:rsa attributes:extractable -o name", rare=True)
 @click.argument("terms", nargs=-1, required=True)
 @with_token_options
 def find_keys(session: Session, choice: TokenChoice, terms: tuple[str, ...]) -> int:
-    """List the keys that match all terms. Exit code 1 if there are none.
+    """List the keys that match all terms. Exit code 1 if there are none, 6 if that is unknown.
 
     `key list --filter` also searches, and can sort and limit the result.
     """
-    document = _list(choice, " ".join(terms), "label", None, sharing=False)
+    document, warnings = _list(choice, " ".join(terms), "label", None, sharing=False)
+    if warnings and not document.keys:
+        view = replace(FOUND, nothing="no key is known to match")
+        return session.show(view, document, warnings=warnings, code=ExitCode.PARTIAL)
     code = ExitCode.OK if document.keys else ExitCode.NO
-    return session.show(FOUND, document, code=code)
+    return session.show(FOUND, document, warnings=warnings, code=code)
 
 
 @verb(
@@ -210,18 +218,27 @@ def _no_match(document: KeyList, terms: str) -> str:
     )
 
 
-def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, sharing: bool) -> KeyList:
-    wanted = Filter.parse(query, COLUMNS)
-    if query.strip() and not wanted:
-        raise UsageError(f"--filter {query}", "it has no search terms", "--filter 'db-* class:secret'")
+def _list(
+    choice: TokenChoice, query: str, sort: str, limit: int | None, *, sharing: bool
+) -> tuple[KeyList, tuple[str, ...]]:
+    """The list, and warnings about keys of which it is unknown whether they match."""
+    key_filter = None
+    if query.strip():
+        from hsmctl.key.commands.key_filter import KeyFilter  # a plain list does not need it
+
+        key_filter = KeyFilter(choice, query, for_change=False)
     listing = choice.session.connection.use(Keys).list(choice.replicas(), seconds=choice.seconds)
     label = choice.label(listing.replica)
     inventory = listing.inventory
     keys = sorted(inventory.keys, key=_SORTS[sort])
     rows = key_rows(keys, label)
     matching = rows
-    if wanted:
-        matching = [row for row in rows if wanted.keeps(searchable(filter_cells(row)))]
+    warnings: tuple[str, ...] = ()
+    if key_filter:
+        matches = key_filter.matches(keys, listing.replica)
+        matched = set(matches.keys)
+        matching = [row for key, row in zip(keys, rows, strict=True) if key in matched]
+        warnings = matches.warnings
     matching = matching[:limit]
     wants_sharing = sharing or choice.session.out.format is Format.WIDE
     sharing_by_uri = None
@@ -230,7 +247,7 @@ def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, shar
         sharing_by_uri, why = _sharing(choice, listing.replica, keys, rows)
     if sharing_by_uri:
         sharing_by_uri = {row.uri: sharing_by_uri[row.uri] for row in matching if row.uri in sharing_by_uri}
-    return KeyList(
+    document = KeyList(
         replica=listing.replica.name,
         user=inventory.user,
         taken_at=inventory.taken_at,
@@ -240,6 +257,7 @@ def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, shar
         sharing=sharing_by_uri,
         sharing_unknown=why,
     )
+    return document, warnings
 
 
 def _list_lines(document: KeyList, page: Page) -> list[str]:

@@ -7,6 +7,7 @@ key. When a key is renamed, the journal records both names, so that its earlier 
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
@@ -17,7 +18,7 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.token.rules.key import PAIRED, Identity, Key, KeyKind, KeySpec, Material, MaterialKind, ObjectClass, text
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, USES
-from hsmctl.token.rules.pkcs11_uri import uri_of
+from hsmctl.token.rules.pkcs11_uri import exact_uris
 
 
 class KeyAction(StrEnum):
@@ -132,11 +133,34 @@ def key_of_inputs(inputs: Mapping[str, str]) -> Key:
     return Key(identity=identity, key_type="", material=material)
 
 
-def delete_step(key: Key, token: ChangedToken, uri: str) -> Step:
-    """A step that destroys one object; only a backup can restore it."""
-    says = f"delete {key.identity.object_class} {uri} on {token.name}"
+def plan_names(keys: Sequence[Key]) -> Callable[[Key], str]:
+    """How plans name a token's keys: by label, or by URI where the label does not tell them apart."""
+    namesakes = Counter((key.identity.object_class, key.identity.label) for key in keys)
+    uri = exact_uris(keys)
+
+    def name_of(key: Key) -> str:
+        if key.identity.label and namesakes[key.identity.object_class, key.identity.label] <= 1:
+            return str(key.identity)
+        return uri(key)
+
+    return name_of
+
+
+def kind_of(key: Key) -> str:
+    """The type and class of an object, by which a summary counts it."""
+    return f"{key.algorithm} {key.identity.object_class}".strip()
+
+
+def delete_step(key: Key, token: ChangedToken, name: str, only_on: str) -> Step:
+    """A step that destroys one object; `only_on` is its token, or the HSM if no other has it."""
+    where = f" on {only_on}" if only_on else ""
     return Step(
-        action=KeyAction.DELETE_KEY, says=says, effect=Effect.DESTROY, inputs={**key_inputs(key), **token.inputs}
+        action=KeyAction.DELETE_KEY,
+        says=f"delete {key.identity.object_class} {name}{where}",
+        effect=Effect.DESTROY,
+        inputs={**key_inputs(key), **token.inputs},
+        group=f"delete {kind_of(key)}{where}",
+        key_label=str(key.identity),
     )
 
 
@@ -146,7 +170,8 @@ def change_step(key: Key, token: ChangedToken, wanted: Mapping[str, bool | bytes
     inputs = {**key_inputs(key), **token.inputs, **change.stored()}
     for name, value in wanted.items():
         inputs[f"set:{name}"] = value.hex() if isinstance(value, bytes) else str(value)
-    return Step(action=KeyAction.CHANGE_KEY, says=says, inputs=inputs)
+    group = f"{why} {kind_of(key)}" if why else ""
+    return Step(action=KeyAction.CHANGE_KEY, says=says, inputs=inputs, group=group, key_label=str(key.identity))
 
 
 def value_as_text(value: object) -> str:
@@ -234,8 +259,7 @@ def is_only_unwrapper(key: Key, keys: Sequence[Key]) -> bool:
 
 def create_step(spec: KeySpec, old: Key, token: Mapping[str, str]) -> Step:
     """A step that creates the replacement of a key; `token` are the inputs that identify its token."""
-    on = TokenInputs.at(token).name
-    says = f"create {old.algorithm} {text(spec.label)} on {on}, with the uses of {uri_of(old.identity)}"
+    says = f"create {old.algorithm} {text(spec.label)}, with the uses of {old.identity}"
     new = _NewKeyInputs(
         kind=spec.kind,
         size=spec.size,

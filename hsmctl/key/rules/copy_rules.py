@@ -11,20 +11,27 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
-from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_inputs
+from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_inputs, kind_of
 from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.token.rules.cloudhsm import CloudHsm
 from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Key, ObjectClass, Proof, ProofKind
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
-from hsmctl.token.rules.mechanism import TokenFacts
-from hsmctl.token.rules.pkcs11_uri import exact_uris, uri_of
+from hsmctl.token.rules.mechanism import KEY_WRAPS, TokenFacts
+from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 from hsmctl.token.rules.transport_name import is_software
 
 _TYPES = {name: number for number, name in KEY_TYPES.items()}
 _CREATE_NEW = "create a new key on the target: hsmctl key generate"
 _BY_HAND = "hsmctl key wrap --by KEY, with a key that an admin has marked as trusted"
+_MECHANISM_WORDS = {
+    "EC": ("ECDSA", "ECDH", "EC_KEY_PAIR_GEN"),
+    "EDWARDS": ("EDDSA", "EDWARDS"),
+    "MONTGOMERY": ("MONTGOMERY", "EDWARDS"),
+    "ML-DSA": ("ML_DSA",),
+}
+"""A token that supports a key type has a mechanism with one of these words in its name."""
 SECRET = (ObjectClass.PRIVATE, ObjectClass.SECRET)
 """Classes with a secret value."""
 
@@ -49,18 +56,23 @@ class TokenContent:
     keys: tuple[Key, ...]
 
 
-def copy_step(key: Key, source: CopyEnd, target: CopyEnd, tokens: Mapping[str, str]) -> Step:
+def copy_step(key: Key, name: str, source: CopyEnd, target: CopyEnd, tokens: Mapping[str, str]) -> Step:
     """A step that copies one object; `tokens` are the inputs that identify both ends."""
     source_inputs = TokenInputs(name=source.replica.name, cluster=source.cluster_id or "")
     target_inputs = TokenInputs(name=target.replica.name, cluster=target.cluster_id or "")
     ends = source_inputs.stored_as("from") | target_inputs.stored_as("to")
-    says = (
-        f"copy {key.identity.object_class} {uri_of(key.identity)} from {source.replica.name} to {target.replica.name}"
-    )
+    route = f"from {source.replica.name} to {target.replica.name}"
     secret = key.identity.object_class in SECRET
     # A key that has left a token cannot be called back, so this step needs the same confirmation as a deletion.
     effect = Effect.DESTROY if secret else Effect.CHANGE
-    return Step(action=KeyAction.COPY_KEY, says=says, effect=effect, inputs={**key_inputs(key), **ends, **tokens})
+    return Step(
+        action=KeyAction.COPY_KEY,
+        says=f"copy {key.identity.object_class} {name} {route}",
+        effect=effect,
+        inputs={**key_inputs(key), **ends, **tokens},
+        group=f"copy {kind_of(key)} {route}",
+        key_label=str(key.identity),
+    )
 
 
 def with_serials(step: Step, plan: Plan) -> Step:
@@ -140,14 +152,7 @@ def check_keys(keys: Sequence[Key], target_keys: Sequence[Key]) -> tuple[Precond
     for key in keys:
         if key.identity in names_in_use:
             why = "the target already has an object with this class, id and label"
-            failures.append(
-                Precondition(
-                    what=f"{uri_of(key.identity)} does not exist on the target",
-                    problem=f"cannot copy {key.identity}",
-                    holds=False,
-                    why=why,
-                )
-            )
+            failures.append(replace(_not_copyable(key, why), what=f"{key.identity} does not exist on the target"))
         if key.identity.object_class not in SECRET:
             continue
         if "extractable" not in key.attributes:
@@ -158,10 +163,48 @@ def check_keys(keys: Sequence[Key], target_keys: Sequence[Key]) -> tuple[Precond
             fix = _BY_HAND
         else:
             continue
-        what = f"{key.identity} can be copied"
-        problem = f"cannot copy {key.identity}"
-        failures.append(Precondition(what=what, problem=problem, holds=False, why=why, fix=fix))
+        failures.append(_not_copyable(key, why, fix))
     return tuple(failures)
+
+
+def _not_copyable(key: Key, why: str, fix: str = "") -> Precondition:
+    return Precondition(
+        what=f"{key.identity} can be copied",
+        problem=f"cannot copy {key.identity}",
+        holds=False,
+        why=why,
+        fix=fix,
+        group=f"cannot copy: {why}",
+        key_label=str(key.identity),
+    )
+
+
+def check_mechanisms(chosen: Sequence[Key], end: CopyEnd, facts: TokenFacts, use: str) -> Iterator[Precondition]:
+    """Whether a token lists the mechanisms that move a secret; `use` is `wrap` or `unwrap`."""
+    if not any(key.identity.object_class in SECRET for key in chosen):
+        return
+    missing = []
+    if not any(facts.offers(name) for name in KEY_WRAPS):
+        missing.append("AES key wrap with padding (RFC 5649)")
+    if not facts.offers("RSA_PKCS_OAEP"):
+        missing.append("RSA-OAEP")
+    if missing:
+        yield Precondition(
+            what=f"{end.replica.name} can {use} keys",
+            problem=f"{end.replica.name} cannot {use} keys",
+            holds=False,
+            why=f"it does not support {' or '.join(missing)}",
+            fix=f"create a new key on the target; see also: hsmctl token show {shell_word(end.replica.name)}",
+        )
+
+
+def check_token_takes(chosen: Sequence[Key], target: CopyEnd, facts: TokenFacts) -> Iterator[Precondition]:
+    """Whether the target lists any mechanism for the type of each key on a curve."""
+    for key in chosen:
+        words = _MECHANISM_WORDS.get(key.key_type, ())
+        if words and not any(word in mechanism.name for mechanism in facts.mechanisms for word in words):
+            why = f"{target.replica.name} does not support {key.algorithm} keys"
+            yield _not_copyable(key, why, "choose another target")
 
 
 def public_keys_of(chosen: Sequence[Key], keys: Sequence[Key]) -> tuple[Key, ...]:
@@ -176,16 +219,13 @@ def check_copyable(chosen: Sequence[Key], keys: Sequence[Key]) -> Iterator[Preco
     identity_counts = Counter(key.identity for key in keys)
     uri = exact_uris(keys)
     for key in chosen:
-        what = f"{key.identity} can be copied"
         if key.key_type not in _TYPES and key.identity.object_class is not ObjectClass.CERTIFICATE:
             why = f"hsmctl does not copy objects of the type {key.key_type or key.identity.object_class}"
-            yield Precondition(
-                what=what, problem=f"cannot copy {key.identity}", holds=False, why=why, fix="use the token's own tool"
-            )
+            yield _not_copyable(key, why, "use the token's own tool")
         elif identity_counts[key.identity] > 1:
             why = "another object has the same class, id and label"
             fix = f"hsmctl key rename {shell_word(uri(key))} NEW"
-            yield Precondition(what=what, problem=f"cannot copy {key.identity}", holds=False, why=why, fix=fix)
+            yield _not_copyable(key, why, fix)
 
 
 def check_cloudhsm_takes(chosen: Sequence[Key], target: CloudHsm | None) -> Iterator[Precondition]:
@@ -194,13 +234,7 @@ def check_cloudhsm_takes(chosen: Sequence[Key], target: CloudHsm | None) -> Iter
         if target and (key.key_type in _TYPES or key.identity.object_class is ObjectClass.CERTIFICATE):
             limit = target.storing(copy_template(key, to_cloudhsm=True), key.bits, key.curve)
             if limit:
-                yield Precondition(
-                    what=f"{key.identity} can be copied",
-                    problem=f"cannot copy {key.identity}",
-                    holds=False,
-                    why=limit.why,
-                    fix=limit.fix,
-                )
+                yield _not_copyable(key, limit.why, limit.fix)
 
 
 def copy_template(original: Key, *, to_cloudhsm: bool = False) -> dict[str, bool | int | bytes]:

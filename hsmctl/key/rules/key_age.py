@@ -15,8 +15,10 @@ from typing import Any
 
 from hsmctl.base.errors import UsageError
 from hsmctl.key.rules.attribute_checks import SECRET_CLASSES, RuleCheck, RuleCheckResult
+from hsmctl.key.rules.key_conditions import KeyAge
 from hsmctl.key.rules.lint_rules import Broken, Doubt
 from hsmctl.token.rules.key import PAIRED, Identity, Key, ObjectClass, text
+from hsmctl.token.rules.key_pairs import group_pairs
 
 _SIGNING_PERIOD = timedelta(days=3 * 365)
 _OTHER_PERIOD = timedelta(days=2 * 365)
@@ -106,6 +108,18 @@ def check_origins(sightings: Mapping[Identity, datetime]) -> dict[Identity, KeyO
         identity: KeyOrigin(at=at, made=False, source=f"first seen by hsmctl on {at:%Y-%m-%d}")
         for identity, at in sightings.items()
     }
+
+
+def ages_of(keys: Sequence[Key], origins: KeyOrigins, now: datetime) -> dict[Key, KeyAge]:
+    """The known ages of a token's keys. A public key has that of its private key; keys with one name have none."""
+    identity_counts = Counter(key.identity for key in keys)
+    ages = {}
+    for group in group_pairs(keys):
+        for key in (group.key, *group.public):
+            origin = origins.get(group.key.identity) or origins.get(key.identity)
+            if origin and identity_counts[key.identity] == 1:
+                ages[key] = KeyAge(now - origin.at, exact=origin.made)
+    return ages
 
 
 def age_check(origins: KeyOrigins | Doubt, keys: Sequence[Key], periods: Sequence[Period], now: datetime) -> RuleCheck:

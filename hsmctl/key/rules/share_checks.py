@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
 
 from hsmctl.base.evidence import Grade
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import counted, printable, shell_word
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import ENABLED, FULL, HsmUser, Role
 from hsmctl.token.rules.key import Identity, ObjectClass
+
+MOST_USERS = 7
+"""How many users a key can be shared with, beside its owner."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -84,9 +87,29 @@ def user_check(user: HsmUser, owner: str, *, shared: bool) -> Precondition:
     return Precondition(what=what, holds=True, grade=Grade.REPORTED)
 
 
-def key_checks(key: ReportedKey, owner: str, wanted: SharingWanted, users: Sequence[HsmUser]) -> Iterator[Precondition]:
+def too_many_users(name: str, users: Collection[str]) -> Iterator[Precondition]:
+    """The failed check if a key would be shared with more users than CloudHSM allows."""
+    if len(users) > MOST_USERS:
+        yield _failed(
+            f"{name} is shared with at most {MOST_USERS} users",
+            f"{name} would be shared with {len(users)} users",
+            f"CloudHSM shares a key with at most {MOST_USERS} users beside its owner",
+            "name fewer users",
+            f"would be shared with more than {MOST_USERS} users",
+        )
+
+
+def key_checks(key: ReportedKey, owner: str, wanted: SharingWanted, users: Sequence[HsmUser]) -> list[Precondition]:
     """What must hold to change who shares a key; `owner` is the user who logs in."""
-    name = key.label or key.reference
+    name = printable(key.label) or key.reference
+    return [replace(check, key_label=name) for check in _key_checks(key, name, owner, wanted, users)]
+
+
+def _key_checks(
+    key: ReportedKey, name: str, owner: str, wanted: SharingWanted, users: Sequence[HsmUser]
+) -> Iterator[Precondition]:
+    if wanted.shared:
+        yield from too_many_users(name, {*key.shared, *wanted.users})
     if owner not in key.owners:
         why = f"it belongs to {', '.join(key.owners) or 'another user'}"
         yield _failed(
@@ -94,6 +117,7 @@ def key_checks(key: ReportedKey, owner: str, wanted: SharingWanted, users: Seque
             f"{owner} does not own {name}",
             why,
             "run the command in a context that logs in as the owner",
+            f"not owned by {owner}",
         )
     if key.coverage != FULL:
         yield _failed(
@@ -101,6 +125,7 @@ def key_checks(key: ReportedKey, owner: str, wanted: SharingWanted, users: Seque
             f"{name} is not on every HSM",
             f"its coverage is {key.coverage}",
             "hsmctl sync check --via login",
+            "not on every HSM",
         )
     if key.manage_quorum is None:
         yield _failed(
@@ -108,6 +133,7 @@ def key_checks(key: ReportedKey, owner: str, wanted: SharingWanted, users: Seque
             f"the quorum of {name} is unknown",
             "the HSMs disagree",
             "hsmctl sync check --via login",
+            "the HSMs disagree about the quorum",
         )
     elif not all(is_as_wanted(key, user, shared=wanted.shared) for user in wanted.users):
         yield from _quorum_checks(key, name, wanted, users)
@@ -123,7 +149,7 @@ def _quorum_checks(
     register = "hsmctl quorum register USER --key FILE"
     if len(approvers) < needed:
         why = f"{name} needs {needed} approvals; its registered approvers: {', '.join(approvers) or 'none'}"
-        yield _failed(f"{name} has enough approvers", "too few approvers", why, register)
+        yield _failed(f"{name} has enough approvers", "too few approvers", why, register, "too few approvers")
     elif not wanted.shared and len(remaining) < highest_quorum:
         why = f"it needs {highest_quorum} approvals, and {counted(len(remaining), 'approver')} would remain"
         yield _failed(
@@ -131,6 +157,7 @@ def _quorum_checks(
             f"{name} would have too few approvers",
             why,
             f"first share it with another approver: {register}",
+            "too few approvers would remain",
         )
     if needed:
         yield Precondition(
@@ -139,8 +166,9 @@ def _quorum_checks(
             holds=bool(wanted.bundle),
             why=wanted.bundle or f"its manage quorum is {needed}",
             fix="add --bundle FILE; approvers sign with: hsmctl quorum sign FILE",
+            group="changes need approvals",
         )
 
 
-def _failed(what: str, problem: str, why: str, fix: str) -> Precondition:
-    return Precondition(what=what, problem=problem, holds=False, grade=Grade.REPORTED, why=why, fix=fix)
+def _failed(what: str, problem: str, why: str, fix: str, group: str = "") -> Precondition:
+    return Precondition(what=what, problem=problem, holds=False, grade=Grade.REPORTED, why=why, fix=fix, group=group)

@@ -133,6 +133,8 @@ MAKES: Mapping[KeyKind, tuple[str, ...]] = {
     KeyKind.ML_DSA: ("ML_DSA_KEY_PAIR_GEN", "CLOUDHSM_ML_DSA_KEY_PAIR_GEN"),
 }
 """Mechanisms by key type; a token needs one of them to create such a key."""
+KEY_WRAPS = ("CLOUDHSM_AES_KEY_WRAP_ZERO_PAD", "AES_KEY_WRAP_KWP", "AES_KEY_WRAP_PAD")
+"""The names of AES key wrap with padding (RFC 5649). CloudHSM's is first: it lists standard ones and refuses them."""
 DERIVES = ("ECDH1_DERIVE", "HKDF_DERIVE", "SP800_108_COUNTER_KDF", "CLOUDHSM_SP800_108_COUNTER_KDF")
 """Mechanisms that derive keys, listed as alternatives."""
 GENERATES = tuple(dict.fromkeys(name for names in MAKES.values() for name in names))

@@ -1,0 +1,62 @@
+"""A plan for many keys as people read it: steps and checks of one kind stand once, with their count."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from hsmctl.base.text_format import brief, counted
+from hsmctl.change.rules.plan import Plan, Precondition, Step
+
+_MOST_LISTED = 10
+"""Up to this many steps about single keys are listed one by one."""
+_MOST_NAMED = 5
+
+
+def is_summarized(plan: Plan) -> bool:
+    """Whether the plan has too many steps about single keys to list them."""
+    return sum(bool(step.group) for step in plan.steps) > _MOST_LISTED
+
+
+def summarized(plan: Plan) -> Plan:
+    """The plan to show; it must not be run. A short plan is returned unchanged."""
+    if not is_summarized(plan):
+        return plan
+    steps_by_group: dict[str | int, list[Step]] = {}
+    for number, step in enumerate(plan.steps):
+        steps_by_group.setdefault(step.group or number, []).append(step)
+    checks_by_group: dict[object, list[Precondition]] = {}
+    for number, check in enumerate(plan.preconditions):
+        checks_by_group.setdefault((check.group or number, check.holds, check.waived), []).append(check)
+    return replace(
+        plan,
+        steps=tuple(map(_one_step, steps_by_group.values())),
+        preconditions=tuple(map(_one_check, checks_by_group.values())),
+    )
+
+
+def _one_step(steps: Sequence[Step]) -> Step:
+    first = steps[0]
+    if len(steps) == 1:
+        return first
+    says = f"{first.group} ({counted(len(steps), 'key')}): {_first_labels([step.key_label for step in steps])}"
+    return replace(first, says=says, preconditions=tuple(check for step in steps for check in step.preconditions))
+
+
+def _one_check(checks: Sequence[Precondition]) -> Precondition:
+    first = checks[0]
+    if len(checks) == 1:
+        return first
+    statement = f"{first.group} ({counted(len(checks), 'key')})"
+    fix = first.fix
+    if any(check.fix != fix for check in checks):
+        fix = f"for {first.key_label}: {fix}"
+    labels = _first_labels([check.key_label for check in checks])
+    return replace(first, what=statement, problem=statement, unknown=False, why=labels, fix=fix)
+
+
+def _first_labels(labels: Sequence[str]) -> str:
+    named = ", ".join(map(brief, sorted(labels)[:_MOST_NAMED]))
+    if len(labels) > _MOST_NAMED:
+        return f"{named} and {len(labels) - _MOST_NAMED:,} more"
+    return named

@@ -1,0 +1,158 @@
+"""The `--filter` of key commands. Owners, sharing and ages are read only if a term asks for them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+
+from hsmctl.base.errors import Conflict, HsmctlError, UsageError
+from hsmctl.base.row_filter import Filter, searchable
+from hsmctl.base.text_format import counted, shell_word, some
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.key.commands.key_table import COLUMNS, RANDOM_COLUMNS, filter_cells, key_row
+from hsmctl.key.commands.token_options import TokenChoice
+from hsmctl.key.rules.key_conditions import (
+    AGE,
+    PROPERTIES,
+    REPORTED,
+    KeyAge,
+    KeyFacts,
+    parse_condition,
+    unknown_conditions,
+    unreported_attributes,
+)
+from hsmctl.token.rules.key import Key
+from hsmctl.token.rules.replica import Replica
+
+_WHY_UNKNOWN = {
+    AGE: "tokens store no creation date, and this machine's records do not decide it",
+    **dict.fromkeys(REPORTED, "cloudhsm-cli does not report it, or the HSMs disagree"),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Matches:
+    """The result of a filter."""
+
+    keys: Sequence[Key]
+    """In the order in which they were given."""
+    warnings: tuple[str, ...]
+    """About the keys that were left out because something is unknown."""
+
+
+class KeyFilter:
+    """A parsed filter. An invalid one raises UsageError before anything is read."""
+
+    def __init__(self, choice: TokenChoice, query: str, *, for_change: bool) -> None:
+        self._choice = choice
+        self._query = query
+        self._for_change = for_change
+        self._filter = Filter.parse(query, COLUMNS, PROPERTIES)
+        self._conditions = [parse_condition(condition) for condition in self._filter.conditions]
+        if not self._filter:
+            raise UsageError(f"--filter {query}", "it has no search terms", "--filter 'db-* class:secret'")
+        if for_change and self._filter.unfinished:
+            term = self._filter.unfinished[0]
+            raise UsageError(f"invalid filter {term}", "it has no value", "add the value, or omit the term")
+
+    def matches(self, keys: Sequence[Key], replica: Replica | None = None) -> Matches:
+        """Filter all objects of a token; `replica` is the one that listed them, by default the command's first.
+
+        Raises:
+            UsageError: A term names an unknown column, or owners on a token that has none.
+            Conflict: cloudhsm-cli is needed and cannot be asked.
+        """
+        cells = [filter_cells(key_row(key)) for key in keys]
+        texts = [searchable(row_cells) for row_cells in cells]
+        self._check_columns(texts)
+        if self._for_change:
+            numbers = [number for number, row in enumerate(cells) if self._filter.selects(row, RANDOM_COLUMNS)]
+        else:
+            numbers = [number for number, text in enumerate(texts) if self._filter.keeps(text)]
+        if not numbers or not (self._conditions or self._for_change):
+            return Matches([keys[number] for number in numbers], ())
+        reports = self._reports(keys, replica)
+        ages = self._ages(keys, replica)
+        selected = []
+        left_out: dict[str, list[Key]] = {}
+        for number in numbers:
+            key = keys[number]
+            unknown = unknown_conditions(self._conditions, KeyFacts((key,), reports[number], ages.get(key)))
+            if unknown is None:
+                continue
+            if self._for_change:
+                self._check_not_left_out_by_id(key)
+                unknown += self._unknown_columns(key)
+            if unknown:
+                left_out.setdefault(unknown[0], []).append(key)
+            else:
+                selected.append(key)
+        return Matches(selected, tuple(_left_out_warning(name, keys) for name, keys in left_out.items()))
+
+    @cached_property
+    def _words(self) -> list[str]:
+        return self._query.lower().split()
+
+    def _check_columns(self, texts: Sequence[str]) -> None:
+        term = self._filter.unknown_column(texts)
+        if term is None:
+            return
+        why = f"filters take {', '.join((*COLUMNS, *REPORTED, AGE))} and attributes such as extractable, with a colon"
+        as_text = shell_word(f'"{term}"')
+        raise UsageError(f"unknown column in the filter {term}", why, f"to search for this text: --filter {as_text}")
+
+    def _check_not_left_out_by_id(self, key: Key) -> None:
+        key_id = key.identity.key_id.hex()
+        if key_id and f"!{key_id}" in self._words:
+            why = f"it would not leave out {key.identity}: a change matches ids only with id:"
+            raise UsageError(f"--filter !{key_id}", why, f"write !id:{key_id}")
+
+    def _unknown_columns(self, key: Key) -> list[str]:
+        """What a term would have to know to select a key that it only selects because a value is missing."""
+        if key.material is None and self._filter.names_column(COLUMNS.index("fingerprint")):
+            return ["fingerprint"]
+        for attribute in sorted(unreported_attributes(key)):
+            with_attribute = replace(key, attributes=key.attributes | {attribute})
+            if not self._filter.selects(filter_cells(key_row(with_attribute)), RANDOM_COLUMNS):
+                return [attribute]
+        return []
+
+    def _reports(self, keys: Sequence[Key], replica: Replica | None) -> Sequence[ReportedKey | None]:
+        names = [condition.name for condition in self._conditions if condition.name in REPORTED]
+        if not names:
+            return [None] * len(keys)
+        from hsmctl.key.cluster_keys import ClusterKeys  # slow to import, and rarely needed
+
+        replica = replica or self._choice.single_token()[0]
+        if not replica.cluster_id:
+            why = f"only the keys of a cluster have owners, sharing and a quorum, and {replica.name} names no cluster"
+            raise UsageError(f"cannot filter by {names[0]}", why, "hsmctl token list")
+        try:
+            return self._choice.session.connection.use(ClusterKeys).reports(replica, keys, self._choice.seconds)
+        except HsmctlError as error:
+            why = f"only cloudhsm-cli reports it: {error.what}: {error.why}"
+            raise Conflict(f"cannot filter by {names[0]}", why, error.hint) from error
+
+    def _ages(self, keys: Sequence[Key], replica: Replica | None) -> dict[Key, KeyAge]:
+        if all(condition.name != AGE for condition in self._conditions):
+            return {}
+        from hsmctl.key.linter import KeyLinter  # slow to import, and rarely needed
+        from hsmctl.key.rules.key_age import ages_of
+        from hsmctl.key.rules.lint_rules import Doubt
+
+        connection = self._choice.session.connection
+        replica = replica or self._choice.single_token()[0]
+        names = [replica.name]
+        if replica.cluster_id:
+            names += [other.name for other in self._choice.replicas() if other.cluster_id == replica.cluster_id]
+        origins = connection.use(KeyLinter).origins(replica, names)
+        if isinstance(origins, Doubt):
+            raise Conflict("cannot filter by age", *origins)
+        return ages_of(keys, origins, connection.clock.now())
+
+
+def _left_out_warning(name: str, keys: Sequence[Key]) -> str:
+    labels = some(sorted({str(key.identity) for key in keys}))
+    why = _WHY_UNKNOWN.get(name, "the token does not report it")
+    return f"{name} is unknown for {counted(len(keys), 'key')}, which the filter leaves out ({why}): {labels}"

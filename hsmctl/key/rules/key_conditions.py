@@ -1,0 +1,190 @@
+"""Filter terms about what a key is: `extractable:true`, `owner:app`, `shared:bob`, `quorum:true`, `age:>90d`.
+
+A condition holds, does not hold, or is unknown. A key of which it is unknown is not selected, also if it is negated.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass
+from datetime import timedelta
+from fnmatch import fnmatchcase
+from functools import partial
+from typing import NamedTuple
+
+from hsmctl.base.errors import UsageError
+from hsmctl.base.row_filter import Condition
+from hsmctl.host.rules.quorum import approvals
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import FULL
+from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key_purpose import POSSIBLE_USES
+
+_OF_OBJECTS = ("token", "private", "modifiable", "destroyable", "copyable")
+_OF_SECRETS = ("sensitive", "always_sensitive", "extractable", "never_extractable", "wrap_with_trusted", "local")
+_ATTRIBUTES_OF = {
+    ObjectClass.SECRET: {*_OF_OBJECTS, *_OF_SECRETS, *POSSIBLE_USES[ObjectClass.SECRET], "trusted"},
+    ObjectClass.PRIVATE: {*_OF_OBJECTS, *_OF_SECRETS, *POSSIBLE_USES[ObjectClass.PRIVATE], "always_authenticate"},
+    ObjectClass.PUBLIC: {*_OF_OBJECTS, *POSSIBLE_USES[ObjectClass.PUBLIC], "derive", "local", "trusted"},
+    ObjectClass.CERTIFICATE: {*_OF_OBJECTS, "trusted"},
+}
+_ATTRIBUTES = sorted(set().union(*_ATTRIBUTES_OF.values()))
+REPORTED = ("owner", "shared", "quorum")
+"""The properties that only cloudhsm-cli knows."""
+AGE = "age"
+PROPERTIES = frozenset({*REPORTED, AGE, *_ATTRIBUTES, *(name.replace("_", "-") for name in _ATTRIBUTES)})
+"""The names of conditions."""
+_BOOLEANS = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
+_AGE = re.compile(r"(?P<comparison>[<>])(?P<number>[0-9]{1,5})(?P<unit>[hdwy])")
+_UNITS = {"h": timedelta(hours=1), "d": timedelta(days=1), "w": timedelta(weeks=1), "y": timedelta(days=365)}
+
+
+class KeyAge(NamedTuple):
+    """How old a key is."""
+
+    at_least: timedelta
+    exact: bool
+
+
+class KeyFacts(NamedTuple):
+    """What is known about a key."""
+
+    halves: Sequence[Key]
+    """The key; of a pair that counts as one, the private key and then its public keys."""
+    report: ReportedKey | None = None
+    age: KeyAge | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class KeyCondition:
+    """One parsed condition."""
+
+    name: str
+    wanted: bool
+    test: Callable[[KeyFacts], bool | None]
+
+    def holds(self, facts: KeyFacts) -> bool | None:
+        """None if that is unknown. An object that cannot have the attribute matches neither of its values."""
+        if self.name in _ATTRIBUTES and _half_with(self.name, facts) is None:
+            return False
+        result = self.test(facts)
+        if result is None:
+            return None
+        return result is self.wanted
+
+
+def parse_condition(condition: Condition) -> KeyCondition:
+    """The test for a term.
+
+    Raises:
+        UsageError: The value does not fit the property.
+    """
+    name = condition.name.replace("-", "_")
+    return KeyCondition(name, condition.wanted, _test_for(name, condition.value))
+
+
+def unknown_conditions(conditions: Iterable[KeyCondition], facts: KeyFacts) -> list[str] | None:
+    """The names of the conditions that are unknown for a key: none if all hold, None if one does not."""
+    names = []
+    for condition in conditions:
+        holds = condition.holds(facts)
+        if holds is False:
+            return None
+        if holds is None:
+            names.append(condition.name)
+    return names
+
+
+def unreported_attributes(key: Key) -> frozenset[str]:
+    """The attributes that a key of this class has, but that its token does not report."""
+    return key.unknown.intersection(_ATTRIBUTES_OF.get(key.identity.object_class, _OF_OBJECTS))
+
+
+def _test_for(name: str, value: str) -> Callable[[KeyFacts], bool | None]:
+    term = f"invalid filter {name}:{value}"
+    if name == AGE:
+        age = _AGE.fullmatch(value)
+        if age is None:
+            raise UsageError(term, "an age is > or <, a number, and h, d, w or y", "such as: --filter 'age:>90d'")
+        return partial(_has_age, int(age["number"]) * _UNITS[age["unit"]], older=age["comparison"] == ">")
+    if name == "owner" and value:
+        return partial(_is_owned_by, value)
+    if name == "shared" and value and value not in _BOOLEANS:
+        return partial(_is_shared_with, value)
+    if name in ("owner", "shared") and not value:
+        raise UsageError(term, "it names no user", "hsmctl user list")
+    if value not in _BOOLEANS:
+        raise UsageError(term, "the value must be true or false", f"such as: --filter {name}:true")
+    flags: dict[str, Callable[[KeyFacts], bool | None]] = {
+        "shared": partial(_is_shared_with, "*"),
+        "quorum": _has_quorum,
+    }
+    return partial(_has_value, flags.get(name, partial(_attribute, name)), value=_BOOLEANS[value])
+
+
+def _has_value(flag: Callable[[KeyFacts], bool | None], facts: KeyFacts, *, value: bool) -> bool | None:
+    actual = flag(facts)
+    if actual is None:
+        return None
+    return actual is value
+
+
+def _half_with(attribute: str, facts: KeyFacts) -> Key | None:
+    for half in facts.halves:
+        if attribute in _ATTRIBUTES_OF.get(half.identity.object_class, _OF_OBJECTS):
+            return half
+    return None
+
+
+def _attribute(name: str, facts: KeyFacts) -> bool | None:
+    half = _half_with(name, facts)
+    if half is None or name in half.unknown:
+        return None
+    if facts.report and name.replace("_", "-") in facts.report.differing:
+        return None
+    return name in half.attributes
+
+
+def _matching(pattern: str, users: Collection[str]) -> list[str]:
+    return [user for user in users if fnmatchcase(user.lower(), pattern)]
+
+
+def _is_owned_by(pattern: str, facts: KeyFacts) -> bool | None:
+    if facts.report is None or not facts.report.owners:
+        return None
+    return bool(_matching(pattern, facts.report.owners))
+
+
+def _is_shared_with(pattern: str, facts: KeyFacts) -> bool | None:
+    """Unknown if the HSMs disagree. A report without an owner has no sharing either."""
+    report = facts.report
+    if report is None or not report.owners:
+        return None
+    users = _matching(pattern, report.shared)
+    if any(report.shared[user] == FULL for user in users):
+        return True
+    if users:
+        return None
+    return False
+
+
+def _has_quorum(facts: KeyFacts) -> bool | None:
+    if facts.report is None:
+        return None
+    values = (facts.report.use_quorum, facts.report.manage_quorum)
+    if any(approvals(value or 0) for value in values):
+        return True
+    if None in values:
+        return None
+    return False
+
+
+def _has_age(limit: timedelta, facts: KeyFacts, *, older: bool) -> bool | None:
+    if facts.age is None:
+        return None
+    if facts.age.at_least > limit:
+        return older
+    if facts.age.exact:
+        return not older
+    return None
