@@ -60,8 +60,18 @@ def test_a_gap_that_grows_is_found():
         (lambda age: age % 5 != 0, False),
         (lambda age: age <= 30 and not 8 <= age <= 12, False),
         (lambda age: {1: 0, 6: 0, 30: 2}.get(age, 1), True),
+        (lambda age: {1: 0, 2: 0, 30: 2}.get(age, 1), False),
     ],
-    ids=["15 minutes", "14 minutes", "just closed", "one dip", "comes and goes", "two copies", "dips and overshoots"],
+    ids=[
+        "15 minutes",
+        "14 minutes",
+        "just closed",
+        "one dip",
+        "comes and goes",
+        "two copies",
+        "dips and overshoots",
+        "closed",
+    ],
 )
 def test_a_gap_must_stay_for_15_minutes(gap, lasts):
     assert bool(trend(gap).lasting) is lasts

@@ -26,8 +26,6 @@ _LONGEST_DELAY = 3
 """The most minutes of growth by which a healthy HSM is taken to be behind."""
 _ALARM_DEVIATIONS = 2.0
 """By how many standard deviations of its movement a gap must exceed what growth explains."""
-_FOUND_DEVIATIONS = 2.0
-"""How many more a loss needs to be found in nearly every case."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -122,12 +120,13 @@ class _Comparison:
         self._is_static = len({*fullest.values()}) == len({*counts.values()}) == 1
         self._is_all_there_is = max(max(fullest), max(counts)) - min(min(fullest), min(counts)) < SETTLED - _MINUTE
         variance = max(_movement(self._gaps, without=2), _movement(self._gaps[-_PERIOD:], without=1))
-        self._deviation = sqrt(variance)
-        self._by_growth = growth.explains(variance)
-        margin = _ALARM_DEVIATIONS * self._deviation
+        by_growth = growth.explains(variance)
+        margin = _ALARM_DEVIATIONS * sqrt(variance)
         # Where keys are always on their way, one HSM may be the last to get each, and never catch up.
         by_copies = margin if margin >= 1 else 0.0
-        self._least_alarming = int(max(self._by_growth, by_copies) + margin) + 1
+        self._least_alarming = int(max(by_growth, by_copies) + margin) + 1
+        # A loss must exceed that in nearly all minutes, even if the HSM is otherwise ahead and the estimates vary.
+        self._surely_alarming = self._least_alarming + int(by_growth / 2 + by_copies + margin)
 
     @property
     def overshoots(self) -> int:
@@ -136,10 +135,10 @@ class _Comparison:
 
     @property
     def smallest_loss(self) -> int:
-        """The smallest loss that would alarm even if growth worked against it; 1 if too little is known."""
+        """The smallest loss that is found in nearly every case; 1 if too little is known."""
         if len(self._gaps) < _FEWEST_VALUES:
             return 1
-        return self._least_alarming + int(self._by_growth / 2 + _FOUND_DEVIATIONS * self._deviation)
+        return self._surely_alarming
 
     def lasting_gap(self, now: datetime, overshoots: int) -> LastingGap | None:
         """The gap, if it is still there and has lasted for 15 minutes, or for as long as there are counts at all."""
@@ -149,7 +148,8 @@ class _Comparison:
         if start is None or not self._has_lasted(start):
             return None
         dips = [gap < self._least_alarming for gap in self._gaps[start:][-_PERIOD:]]
-        if sum(dips) > 1 + 2 * overshoots or (dips[-1] and not overshoots):
+        has_closed = dips[-1] and (not overshoots or all(dips[-2:]))
+        if has_closed or sum(dips) > 1 + 2 * overshoots:
             return None
         size = min(self._medians[start:][-_PERIOD:])
         steady_start = self._start_of_run(size) or 0
