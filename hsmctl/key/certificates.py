@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from functools import cache, partial
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.pem import PemBlock
+from hsmctl.base.text_format import shell_word
 from hsmctl.connection import Service
 from hsmctl.key.io.certificates import (
     certificate_facts,
@@ -17,11 +19,20 @@ from hsmctl.key.io.certificates import (
     signing_request,
 )
 from hsmctl.key.io.key_files import KeyFormats
-from hsmctl.key.key_pairs import known_public_key, named_alike, own_public_key, public_key_of, signer
+from hsmctl.key.key_pairs import (
+    known_public_key,
+    named_alike,
+    own_public_key,
+    public_key_of,
+    shown_public_key,
+    signer,
+    token_fingerprint,
+)
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import CertificateFacts, Imported, Subject
 from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_pairs import KeyGroup, group_of, group_pairs
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import find_one
 
@@ -37,7 +48,8 @@ class StoredCertificate:
     key: Key
     facts: CertificateFacts
     has_private: bool
-    """Whether the token holds a private key with the same id, and its public key is not known to be another."""
+    """Whether the token holds its private key: one with its id that is not known to be another; without an id, one
+    with its public key."""
 
 
 class KeyCertificates(Service):
@@ -158,18 +170,16 @@ class KeyCertificates(Service):
             (certificate for certificate in certificates if certificate.public_key == public), key=self._validity
         )
 
-    def stored_for(self, replica: Replica, token: Token, key: Key) -> list[Imported]:
-        """The certificates with the id or label of a key.
+    def stored_for(self, replica: Replica, token: Token, key: Key, hint: str = "--ca-cert FILE") -> list[Imported]:
+        """The certificates with the id, label or public key of a key.
 
         Raises:
             Conflict: There is none.
         """
-        certificates = [
-            other for other in named_alike(token, key) if other.identity.object_class is ObjectClass.CERTIFICATE
-        ]
+        certificates = _certificates_of(token, key)
         if not certificates:
-            why = f"{replica.name} has no certificate with the key's ID or label"
-            raise Conflict(f"cannot find the certificate of {key.identity}", why, "--ca-cert FILE")
+            why = f"{replica.name} has no certificate with the key's id, label or public key"
+            raise Conflict(f"cannot find the certificate of {key.identity}", why, hint)
         return [
             KeyFormats().certificates(token.objects.values(certificate).get("value", b""))[0]
             for certificate in certificates
@@ -189,11 +199,30 @@ class KeyCertificates(Service):
 
         return self.connection.token_opener.look(replicas, seconds, look)
 
+    def exported(self, replicas: Sequence[Replica], name: KeyName, encoding: str, *, seconds: float) -> bytes:
+        """The certificate with this name, or the current one of the key with this name, as pem or der.
+
+        Raises:
+            Conflict: The name matches neither, or the key has no certificate.
+        """
+
+        def look(replica: Replica, token: Token) -> bytes:
+            key = find_one(token, name, (ObjectClass.CERTIFICATE, ObjectClass.PRIVATE), replica.name)
+            if key.identity.object_class is ObjectClass.CERTIFICATE:
+                return KeyFormats().public(key, token.objects.values(key), encoding)
+            stored = self.stored_for(replica, token, key, f"hsmctl key cert import FILE --key {shell_word(name.text)}")
+            der = bytes(self.own_certificate(token, key, stored).template["value"])
+            return der if encoding == "der" else PemBlock("CERTIFICATE", der).pem
+
+        return self.connection.token_opener.look(replicas, seconds, look)
+
     def held(self, replicas: Sequence[Replica], *, seconds: float) -> tuple[str, tuple[StoredCertificate, ...]]:
         """The replica that answered, and its certificates."""
 
         def look(replica: Replica, token: Token) -> tuple[str, tuple[StoredCertificate, ...]]:
-            return replica.name, tuple(_stored(token, key) for key in token.objects.find({"class": 1}))
+            private_fingerprints = cache(partial(_private_fingerprints, token))
+            certificates = token.objects.find({"class": 1})
+            return replica.name, tuple(_stored(token, key, private_fingerprints) for key in certificates)
 
         return self.connection.token_opener.look(replicas, seconds, look)
 
@@ -203,18 +232,47 @@ class KeyCertificates(Service):
         return datetime.fromisoformat(facts.not_before) <= self.clock.now(), facts.not_after
 
 
-def _stored(token: Token, key: Key) -> StoredCertificate:
+def _stored(token: Token, key: Key, private_fingerprints: Callable[[], set[bytes]]) -> StoredCertificate:
     der = token.objects.values(key).get("value", b"")
     key_id = key.identity.key_id
     try:
         facts = certificate_facts(der)
     except UsageError:
         return StoredCertificate(key=key, facts=_UNREADABLE, has_private=False)
-    private_keys: Sequence[Key] = ()
+    public = certified_key(der)
     if key_id:
         private_keys = token.objects.find({"class": 3, "id": key_id})
-    has_private = any(known_public_key(token, private) in (b"", certified_key(der)) for private in private_keys)
+        has_private = any(known_public_key(token, private) in (b"", public) for private in private_keys)
+    else:
+        has_private = token_fingerprint(public) in private_fingerprints()
     return StoredCertificate(key=key, facts=facts, has_private=has_private)
+
+
+def _private_fingerprints(token: Token) -> set[bytes]:
+    """The fingerprints of the public keys whose private keys are on the token."""
+    groups = group_pairs(token.inventory().keys)
+    pairs = (group for group in groups if group.key.identity.object_class is ObjectClass.PRIVATE)
+    return {fingerprint for pair in pairs for fingerprint in _public_fingerprints(pair)}
+
+
+def _public_fingerprints(pair: KeyGroup) -> set[bytes]:
+    """What the listing shows of a pair's public key; of several candidates for it, nothing."""
+    halves = [pair.key]
+    if len(pair.public) == 1:
+        halves += pair.public
+    fingerprints = {half.material.digest for half in halves if half.material}
+    return (fingerprints | {pair.key.pair_hint}) - {b""}
+
+
+def _certificates_of(token: Token, key: Key) -> list[Key]:
+    """The certificates with the id or label of a key; without such, those that have its public key."""
+    named = [other for other in named_alike(token, key) if other.identity.object_class is ObjectClass.CERTIFICATE]
+    if named:
+        return named
+    keys = token.inventory().keys
+    fingerprints = _public_fingerprints(group_of(key, keys))
+    certificates = (other for other in keys if other.identity.object_class is ObjectClass.CERTIFICATE)
+    return [other for other in certificates if token_fingerprint(shown_public_key(token, other)) in fingerprints]
 
 
 def _pair(replica: Replica, token: Token, name: KeyName) -> tuple[Key, bytes]:

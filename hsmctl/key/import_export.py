@@ -1,42 +1,34 @@
-"""Imports, exports, wraps and unwraps keys."""
+"""Imports keys and certificates from files."""
 
 from __future__ import annotations
 
-import logging
+import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
+from functools import partial
 
 from hsmctl.base.errors import Conflict, DeviceError, UsageError
-from hsmctl.base.pem import binary_of
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.io.key_files import KeyFormats
-from hsmctl.key.key_pairs import public_key_of, shown_public_key
+from hsmctl.key.key_pairs import shown_public_key
 from hsmctl.key.new_keys import check_name_is_free, narrowed
-from hsmctl.key.refusals import explain_unsupported_type, explained_storage, explained_use, missing_attributes_error
-from hsmctl.key.rules.algorithm_options import check_key_type
+from hsmctl.key.refusals import explain_unsupported_type, explained_storage
 from hsmctl.key.rules.import_templates import (
-    KEY_TYPE_NUMBERS,
     KINDS,
     ImportOptions,
-    import_attributes,
+    certificate_templates,
     import_template,
     public_template,
 )
-from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap, by_token_name, parse_wrapped_file, wrapped_file
+from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.algorithms import GCM_IV_BYTES, new_iv
-from hsmctl.token.rules.cloudhsm import CloudHsm, Limit
-from hsmctl.token.rules.key import CLASS_NUMBERS, Key, KeyKind, ObjectClass
+from hsmctl.token.rules.cloudhsm import CloudHsm
+from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported, Value
-from hsmctl.token.rules.key_name import KeyName
-from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import oaep_hash
-from hsmctl.token.token_opener import find_one
 
-_logger = logging.getLogger(__name__)
 _NO_PLAINTEXT = frozenset(
     {
         "CKR_TEMPLATE_INCONSISTENT",
@@ -49,8 +41,6 @@ _NO_PLAINTEXT = frozenset(
     }
 )
 """Return values of tokens that accept no unencrypted secret keys."""
-_WRAPS = (ObjectClass.SECRET, ObjectClass.PUBLIC)
-_UNWRAPS = (ObjectClass.SECRET, ObjectClass.PRIVATE)
 
 _KIND = ("class", "key_type")
 _EDWARDS = 0x40
@@ -58,12 +48,14 @@ _MONTGOMERY = 0x41
 
 
 class KeyImportExport(Service):
-    """Moves single keys between files and a token."""
+    """Stores the content of key files on a token."""
 
     def import_object(
         self, replicas: Sequence[Replica], imported: Imported, wanted: ImportOptions, *, seconds: float
-    ) -> Key:
-        """Import an object, and return it as the token lists it; a secret is wrapped first if the token requires that.
+    ) -> tuple[Key, ...]:
+        """Import an object and its certificates, all or nothing; return them as the token lists them.
+
+        A secret is wrapped first if the token requires that.
 
         Raises:
             UsageError: The requested attributes contradict each other (`import_attributes`).
@@ -71,120 +63,27 @@ class KeyImportExport(Service):
             DeviceError: The token refused.
         """
         template = import_template(imported, wanted)
-        self.use(CloudHsmLimits).check(replicas, f"import {imported.says}", lambda hsm: hsm.storing(template))
+        limits = self.use(CloudHsmLimits)
+        limits.check(replicas, f"import {imported.says}", lambda hsm: hsm.storing(template))
+        with _key_alone_advised():
+            for certificate in certificate_templates(imported, wanted):
+                limits.check(replicas, "import the certificates", partial(CloudHsm.storing, template=certificate))
         break_glass = self.connection.check_may_write()
 
-        def work(replica: Replica, token: Token) -> Key:
+        def work(replica: Replica, token: Token) -> tuple[Key, ...]:
             check_name_is_free(token, replica, wanted, imported.object_class)
             _check_same_pair(replica, token, imported, wanted)
             self.use(TransportKeys).delete_leftovers(replica, token)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "class": imported.object_class}
             self.journal.append("key-import", {**fields, "algorithm": imported.says, "break_glass": break_glass})
             with (
+                _certificates_stored(replica, token, imported, wanted) as certificates,
                 explained_storage(replica, token, imported.object_class),
                 self._public_half(replica, token, imported, wanted),
             ):
                 key = self._created(replica, token, imported, template)
             self.journal.append("key-imported", {"on": replica.name, "label": wanted.label, "id": wanted.key_id})
-            return key
-
-        return self.connection.token_opener.change(replicas, seconds, work)
-
-    def public(self, replicas: Sequence[Replica], name: KeyName, encoding: str, *, seconds: float) -> tuple[Key, bytes]:
-        """Export a public key or certificate in a file format.
-
-        Raises:
-            UsageError: The object is secret, or does not exist in this format.
-        """
-
-        def look(replica: Replica, token: Token) -> tuple[Key, bytes]:
-            classes = (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE, ObjectClass.PRIVATE, ObjectClass.SECRET)
-            key = find_one(token, name, classes, replica.name)
-            if key.identity.object_class is ObjectClass.SECRET:
-                raise UsageError(
-                    f"cannot export {key.identity}", "secret keys can only be exported wrapped", "hsmctl key wrap"
-                )
-            if key.identity.object_class is ObjectClass.PRIVATE:
-                return key, KeyFormats().encoded(public_key_of(token, key), encoding)
-            return key, KeyFormats().public(key, token.objects.values(key), encoding)
-
-        return self.connection.token_opener.look(replicas, seconds, look)
-
-    def wrap(
-        self, replicas: Sequence[Replica], name: KeyName, by: KeyName, mechanism: Mechanism, *, seconds: float
-    ) -> bytes:
-        """Wrap a key with another key of the same token.
-
-        Raises:
-            DeviceError: The token does not allow the key to be wrapped, or not with this key.
-        """
-        self.use(CloudHsmLimits).check(replicas, "wrap the key", lambda hsm: hsm.using(mechanism))
-        break_glass = self.connection.check_may_write()
-
-        def work(replica: Replica, token: Token) -> bytes:
-            key = find_one(token, name, _UNWRAPS, replica.name)
-            wrapping = find_one(token, by, _WRAPS, replica.name)
-            check_key_type(wrapping, mechanism.name)
-            _warn_about_zeros(token, key, mechanism)
-            fields = {"on": replica.name, "key": str(key.identity), "by": str(wrapping.identity)}
-            self.journal.append("key-wrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
-            token_mechanism = by_token_name(token.objects.describe(), mechanism)
-            if token_mechanism.name == "AES_GCM":
-                # Every key needs a new IV; for GCM with the caller's IV, 96 random bits (NIST SP 800-38D, 8.2.2).
-                token_mechanism = replace(token_mechanism, iv=new_iv("aes-gcm")[:GCM_IV_BYTES])
-            with explained_use(token, "wrap", wrapping, token_mechanism):
-                return wrapped_file(token_mechanism, token.uses.wrap(wrapping, key, token_mechanism))
-
-        return self.connection.token_opener.change(replicas, seconds, work)
-
-    def unwrap(
-        self,
-        replicas: Sequence[Replica],
-        data: bytes,
-        by: KeyName,
-        mechanism: Mechanism,
-        kind: KeyKind,
-        wanted: ImportOptions,
-        *,
-        seconds: float,
-    ) -> Key:
-        """Create a key from wrapped data.
-
-        Raises:
-            Conflict: The label or id is already in use, or the token gives the key more rights (`narrowed`).
-            DeviceError: The token cannot unwrap the data.
-        """
-        secret = kind in (KeyKind.AES, KeyKind.GENERIC)
-        object_class = ObjectClass.SECRET if secret else ObjectClass.PRIVATE
-        template = {
-            "class": CLASS_NUMBERS[object_class],
-            "key_type": KEY_TYPE_NUMBERS[kind],
-            **import_attributes(kind, object_class, wanted),
-        }
-
-        def limit(hsm: CloudHsm) -> Limit | None:
-            return hsm.using(mechanism) or hsm.storing(template)
-
-        self.use(CloudHsmLimits).check(replicas, "unwrap the key", limit)
-        break_glass = self.connection.check_may_write()
-
-        def work(replica: Replica, token: Token) -> Key:
-            check_name_is_free(token, replica, wanted, object_class)
-            unwrapping = find_one(token, by, _UNWRAPS, replica.name)
-            check_key_type(unwrapping, mechanism.name)
-            fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(unwrapping.identity)}
-            self.journal.append("key-unwrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
-            token_mechanism, wrapped = parse_wrapped_file(
-                by_token_name(token.objects.describe(), mechanism), binary_of(data)
-            )
-            try:
-                with explained_use(token, "unwrap", unwrapping, token_mechanism):
-                    key = token.uses.unwrap(unwrapping, wrapped, token_mechanism, template)
-            except DeviceError as error:
-                if error.ckr != "CKR_TEMPLATE_INCOMPLETE":
-                    raise
-                raise missing_attributes_error(replica, kind, error) from error
-            return narrowed(token, key, template)
+            return key, *certificates
 
         return self.connection.token_opener.change(replicas, seconds, work)
 
@@ -234,6 +133,68 @@ class KeyImportExport(Service):
             return narrowed(token, token.uses.unwrap(aes_key, data, wrap, attributes), attributes)
 
 
+@contextmanager
+def _certificates_stored(
+    replica: Replica, token: Token, imported: Imported, wanted: ImportOptions
+) -> Iterator[list[Key]]:
+    """Store the certificates that came with a key, and delete the new ones if one of them or the key is refused.
+
+    They come before the key, so that an interrupted import can be repeated.
+    """
+    certificates = []
+    created = []
+    try:
+        with _key_alone_advised(), explained_storage(replica, token, ObjectClass.CERTIFICATE):
+            for template in certificate_templates(imported, wanted):
+                certificate = _same_certificate(token, template)
+                if certificate is None:
+                    _check_certificate_label(replica, token, template, wanted)
+                    certificate = token.objects.create(template)
+                    created.append(certificate)
+                certificates.append(certificate)
+        yield certificates
+    except (Conflict, DeviceError):
+        for certificate in created:
+            token.objects.destroy(certificate)
+        raise
+
+
+def _same_certificate(token: Token, template: Mapping[str, Value]) -> Key | None:
+    """The stored copy of a certificate; that of a key must have the key's id. Keys share their issuers."""
+    digest = _fingerprint(template)
+    for stored in token.objects.find({"class": template["class"]}):
+        if stored.material and stored.material.digest == digest and template["id"] in (b"", stored.identity.key_id):
+            return stored
+    return None
+
+
+def _check_certificate_label(
+    replica: Replica, token: Token, template: Mapping[str, Value], wanted: ImportOptions
+) -> None:
+    """Refuse a label that is in use. For the same certificate, name the id with which the import is completed."""
+    if wanted.allow_duplicate:
+        return
+    for stored in token.objects.find({"class": template["class"], "label": template["label"]}):
+        hint = "choose another --label, or use --allow-duplicate"
+        if stored.identity.key_id and stored.material and stored.material.digest == _fingerprint(template):
+            hint = f"to join the key to it, add --id {stored.identity.key_id.hex()}"
+        raise Conflict(f"label {stored.identity} is already in use", f"{replica.name} has such a certificate", hint)
+
+
+def _fingerprint(certificate: Mapping[str, Value]) -> bytes:
+    return hashlib.sha256(bytes(certificate["value"])).digest()
+
+
+@contextmanager
+def _key_alone_advised() -> Iterator[None]:
+    """If a token does not take the certificates of a file, name the way around that."""
+    try:
+        yield
+    except (DeviceError, UsageError) as error:
+        error.hint += "; to import only the key, add --kind private"
+        raise
+
+
 def _check_same_pair(replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> None:
     """Refuse an id that would join a key or certificate to the parts of another key pair."""
     if not imported.public_key or not wanted.key_id or wanted.allow_duplicate:
@@ -246,13 +207,6 @@ def _check_same_pair(replica: Replica, token: Token, imported: Imported, wanted:
                 f"{why}, and the file belongs to another private key",
                 "choose another --id",
             )
-
-
-def _warn_about_zeros(token: Token, key: Key, mechanism: Mechanism) -> None:
-    bits = key.bits or 0
-    is_odd = key.identity.object_class is ObjectClass.SECRET and bits % 64
-    if is_odd and mechanism.name.startswith("AES_KEY_WRAP") and token.objects.describe().is_softhsm:
-        _logger.warning("SoftHSM may pad the wrapped key with zeros, from %d to %d bits", bits, bits + -bits % 64)
 
 
 def _token_key_type(token: Token, template: Mapping[str, Value]) -> Mapping[str, int]:

@@ -6,17 +6,19 @@ in a certificate. A unique id joins the two. Otherwise the private key signs ran
 
 from __future__ import annotations
 
+import hashlib
 import secrets
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 
 from cryptography.hazmat.primitives.serialization import load_der_public_key
 
+from hsmctl.agent.object_reader import usual_encoding
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
 from hsmctl.key.io.certificates import certified_key
 from hsmctl.key.io.key_files import KeyFormats
-from hsmctl.key.io.public_keys import signed_by
+from hsmctl.key.io.public_keys import load_public_key, public_values, signed_by
 from hsmctl.key.refusals import explained_use
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import signature_input, signing_method
@@ -81,6 +83,16 @@ def shown_public_key(token: Token, key: Key) -> bytes:
         return KeyFormats().public(key, values, "der")
     except UsageError:
         return b""
+
+
+def token_fingerprint(public_key: bytes) -> bytes:
+    """The fingerprint that a token lists for a public key; empty if tokens do not support the key."""
+    try:
+        values, _ = public_values(load_public_key(public_key))
+    except UsageError:
+        return b""
+    parts = [values[name] for name in ("modulus", "public_exponent", "ec_point") if name in values]
+    return hashlib.sha256(b"".join(usual_encoding(bytes(part)) for part in parts)).digest()
 
 
 def signer(token: Token, private: Key) -> Sign:

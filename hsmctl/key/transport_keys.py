@@ -18,6 +18,7 @@ from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.connection import Service
 from hsmctl.key.io.claims import claim
 from hsmctl.key.new_keys import narrowed
+from hsmctl.key.rules.wrap_options import PKCS5_WRAP
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import GCM_IV_BYTES
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
@@ -177,6 +178,9 @@ def by_token_name(facts: TokenFacts, mechanism: Mechanism) -> Mechanism:
     """
     if mechanism.name == "AES_KEY_WRAP_PAD":
         return aes_key_wrap(facts)
+    if mechanism.name == PKCS5_WRAP and not facts.offers(PKCS5_WRAP):
+        fix = "use a CloudHSM cluster, or have the key wrapped with aes-zero-pad (RFC 5649)"
+        raise Conflict(f"{facts.label} does not support aes-pkcs5-pad", "only CloudHSM has this format", fix)
     cloudhsm_name = {"AES_KEY_WRAP": "CLOUDHSM_AES_KEY_WRAP_NO_PAD", "AES_GCM": "CLOUDHSM_AES_GCM"}.get(mechanism.name)
     # CloudHSM's own GCM mechanism puts its IV in front of the wrapped key; with the standard one, the HSM's IV would be
     # lost.

@@ -16,6 +16,8 @@ from hsmctl.base.secret import Secret
 from hsmctl.key.import_export import KeyImportExport
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
+from hsmctl.key.rules.wrap_options import WrapOptions
+from hsmctl.key.wrapping import KeyWrapping
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key, KeyKind
@@ -59,8 +61,8 @@ class OneToken:
         yield cast("Token", self.token)
 
 
-def move(ckr: str = "") -> KeyImportExport:
-    return connected(tokens=OneToken(ckr)).use(KeyImportExport)
+def move() -> KeyImportExport:
+    return connected(tokens=OneToken("")).use(KeyImportExport)
 
 
 @pytest.mark.parametrize("kind", ["x25519", "ed25519"])
@@ -77,11 +79,11 @@ def test_an_unsupported_key_type_is_named_in_the_error(kind: str) -> None:
 )
 def test_missing_vendor_attributes_are_explained(ckr: str, says: str) -> None:
     with pytest.raises(DeviceError, match=says) as refused:
-        move(ckr).unwrap(
+        connected(tokens=OneToken(ckr)).use(KeyWrapping).unwrap(
             HERE,
             b"wrapped",
             KeyName.parse("kek"),
-            Mechanism(name="AES_KEY_WRAP_PAD"),
+            WrapOptions(),
             KeyKind.EC,
             WANTED,
             seconds=1,

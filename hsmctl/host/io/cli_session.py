@@ -158,10 +158,10 @@ class CliSession:
             token = pages.take(self._conversation.ask(f"{words} --starting-token {token}"))
         return tuple(map(read.reported_key, pages.entries.values())), pages.total
 
-    def reference_pem(self, reference: str) -> str:
+    def reference_pem(self, reference: str, encoding: str = "reference-pem") -> str:
         """The file by which OpenSSL's engine and provider find a private key. It does not contain the key."""
         path = self._files.fresh()
-        self._conversation.ask(f"key generate-file --encoding reference-pem --path {path} {_key_option(reference)}")
+        self._conversation.ask(f"key generate-file --encoding {encoding} --path {path} {_key_option(reference)}")
         return self._files.read(path)
 
     def set_attribute(self, reference: str, name: str, value: str, approval: Approval | None = None) -> None:

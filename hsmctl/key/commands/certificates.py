@@ -29,11 +29,8 @@ from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, w
 from hsmctl.key.import_export import KeyImportExport
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
-from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.key import ObjectClass, text
+from hsmctl.token.rules.key import text
 from hsmctl.token.rules.key_data import Subject
-from hsmctl.token.rules.replica import Replica
-from hsmctl.token.token_opener import find_one
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,7 +46,7 @@ class TokenCertificateRow:
     not_after: str
     authority: bool
     has_private: bool
-    """Whether the token holds a private key with the same id."""
+    """Whether the token holds its private key."""
     sha256: str
 
 
@@ -145,7 +142,7 @@ def _without_hosts(what: str, hosts: tuple[str, ...]) -> tuple[str, ...]:
 
 @verb("import", "hsmctl key cert import tls.pem --label tls-2027 --key tls-2027")
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
-@click.option("--label", required=True, help="Label of the certificate (CKA_LABEL).")
+@click.option("--label", help="Label of the certificate (CKA_LABEL). Default: the label of --key.")
 @click.option("--key", metavar="KEY", help="The certificate's key; the certificate gets the same id.")
 @click.option(
     "--allow-duplicate", cls=Rare, is_flag=True, help="Store the certificate even if its label is already in use."
@@ -157,7 +154,7 @@ def import_certificate(
     session: Session,
     choice: TokenChoice,
     file: str,
-    label: str,
+    label: str | None,
     key: str | None,
     passphrase_file: Path | None,
     break_glass: str,
@@ -168,6 +165,10 @@ def import_certificate(
 
     Of a chain or a keystore, the certificate of --key is stored. A renewed certificate is stored beside the old one.
     """
+    if label is None and key is None:
+        raise UsageError(
+            "the certificate has no name", "neither its key nor a label was given", "add --key KEY or --label NAME"
+        )
     check_change_allowed(session, choice, break_glass)
     connection = session.connection
     in_file = KeyFormats().certificates(
@@ -179,20 +180,27 @@ def import_certificate(
         choice = choice.of(name.uri)
     replicas = choice.single_token()
     key_id = b""
+    new_label = (label or "").encode(errors="surrogateescape")
     imported = in_file[0]
     if name:
         owner, imported = connection.use(KeyCertificates).of_key(replicas, name, in_file, seconds=choice.seconds)
         key_id = owner.identity.key_id
+        new_label = new_label or owner.identity.label
     elif len(in_file) > 1:
         raise UsageError(
             "cannot choose a certificate",
             f"{file} holds {len(in_file)} certificates",
             "specify the matching key with --key KEY",
         )
-    wanted = ImportOptions(label=label.encode(errors="surrogateescape"), key_id=key_id, allow_duplicate=allow_duplicate)
-    stored = connection.use(KeyImportExport).import_object(replicas, imported, wanted, seconds=choice.seconds)
+    wanted = ImportOptions(label=new_label, key_id=key_id, allow_duplicate=allow_duplicate)
+    (stored,) = connection.use(KeyImportExport).import_object(replicas, imported, wanted, seconds=choice.seconds)
     if len(in_file) > 1:
         session.out.say(f"note: the file has {len(in_file)} certificates; only the one that matches the key was stored")
+    if name and not key_id:
+        session.out.say(
+            "note: the key has no id; hsmctl joins the certificate to it by the public key, which programs that "
+            "need equal ids (Java's SunPKCS11) do not"
+        )
     return show_imported(session, choice, CERTIFICATE_IMPORTED, stored, imported.says)
 
 
@@ -204,16 +212,11 @@ def import_certificate(
 @out_option
 @with_token_options
 def export_certificate(session: Session, choice: TokenChoice, key: str, encoding: str, out: Path | None) -> int:
-    """Export a certificate from the token."""
+    """Export a certificate from the token, by its own name or that of its key."""
     name = choice.key_name(key)
-    connection = session.connection
-    classes = (ObjectClass.CERTIFICATE,)
-
-    def look(replica: Replica, token: Token) -> bytes:
-        certificate = find_one(token, name, classes, replica.name)
-        return KeyFormats().public(certificate, token.objects.values(certificate), encoding)
-
-    data = connection.token_opener.look(choice.single_token(name.uri), choice.seconds, look)
+    data = session.connection.use(KeyCertificates).exported(
+        choice.single_token(name.uri), name, encoding, seconds=choice.seconds
+    )
     return session.show(CERTIFICATE_EXPORTED, write_or_return(key, encoding, out, data))
 
 

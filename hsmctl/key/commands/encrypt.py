@@ -30,6 +30,13 @@ mgf_option = click.option(
     help="Hash of the mask (MGF1) for OAEP and PSS. Default: --hash.",
 )
 oaep_label_option = click.option("--oaep-label", cls=Rare, metavar="HEX", default="", help="Label for RSA-OAEP.")
+aad_option = click.option("--aad", metavar="HEX", default="", help="Additional authenticated data (AES-GCM).")
+tag_bits_option = click.option(
+    "--tag-bits",
+    cls=Rare,
+    type=click.Choice(["128", "120", "112", "104", "96"]),
+    help="Length of the tag of AES-GCM. Default: 128.",
+)
 
 
 def _cipher_options(function: Callable[..., int]) -> Callable[..., int]:
@@ -74,12 +81,7 @@ _OPTIONS = (
         show_default=True,
         help="Hash for RSA-OAEP.",
     ),
-    click.option(
-        "--tag-bits",
-        cls=Rare,
-        type=click.Choice(["128", "120", "112", "104", "96"]),
-        help="Length of the tag of AES-GCM. Default: 128.",
-    ),
+    tag_bits_option,
     click.option(
         "--iv-length",
         "--nonce-length",
@@ -88,7 +90,7 @@ _OPTIONS = (
         metavar="BYTES",
         help="Length of the IV (nonce) of AES-GCM in the file. Default: 12.",
     ),
-    click.option("--aad", metavar="HEX", default="", help="Additional authenticated data (AES-GCM)."),
+    aad_option,
     click.option(
         "--out",
         type=NEW_PATH,

@@ -11,7 +11,7 @@ import click
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import NEW_FILE, NEW_SECRET, output_stream, write_output
-from hsmctl.base.text_format import clipped
+from hsmctl.base.text_format import clipped, some
 from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.view import Page, View
 
@@ -39,6 +39,8 @@ class KeyWritten:
     bytes: int
     text: str | None = None
     """Public text that was not written to a file."""
+    other_keys: tuple[str, ...] = ()
+    """The keys that were exported with the first, as they were typed."""
 
 
 def write_or_return(key: str, encoding: str, out: Path | None, data: bytes) -> KeyWritten:
@@ -80,6 +82,8 @@ def _lines(written: KeyWritten, _: Page) -> Iterator[str]:
         yield from written.text.splitlines()
     else:
         content = f"{written.format} of {clipped(written.key)}"
+        if written.other_keys:
+            content += f" and {some(written.other_keys)}"
         yield f"{Mark.REPORTED.glyph} {written.written_to}: {written.bytes:,} bytes, {content}"
 
 

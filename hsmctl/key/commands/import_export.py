@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
+import json
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 import click
 
+from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.cli.parameters import Completed, Rare
@@ -17,7 +19,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.file_input import read_all
-from hsmctl.key.commands.file_output import out_option, write_or_return, written_view
+from hsmctl.key.commands.file_output import out_option, write_file, write_or_return, written_view
 from hsmctl.key.commands.generate import (
     coverage_lines,
     creation_exit_code,
@@ -27,6 +29,7 @@ from hsmctl.key.commands.generate import (
 )
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
+from hsmctl.key.exporting import KeyExport
 from hsmctl.key.import_export import KeyImportExport
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.keys import Keys
@@ -39,6 +42,8 @@ from hsmctl.token.rules.pkcs11_uri import uri_of
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)
 _KINDS = ("auto", "aes", "generic", "ed25519", "x25519", "private", "public", "certificate")
+_REFERENCE = "reference-pem"
+_WEB_FORMATS = ("jwk", "jwks")
 passphrase_option = click.option(
     "--passphrase-file",
     type=click.Path(dir_okay=False, path_type=Path),
@@ -51,6 +56,8 @@ class ImportedKey:
     """An imported object, as the token lists it."""
 
     key: KeyRow
+    certificates: tuple[KeyRow, ...]
+    """The key's certificate and its issuers, if the file had them."""
     source: str
     """The content of the file."""
     seen_on: tuple[str, ...]
@@ -118,7 +125,7 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
     "hsmctl key import tls-key.pem --label tls-2027 --for tls",
     "hsmctl key import public.jwk --label partner --id 0a01",
     "hsmctl key import signer.p8 --passphrase-file signer.pass --label signer",
-    "hsmctl key import site.p12 --kind private --label site --for tls",
+    "hsmctl key import site.pfx --label site --for tls",
     "hsmctl key import kek.bin --kind aes --label old-kek --for kek",
 )
 @click.argument("file", type=_FILE)
@@ -153,6 +160,7 @@ def import_key(
     """Import a key or certificate from a file.
 
     The file can be PEM, DER, PKCS#8, PKCS#12, JWK, an OpenSSH key, or plain bytes, also as hex or base64.
+    A private key is stored with its certificate and chain, if the file has them.
 
     For a wrapped key use `key unwrap`, for the certificate of an existing key `key cert import`.
     """
@@ -162,42 +170,76 @@ def import_key(
     if imported.purpose and not wanted.purpose and not wanted.attributes:
         wanted = replace(wanted, purpose=imported.purpose)
     check_change_allowed(session, choice, break_glass)
-    key = session.connection.use(KeyImportExport).import_object(
+    key, *certificates = session.connection.use(KeyImportExport).import_object(
         choice.single_token(), imported, wanted, seconds=choice.seconds
     )
     _warn_about_copies(session, imported)
-    return show_imported(session, choice, IMPORTED, key, imported.says, wanted)
+    return show_imported(session, choice, IMPORTED, key, imported.says, wanted, certificates)
 
 
 @verb(
     "export",
     "hsmctl key export tls-2027",
-    "hsmctl key export jwt-2027 --format jwk --out jwt.json",
+    "hsmctl key export jwt-2026 jwt-2027 --format jwks --out jwks.json",
+    "hsmctl key export tls-2027 --format reference-pem --out server.key",
     "hsmctl key export 'pkcs11:object=root;type=cert' --format der --out root.der",
 )
-@click.argument("key", type=Completed("key"))
+@click.argument("key", type=Completed("key"), nargs=-1, required=True)
 @click.option(
     "--format",
     "encoding",
-    type=click.Choice(["pem", "der", "jwk", "ssh"]),
+    type=click.Choice(["pem", "der", "jwk", "jwks", "ssh", _REFERENCE]),
     default="pem",
     show_default=True,
-    help="File format.",
+    help="File format; jwks is a JWK set, and reference-pem names a private key for NGINX and Apache.",
 )
+@click.option(
+    "--kid",
+    cls=Rare,
+    type=click.Choice(["thumbprint", "label", "id"]),
+    help="What a JWK has as its kid. Default: thumbprint (RFC 7638).",
+)
+@click.option("--alg", cls=Rare, metavar="NAME", help="Algorithm of a JWK, such as PS256. Default: by the key's type.")
 @out_option
 @with_token_options
-def export_key(session: Session, choice: TokenChoice, key: str, encoding: str, out: Path | None) -> int:
-    """Export a public key or certificate. For private and secret keys, use `key wrap`.
+def export_key(
+    session: Session,
+    choice: TokenChoice,
+    key: tuple[str, ...],
+    encoding: str,
+    kid: str | None,
+    alg: str | None,
+    out: Path | None,
+) -> int:
+    """Export public keys or certificates. For private and secret keys, use `key wrap`.
 
     Private and secret keys leave an HSM only wrapped: use `key wrap`, or `key copy` for another token.
     """
-    name = choice.key_name(key)
-    exported, data = session.connection.use(KeyImportExport).public(
-        choice.single_token(name.uri), name, encoding, seconds=choice.seconds
-    )
-    return session.show(
-        EXPORTED, write_or_return(uri_of(exported.identity, fingerprint=name.uri.fingerprint), encoding, out, data)
-    )
+    if (kid or alg) and encoding not in _WEB_FORMATS:
+        raise UsageError("--kid, --alg", "they apply only to JSON Web Keys", "add --format jwk, or omit them")
+    if len(key) > 1 and encoding in ("der", _REFERENCE):
+        raise UsageError(f"--format {encoding}", "such a file holds one key", "export each key by itself")
+    names = [choice.key_name(text) for text in key]
+    for name in names:
+        choice = choice.of(name.uri)
+    replicas = choice.single_token()
+    export = session.connection.use(KeyExport)
+    if encoding == _REFERENCE:
+        first, data = export.reference_pem(replicas, names[0], seconds=choice.seconds)
+    elif encoding in _WEB_FORMATS:
+        first, web_keys = export.web_keys(
+            replicas, names, kid=kid or "thumbprint", algorithm=alg or "", seconds=choice.seconds
+        )
+        is_set = encoding == "jwks" or len(names) > 1
+        data = json.dumps({"keys": web_keys} if is_set else web_keys[0]).encode() + b"\n"
+    else:
+        first, data = export.public(replicas, names, encoding, seconds=choice.seconds)
+    uri = uri_of(first.identity, fingerprint=names[0].uri.fingerprint)
+    if out and encoding == _REFERENCE:
+        written = write_file(uri, encoding, out, data, secret=True)
+    else:
+        written = write_or_return(uri, encoding, out, data)
+    return session.show(EXPORTED, replace(written, other_keys=key[1:]))
 
 
 def passphrase_of(file: str, passphrase_file: Path | None) -> Callable[[], Secret]:
@@ -215,13 +257,21 @@ def show_imported(
     key: Key,
     source: str,
     wanted: ImportOptions | None = None,
+    certificates: Sequence[Key] = (),
 ) -> int:
     """Check that every HSM of the cluster lists an imported key, and show the key."""
     replicas = choice.whole_cluster()
     created = session.connection.use(Keys).seen((key,), replicas, seconds=choice.seconds)
     row = key_row(key, fingerprint=created.fingerprint(key))
     document = ImportedKey(
-        key=row, source=source, seen_on=created.seen_on, missing_on=created.missing_on, coverage=created.coverage
+        key=row,
+        certificates=tuple(
+            key_row(certificate, fingerprint=created.fingerprint(certificate)) for certificate in certificates
+        ),
+        source=source,
+        seen_on=created.seen_on,
+        missing_on=created.missing_on,
+        coverage=created.coverage,
     )
     requested = {}
     if wanted:
@@ -249,7 +299,12 @@ def _warn_about_copies(session: Session, imported: Imported) -> None:
 
 def _imported_lines(imported: ImportedKey, page: Page) -> list[str]:
     present = f"{Mark.REPORTED.glyph} Present on {', '.join(imported.seen_on)}; imported: {imported.source}"
-    return [*key_table([imported.key], page), "", present, *coverage_lines(imported.missing_on, imported.coverage)]
+    return [
+        *key_table([imported.key, *imported.certificates], page),
+        "",
+        present,
+        *coverage_lines(imported.missing_on, imported.coverage),
+    ]
 
 
 def imported_view(schema: str) -> View[ImportedKey]:

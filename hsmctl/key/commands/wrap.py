@@ -2,64 +2,88 @@
 
 from __future__ import annotations
 
+import functools
+import os
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import click
 
-from hsmctl.cli.parameters import Completed
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.text_format import shell_word
+from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import verb
-from hsmctl.key.commands.encrypt import mgf_option, oaep_label_option
+from hsmctl.cli.verb import typed, verb
+from hsmctl.key.commands.encrypt import aad_option, mgf_option, oaep_label_option, tag_bits_option
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import NEW_PATH, parse_hex, write_file, written_view
 from hsmctl.key.commands.import_export import check_change_allowed, imported_view, show_imported, with_import_options
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
-from hsmctl.key.import_export import KeyImportExport
-from hsmctl.key.rules.algorithm_options import only_for
+from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
+from hsmctl.key.rules.wrap_options import RSA_WRAPS, WRAPS, WrapOptions
+from hsmctl.key.wrapping import KeyWrapping, WrappedKey, public_digest
 from hsmctl.token.rules.key import KeyKind
-from hsmctl.token.rules.mechanism import Mechanism
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)
-WRAPS = {
-    "aes-kwp": "AES_KEY_WRAP_PAD",
-    "aes-kw": "AES_KEY_WRAP",
-    "aes-gcm": "AES_GCM",
-    "rsa-oaep": "RSA_PKCS_OAEP",
-    "rsa-aes": "RSA_AES_KEY_WRAP",
-}
-"""Wrapping mechanisms by `--algorithm`; tokens may use other names for them."""
 _UNWRAPPED = ("aes", "generic", "rsa", "ec")
 
-_hash_option = click.option(
-    "--hash",
-    "digest",
-    type=click.Choice(["sha256", "sha384", "sha512", "sha1"]),
-    default="sha256",
-    show_default=True,
-    help="Hash for RSA-OAEP.",
-)
-_algorithm_option = click.option(
-    "--algorithm",
-    type=click.Choice(list(WRAPS)),
-    default="aes-kwp",
-    show_default=True,
-    help="Wrapping algorithm; not every token supports aes-gcm and rsa-aes.",
-)
+
+def _wrap_options(function: Callable[..., int]) -> Callable[..., int]:
+    """Add the options of wrapping and unwrapping; the command gets them as `options`."""
+
+    @functools.wraps(function)
+    def call(session: Session, **values: Any) -> int:  # noqa: ANN401 - click's values
+        options = WrapOptions(
+            algorithm=values.pop("algorithm"),
+            digest=values.pop("digest"),
+            mgf=values.pop("mgf") or "",
+            label=parse_hex("--oaep-label", values.pop("oaep_label")),
+            aad=parse_hex("--aad", values.pop("aad")),
+            tag_bits=int(values.pop("tag_bits") or 0),
+            iv=parse_hex("--iv", values.pop("iv", "")),
+        )
+        return function(session, options=options, **values)
+
+    for option in (
+        tag_bits_option,
+        aad_option,
+        oaep_label_option,
+        mgf_option,
+        click.option(
+            "--hash",
+            "digest",
+            type=click.Choice(["sha256", "sha384", "sha512", "sha1"]),
+            default="sha256",
+            show_default=True,
+            help="Hash for RSA-OAEP.",
+        ),
+        click.option(
+            "--algorithm",
+            type=click.Choice(list(WRAPS)),
+            help="Algorithm, also as cloudhsm-cli names it. Default: aes-kwp; for RSA keys rsa-oaep or rsa-aes.",
+        ),
+    ):
+        option(call)
+    return call
 
 
 @verb(
     "wrap",
     "hsmctl key wrap data-2027 --by backup-kek --out data-2027.wrapped",
-    "hsmctl key wrap tls-2027 --by partner --algorithm rsa-aes --out tls.wrapped",
+    "hsmctl key wrap data-2027 --to partner-public.pem --out data-2027.wrapped",
     rare=True,
 )
 @click.argument("key", type=Completed("key"))
-@click.option("--by", type=Completed("key"), required=True, metavar="KEY", help="Wrapping key.")
-@_algorithm_option
-@_hash_option
-@mgf_option
-@oaep_label_option
+@click.option("--by", type=Completed("key"), metavar="KEY", help="Wrapping key on the same token.")
+@click.option(
+    "--to",
+    "partner_file",
+    type=_FILE,
+    help="Instead of --by: file with a partner's RSA public key or certificate.",
+)
+@_wrap_options
 @click.option("--out", type=NEW_PATH, required=True, help="Output file; must not exist yet.")
 @break_glass_option
 @with_token_options
@@ -67,38 +91,76 @@ def wrap_key(
     session: Session,
     choice: TokenChoice,
     key: str,
-    by: str,
-    algorithm: str,
-    digest: str,
-    mgf: str | None,
-    oaep_label: str,
+    by: str | None,
+    partner_file: str | None,
+    options: WrapOptions,
     out: Path,
     break_glass: str,
 ) -> int:
-    """Export a key, wrapped with another key of the same token."""
+    """Export a key, wrapped with another key of the same token or with a partner's public key."""
     check_change_allowed(session, choice, break_glass)
+    if partner_file and not by:
+        return _wrap_for_partner(choice, key, partner_file, options, out)
+    if partner_file or not by:
+        raise UsageError("cannot choose the wrapping key", "exactly one is needed", "give --by KEY or --to FILE")
     name = choice.key_name(key)
     wrapping = choice.key_name(by)
-    wrapped = session.connection.use(KeyImportExport).wrap(
-        choice.of(wrapping.uri).single_token(name.uri),
-        name,
-        wrapping,
-        _mechanism(algorithm, digest, mgf, oaep_label),
-        seconds=choice.seconds,
+    replicas = choice.of(wrapping.uri).single_token(name.uri)
+    try:
+        wrapped = session.connection.use(KeyWrapping).wrap(replicas, name, wrapping, options, seconds=choice.seconds)
+    except Conflict as error:
+        if os.access(by, os.R_OK):
+            error.hint += f"; for the public key in a file, use --to {shell_word(by)} instead of --by"
+        raise
+    return session.show(WRAPPED, write_file(key, wrapped.algorithm, out, wrapped.data, secret=True))
+
+
+def _wrap_for_partner(choice: TokenChoice, key: str, file: str, options: WrapOptions, out: Path) -> int:
+    session = choice.session
+    if options.algorithm not in (None, *RSA_WRAPS):
+        raise UsageError(f"--algorithm {options.algorithm}", "it needs an AES key, not a public key", "omit it")
+    partner = KeyFormats().recipient(read_all(file, "public key", choice.seconds))
+    name = choice.key_name(key)
+    wrapped = session.connection.use(KeyWrapping).wrap_for_partner(
+        choice.single_token(name.uri), name, partner, options, any_hash=not typed("digest"), seconds=choice.seconds
     )
-    return session.show(WRAPPED, write_file(key, algorithm, out, wrapped, secret=True))
+    warnings = []
+    if wrapped.digest != options.digest:
+        warnings.append(f"the token supports RSA-OAEP only with {wrapped.digest}, which the partner must use too")
+    written = write_file(key, wrapped.algorithm, out, wrapped.data, secret=True)
+    code = session.show(WRAPPED, written, warnings=tuple(warnings))
+    session.out.say(f"note: wrapped for the {partner.says} key with SHA-256 {public_digest(partner)}")
+    session.out.say(f"note: {_how_to_unwrap(wrapped, options, out)}")
+    return code
+
+
+def _how_to_unwrap(wrapped: WrappedKey, options: WrapOptions, file: Path) -> str:
+    """What to tell the partner."""
+    if wrapped.algorithm == "rsa-aes":
+        return (
+            f"the first {wrapped.rsa_bytes} bytes are an AES-256 key under RSA-OAEP with {wrapped.digest}, the rest is "
+            "the key under that (RFC 5649); for the partner's commands: hsmctl help key-tasks"
+        )
+    settings = ["rsa_padding_mode:oaep", f"rsa_oaep_md:{wrapped.digest}"]
+    if options.mgf:
+        settings.append(f"rsa_mgf1_md:{options.mgf}")
+    if options.label:
+        settings.append(f"rsa_oaep_label:{options.label.hex()}")
+    words = " ".join(f"-pkeyopt {setting}" for setting in settings)
+    return f"the partner runs: openssl pkeyutl -decrypt -inkey PRIVATE_KEY -in {shell_word(file)} {words} -out key.bin"
 
 
 @verb(
-    "unwrap", "hsmctl key unwrap data-2027.wrapped --by backup-kek --kind aes --label data-2027 --for data", rare=True
+    "unwrap",
+    "hsmctl key unwrap data-2027.wrapped --by backup-kek --kind aes --label data-2027 --for data",
+    "hsmctl key unwrap old.wrapped --by backup-kek --algorithm aes-pkcs5-pad --kind aes --label old",
+    rare=True,
 )
 @click.argument("file", type=_FILE)
 @click.option("--by", type=Completed("key"), required=True, metavar="KEY", help="Unwrapping key.")
 @click.option("--kind", type=click.Choice(_UNWRAPPED), required=True, help="Type of the wrapped key.")
-@_algorithm_option
-@_hash_option
-@mgf_option
-@oaep_label_option
+@click.option("--iv", cls=Rare, metavar="HEX", default="", help="IV of aes-gcm, if the file does not begin with it.")
+@_wrap_options
 @with_import_options
 @with_token_options
 def unwrap_key(
@@ -107,10 +169,7 @@ def unwrap_key(
     file: str,
     by: str,
     kind: str,
-    algorithm: str,
-    digest: str,
-    mgf: str | None,
-    oaep_label: str,
+    options: WrapOptions,
     wanted: ImportOptions,
     break_glass: str,
 ) -> int:
@@ -119,24 +178,10 @@ def unwrap_key(
     data = read_all(file, "wrapped key", choice.seconds)
     unwrapping = choice.key_name(by)
     choice = choice.of(unwrapping.uri)
-    key = session.connection.use(KeyImportExport).unwrap(
-        choice.single_token(),
-        data,
-        unwrapping,
-        _mechanism(algorithm, digest, mgf, oaep_label),
-        KeyKind(kind),
-        wanted,
-        seconds=choice.seconds,
+    key, algorithm = session.connection.use(KeyWrapping).unwrap(
+        choice.single_token(), data, unwrapping, options, KeyKind(kind), wanted, seconds=choice.seconds
     )
     return show_imported(session, choice, UNWRAPPED, key, f"{kind} under {algorithm}", wanted)
-
-
-def _mechanism(algorithm: str, digest: str, mgf: str | None, label: str) -> Mechanism:
-    only_for(("rsa-oaep", "rsa-aes"), algorithm, {"--mgf-hash": mgf, "--oaep-label": label})
-    if not algorithm.startswith("rsa"):
-        digest = ""
-
-    return Mechanism(name=WRAPS[algorithm], hash=digest, mgf=mgf or "", label=parse_hex("--oaep-label", label))
 
 
 WRAPPED = written_view("key.wrap@1")

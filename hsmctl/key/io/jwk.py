@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import base64
+import hashlib
+import json
 import re
 from collections.abc import Mapping
 from dataclasses import replace
@@ -30,6 +32,21 @@ _PAIRS: Mapping[str, _Pair] = {
     "X25519": (x25519.X25519PrivateKey, x25519.X25519PublicKey),
 }
 _JWK_CURVES = ("P-256", "P-384", "P-521", "secp256k1")
+_SIGNING = {
+    "RSA": ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
+    "P-256": ("ES256",),
+    "P-384": ("ES384",),
+    "P-521": ("ES512",),
+    "secp256k1": ("ES256K",),
+    "Ed25519": ("EdDSA",),
+}
+_ENCRYPTING = {
+    "RSA": ("RSA-OAEP-256", "RSA-OAEP"),
+    **dict.fromkeys(
+        ("P-256", "P-384", "P-521", "secp256k1", "X25519"), ("ECDH-ES", "ECDH-ES+A128KW", "ECDH-ES+A256KW")
+    ),
+}
+"""The values of `alg` by curve or key type, the default first."""
 
 
 def parse_jwk(data: bytes, kid: str = "", kind: str = "auto") -> Imported:
@@ -135,6 +152,25 @@ def write_jwk(public: PublicKey) -> dict[str, str]:
     size = (public.curve.key_size + 7) // 8
     point = public.public_numbers()
     return {"kty": "EC", "crv": name, "x": _url(point.x.to_bytes(size)), "y": _url(point.y.to_bytes(size))}
+
+
+def described_jwk(public: PublicKey, algorithm: str, *, signs: bool) -> dict[str, str]:
+    """A JSON Web Key with `use`, `alg`, and its thumbprint (RFC 7638) as `kid`; `algorithm` may be empty.
+
+    Raises:
+        UsageError: As in `write_jwk`, or the key's type does not have the algorithm.
+    """
+    jwk = write_jwk(public)
+    key_type = jwk.get("crv", jwk["kty"])
+    signing = _SIGNING.get(key_type, ())
+    encrypting = _ENCRYPTING.get(key_type, ())
+    possible = (*signing, *encrypting) if signs else (*encrypting, *signing)
+    algorithm = algorithm or possible[0]
+    if algorithm not in possible:
+        raise UsageError(f"--alg {algorithm}", f"it is not for {key_type} keys", f"choose from: {', '.join(possible)}")
+    canonical = json.dumps(jwk, sort_keys=True, separators=(",", ":")).encode()
+    use = "sig" if algorithm in signing else "enc"
+    return {**jwk, "kid": _url(hashlib.sha256(canonical).digest()), "use": use, "alg": algorithm}
 
 
 def _rsa_jwk(raw: Mapping[str, Any]) -> Imported:

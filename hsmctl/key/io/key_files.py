@@ -5,9 +5,9 @@ Nothing is guessed: raw bytes are read as a key only if the caller names the typ
 
 from __future__ import annotations
 
-import json
 import os
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -19,9 +19,11 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import PemBlock
 from hsmctl.base.secret import Secret
+from hsmctl.base.text_format import counted
 from hsmctl.key.io.certificates import certified_key
+from hsmctl.key.io.chains import CertificateChain
 from hsmctl.key.io.file_formats import Content, FilePart, file_parts, wrong_content
-from hsmctl.key.io.jwk import parse_jwk, write_jwk
+from hsmctl.key.io.jwk import parse_jwk
 from hsmctl.key.io.key_parsing import (
     AES_BYTES,
     CURVE25519_BYTES,
@@ -41,7 +43,8 @@ _LENGTHS = {"aes": AES_BYTES, "generic": (), "ed25519": (CURVE25519_BYTES,), "x2
 """The kinds of keys that can be plain bytes, and their lengths."""
 _CONTENTS = {"private": Content.PRIVATE, "public": Content.PUBLIC, "certificate": Content.CERTIFICATE}
 """The kinds that choose one object of a file."""
-_ONE_BY_ONE = "import the key with --kind private, and its certificate with: hsmctl key cert import FILE --key KEY"
+_SHORTEST_RECIPIENT = 2048
+"""Bits of an RSA key (NIST SP 800-131A)."""
 
 
 class KeyFormats:
@@ -50,7 +53,7 @@ class KeyFormats:
     def parse(
         self, data: bytes, kind: str, passphrase: Callable[[], Secret], *, encoding: str = "auto", kid: str = ""
     ) -> Imported:
-        """The one key or certificate in a file, or the one of this kind.
+        """The one key or certificate in a file, or the one of this kind. A private key brings its certificates.
 
         Raises:
             UsageError: The file holds something else or several objects, or the passphrase is wrong.
@@ -69,8 +72,10 @@ class KeyFormats:
             if kind in ("aes", "generic"):
                 return parse_secret(value, kind)
             return parse_raw_private(value, kind)
-        if kind in _CONTENTS:
-            parts = _opened(parts, passphrase)
+        parts = _opened(parts, passphrase)
+        if kind == "auto" and _is_key_with_certificates(parts):
+            key = parse_private(_only_part(parts, "private").data, passphrase)
+            return _with_certificates(key, [part.data for part in parts if part.content is Content.CERTIFICATE])
         part = _only_part(parts, kind)
         if part.content is Content.CERTIFICATE:
             return _of_kind(parse_certificate(part.data), kind)
@@ -89,7 +94,9 @@ class KeyFormats:
             parts = _opened(parts, passphrase)
         certificates = [parse_certificate(part.data) for part in parts if part.content is Content.CERTIFICATE]
         if not certificates:
-            raise wrong_content("cannot read a certificate", parts, "give a certificate; for keys: hsmctl key import")
+            raise wrong_content(
+                "cannot read a certificate", parts, "give a certificate; for a key: hsmctl key import FILE --label NAME"
+            )
         return certificates
 
     def public(self, key: Key, values: Mapping[str, bytes], encoding: str) -> bytes:
@@ -108,7 +115,7 @@ class KeyFormats:
         return _encoded_key(public_key(key, values), encoding)
 
     def encoded(self, public: bytes, encoding: str) -> bytes:
-        """Convert a public key from DER to pem, jwk or ssh."""
+        """Convert a public key from DER to pem or ssh."""
         return _encoded_key(load_public_key(public), encoding)
 
     def raw_signature(self, der: bytes, size: int = 0) -> bytes:
@@ -137,7 +144,7 @@ class KeyFormats:
         Raises:
             UsageError: The file holds no public key for ECDH.
         """
-        public = _peer_key(file_parts(data))
+        public = _peer_key(file_parts(data), "--peer their-public.pem")
         if isinstance(public, x25519.X25519PublicKey):
             return Peer(public.public_bytes(Encoding.Raw, PublicFormat.Raw), 32, "X25519")
         if not isinstance(public, ec.EllipticCurvePublicKey):
@@ -146,6 +153,22 @@ class KeyFormats:
             )
         point = public.public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
         return Peer(point, (public.curve.key_size + 7) // 8, EC_NAMES.get(public.curve.name, public.curve.name))
+
+    def recipient(self, data: bytes) -> Imported:
+        """The public key of a partner, for wrapping.
+
+        Raises:
+            UsageError: The file holds no single public key, or none that can wrap.
+        """
+        public = _peer_key(file_parts(data), "give a file with only the partner's public key, certificate or JWK")
+        imported = import_public(public)
+        what = f"cannot wrap for an {imported.says} key"
+        hint = f"ask the partner for an RSA key of {_SHORTEST_RECIPIENT} bits or more"
+        if not isinstance(public, rsa.RSAPublicKey):
+            raise UsageError(what, "RSA is the only type of public key that CloudHSM wraps with", hint)
+        if public.key_size < _SHORTEST_RECIPIENT:
+            raise UsageError(what, "it is too short to protect a key", hint)
+        return imported
 
     def unwrapped(self, key: bytes, wrapped: bytes) -> bytes:
         """Undo AES key wrap with padding (RFC 5649)."""
@@ -171,6 +194,27 @@ def _opened(parts: list[FilePart], passphrase: Callable[[], Secret]) -> list[Fil
     return contents
 
 
+def _is_key_with_certificates(parts: list[FilePart]) -> bool:
+    contents = [part.content for part in parts if part.content is not Content.PARAMETERS]
+    return contents.count(Content.PRIVATE) == 1 and set(contents) == {Content.PRIVATE, Content.CERTIFICATE}
+
+
+def _with_certificates(key: Imported, certificates: list[bytes]) -> Imported:
+    """The key with its latest certificate and the issuers of that, in whichever order the file has them."""
+    parsed = {der: parse_certificate(der) for der in certificates}
+    loaded = {x509.load_der_x509_certificate(der): imported for der, imported in parsed.items()}
+    own = [certificate for certificate, imported in loaded.items() if imported.public_key == key.public_key]
+    if not own:
+        why = f"the file holds {counted(len(loaded), 'certificate')}, 1 private key; no certificate is for that key"
+        raise UsageError("cannot import the key with its certificate", why, "to import only the key: --kind private")
+    latest = max(own, key=lambda certificate: certificate.not_valid_after_utc)
+    chain = CertificateChain.of(latest, list(loaded), latest.not_valid_before_utc)
+    warning = ""
+    if chain.unused:
+        warning = f"left out {counted(len(chain.unused), 'certificate')} outside the key's chain"
+    return replace(key, certificates=tuple(loaded[certificate] for certificate in chain.path), warning=warning)
+
+
 def _only_part(parts: list[FilePart], kind: str) -> FilePart:
     if not parts:
         why = "it is not PEM, complete DER, PKCS#12, JWK or an OpenSSH key"
@@ -185,10 +229,10 @@ def _only_part(parts: list[FilePart], kind: str) -> FilePart:
 
 
 def _way_to_import(contents: list[str]) -> str:
-    if Content.PKCS12 in contents or contents.count(Content.PRIVATE) == 1:
-        return _ONE_BY_ONE
+    if contents.count(Content.PRIVATE) == 1:
+        return "to import only the key: --kind private"
     if Content.REQUEST in contents:
-        return "import the certificate that a CA issues for it: hsmctl key issue"
+        return "import the certificate that a CA issues for it"
     if Content.CERTIFICATE in contents and Content.PRIVATE not in contents:
         return "store the certificate of one key: hsmctl key cert import FILE --key KEY"
     if len(contents) > 1:
@@ -204,7 +248,7 @@ def _of_kind(imported: Imported, kind: str) -> Imported:
     return imported
 
 
-def _peer_key(parts: list[FilePart]) -> PublicKey:
+def _peer_key(parts: list[FilePart], hint: str) -> PublicKey:
     """The public key of a file that holds one public key, certificate or JWK."""
     match parts:
         case [FilePart(Content.PUBLIC, data)]:
@@ -215,12 +259,10 @@ def _peer_key(parts: list[FilePart]) -> PublicKey:
             jwk = parse_jwk(data)
             if jwk.object_class is ObjectClass.PUBLIC:
                 return load_public_key(jwk.public_key)
-    raise wrong_content("cannot read the other party's public key", parts, "--peer their-public.pem")
+    raise wrong_content("cannot read the other party's public key", parts, hint)
 
 
 def _encoded_key(public: PublicKey, encoding: str) -> bytes:
-    if encoding == "jwk":
-        return json.dumps(write_jwk(public)).encode() + b"\n"
     if encoding == "ssh":
         return _ssh(public)
     file_encoding = Encoding.PEM if encoding == "pem" else Encoding.DER

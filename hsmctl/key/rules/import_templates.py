@@ -76,3 +76,14 @@ def import_template(imported: Imported, wanted: ImportOptions) -> dict[str, bool
         return {**imported.template, "label": wanted.label, "id": wanted.key_id}
     key_type = imported.template["key_type"]
     return {**imported.template, **import_attributes(KINDS[int(key_type)], imported.object_class, wanted)}
+
+
+def certificate_templates(imported: Imported, wanted: ImportOptions) -> list[dict[str, bool | int | bytes]]:
+    """The certificates that come with a key: its own has the key's label and id, each issuer a numbered label."""
+    templates = []
+    for index, certificate in enumerate(imported.certificates):
+        names = {"label": wanted.label, "id": wanted.key_id}
+        if index:
+            names = {"label": b"%s-ca-%d" % (wanted.label, index), "id": b""}
+        templates.append({**certificate.template, **names})
+    return templates

@@ -48,6 +48,7 @@ _WRAPS = 0x60000
 _DERIVES = 0x80000
 """CKF_*."""
 _GCM_IV_BYTES = 12
+_KEY_WRAP_IV = b"\xa6" * 8
 _HASHES = {0x220: ("sha1", 1), 0x255: ("sha224", 5), 0x250: ("sha256", 2), 0x260: ("sha384", 3), 0x270: ("sha512", 4)}
 """Name and CKG_MGF1_* by CKM_SHA*."""
 _PSS = (0xD, 0xE, 0x43, 0x44, 0x45)
@@ -87,7 +88,7 @@ LISTED: dict[int, Info] = {
     **dict.fromkeys((_VENDOR | 0x1D, _VENDOR | 0x1E), Info(1312, 2592, _SIGNS)),
 }
 """By number. The library lists the standard key wraps and refuses them. Not emulated, and so refused by SoftHSM:
-ML-DSA, the KDF of SP 800-108, ECDSA that hashes, key wrap with PKCS#5 padding, and CloudHSM's own GCM for data."""
+ML-DSA, the KDF of SP 800-108, ECDSA that hashes, and CloudHSM's own GCM for data."""
 LONGEST_INPUT = {
     **dict.fromkeys((0x1082, 0x1085), 16_272),
     **dict.fromkeys((GCM, 0x261, 0x271), 16_224),
@@ -164,12 +165,16 @@ class KeyWraps:
             between = secrets.token_bytes(mechanism.fields(2)[0] // 8)
             hash_name = _inner_hash(mechanism)
             return self.oaep_encrypted(by, hash_name, between) + aes_key_wrap_with_padding(between, self._value(key))
-        if number not in (_ZERO_PAD, GCM, _OWN_GCM):
+        if number not in (_ZERO_PAD, _PKCS5_PAD, GCM, _OWN_GCM):
             raise Failed(Ckr.MECHANISM_INVALID)
         value = self._value(key)
         with self._cipher(by, "Encrypt") as encrypt:
             if number == _ZERO_PAD:
                 return _padded_key_wrap(lambda block: encrypt(Mechanism(_ECB), block), value)
+            if number == _PKCS5_PAD:
+                fill = 8 - len(value) % 8
+                padded = value + bytes([fill]) * fill
+                return _key_wrap(lambda block: encrypt(Mechanism(_ECB), block), _KEY_WRAP_IV, padded)
             if number == GCM:
                 generate_iv(mechanism)
                 return encrypt(mechanism, value)
@@ -209,9 +214,11 @@ class KeyWraps:
     def _unwrapped(self, mechanism: Mechanism, by: int, data: bytes) -> bytes:
         from cryptography.hazmat.primitives.keywrap import InvalidUnwrap, aes_key_unwrap_with_padding
 
-        if mechanism.number not in (GCM, _OWN_GCM, OAEP, RSA_AES):
+        if mechanism.number not in (_PKCS5_PAD, GCM, _OWN_GCM, OAEP, RSA_AES):
             raise Failed(Ckr.MECHANISM_INVALID)
         with self._cipher(by, "Decrypt") as decrypt:
+            if mechanism.number == _PKCS5_PAD:
+                return _pkcs5_key_unwrap(lambda block: decrypt(Mechanism(_ECB), block), data)
             if mechanism.number == GCM:
                 return decrypt(mechanism, data)
             if mechanism.number == _OWN_GCM:
@@ -287,9 +294,30 @@ def _padded_key_wrap(encrypt: Callable[[bytes], bytes], value: bytes) -> bytes:
     padded = value + bytes(-len(value) % 8)
     if len(padded) == 8:
         return encrypt(head + padded)
+    return _key_wrap(encrypt, head, padded)
+
+
+def _key_wrap(encrypt: Callable[[bytes], bytes], head: bytes, padded: bytes) -> bytes:
+    """RFC 3394, with this initial value."""
     parts = [padded[start : start + 8] for start in range(0, len(padded), 8)]
     for step in range(6 * len(parts)):
         block = encrypt(head + parts[step % len(parts)])
         head = (int.from_bytes(block[:8]) ^ step + 1).to_bytes(8)
         parts[step % len(parts)] = block[8:]
     return head + b"".join(parts)
+
+
+def _pkcs5_key_unwrap(decrypt: Callable[[bytes], bytes], data: bytes) -> bytes:
+    """Undo RFC 3394, then remove PKCS#5 padding; raises Failed if either is invalid."""
+    if len(data) % 8 or len(data) < 24:
+        raise Failed(Ckr.WRAPPED_KEY_INVALID)
+    head, *parts = (data[start : start + 8] for start in range(0, len(data), 8))
+    for step in reversed(range(6 * len(parts))):
+        block = decrypt((int.from_bytes(head) ^ step + 1).to_bytes(8) + parts[step % len(parts)])
+        head = block[:8]
+        parts[step % len(parts)] = block[8:]
+    padded = b"".join(parts)
+    fill = padded[-1]
+    if head != _KEY_WRAP_IV or not 1 <= fill <= 8 or not padded.endswith(bytes([fill]) * fill):
+        raise Failed(Ckr.WRAPPED_KEY_INVALID)
+    return padded[:-fill]

@@ -81,6 +81,12 @@ class CloudHsm:
             return PKCS1_IN_FIPS
         return None
 
+    def wrapping_with(self, public: Template) -> Limit | None:
+        """Why it cannot wrap with a partner's RSA public key."""
+        if limit := self.storing(public):
+            return Limit(limit.why, "ask the partner for another key")
+        return None
+
     def changing(self) -> Limit | None:
         """Why it cannot change attributes of keys."""
         if self.replica.cluster_id:
@@ -128,7 +134,10 @@ def _bytes(template: Template, name: str) -> bytes:
 
 def _unknown_type(key_type: str, curve: str) -> Limit | None:
     if curve == "Ed25519":
-        return Limit("CloudHSM cannot import Ed25519 keys", "in NON_FIPS mode, create one: hsmctl key generate ED25519")
+        return Limit(
+            "CloudHSM cannot import Ed25519 keys",
+            "in NON_FIPS mode, create one: hsmctl key generate ED25519 --label NAME",
+        )
     if key_type not in ("RSA", "EC", "AES", "DES3", "GENERIC", "ML-DSA"):
         return Limit(f"CloudHSM does not support {curve or key_type} keys", _OTHER_TOKEN)
     if curve and curve not in SIZES[KeyKind.EC]:

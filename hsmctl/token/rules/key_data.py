@@ -35,6 +35,8 @@ class Imported:
     """The public key, if the private one does not show it on a token."""
     public_key: bytes = b""
     """The public key of a key pair or certificate, DER."""
+    certificates: tuple[Imported, ...] = ()
+    """The certificate of a private key, followed by its issuers, if the file has them."""
     purpose: Purpose | None = None
     """What the file says that the key is for."""
     warning: str = ""

@@ -1,0 +1,127 @@
+"""Exports what is not secret: public keys, certificates, JSON Web Keys, and references to private keys."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.text_format import shell_word
+from hsmctl.connection import Service
+from hsmctl.key.io.jwk import described_jwk
+from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.io.public_keys import load_public_key
+from hsmctl.key.key_pairs import public_key_of
+from hsmctl.key.rules.sharing import reports_of
+from hsmctl.sync.key_coverage import reported_keys
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.rules.key import Key, ObjectClass, text
+from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_pairs import group_of
+from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.pkcs11_uri import uri_of
+from hsmctl.token.rules.replica import Replica
+from hsmctl.token.token_opener import find_one
+
+_EXPORTED = (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE, ObjectClass.PRIVATE, ObjectClass.SECRET)
+
+
+class KeyExport(Service):
+    """Reads objects of a token for other programs."""
+
+    def public(
+        self, replicas: Sequence[Replica], names: Sequence[KeyName], encoding: str, *, seconds: float
+    ) -> tuple[Key, bytes]:
+        """The first object, and the public keys or certificates of all in a file format, one after the other.
+
+        Raises:
+            UsageError: An object is secret, or does not exist in this format.
+        """
+
+        def look(replica: Replica, token: Token) -> tuple[Key, bytes]:
+            keys = [_exportable(replica, token, name) for name in names]
+            return keys[0], b"".join(_encoded(token, key, encoding) for key in keys)
+
+        return self.connection.token_opener.look(replicas, seconds, look)
+
+    def web_keys(
+        self, replicas: Sequence[Replica], names: Sequence[KeyName], *, kid: str, algorithm: str, seconds: float
+    ) -> tuple[Key, list[dict[str, str]]]:
+        """The first object, and the JWK of each; `kid` is thumbprint, label or id.
+
+        Raises:
+            UsageError: As in `public`; or the algorithm does not fit a key, or the keys have no distinct `kid`.
+        """
+
+        def look(replica: Replica, token: Token) -> tuple[Key, list[dict[str, str]]]:
+            keys = [_exportable(replica, token, name) for name in names]
+            by_kid: dict[str, dict[str, str]] = {}
+            for key in keys:
+                jwk = _web_key(token, key, kid, algorithm)
+                if by_kid.setdefault(jwk["kid"], jwk) != jwk:
+                    why = f"two entries would have the kid {jwk['kid']}"
+                    raise UsageError("cannot write the JWK set", why, "name each key once, and omit --kid")
+            return keys[0], list(by_kid.values())
+
+        return self.connection.token_opener.look(replicas, seconds, look)
+
+    def reference_pem(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> tuple[Key, bytes]:
+        """A private key, and the file by which CloudHSM's OpenSSL engine and provider find it.
+
+        Raises:
+            Conflict: The token is no cluster, or cloudhsm-cli does not list the key once.
+        """
+        from hsmctl.key.cluster_keys import ClusterKeys, matching  # slow to import
+
+        def look(replica: Replica, token: Token) -> tuple[Replica, Key]:
+            return replica, find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
+
+        replica, key = self.connection.token_opener.look(replicas, seconds, look)
+        if not replica.cluster_id:
+            why = f"only CloudHSM has them, and the token {replica.name} has no cluster setting"
+            hint = f"OpenSSL's PKCS#11 engine and provider take the key's URI: {shell_word(uri_of(key.identity))}"
+            raise Conflict("cannot write a reference PEM file", why, hint)
+        is_classic = key.key_type in ("RSA", "EC") and key.curve != "Ed25519"
+        encoding = "reference-pem" if is_classic else "cloudhsm-reference-pem"
+        with self.use(ClusterKeys).session(replica, seconds) as (_console, session):
+            reports = matching(key, reports_of(reported_keys(session, key.identity)))
+            if len(reports) != 1:
+                why = f"cloudhsm-cli lists {len(reports)} keys with its class, id, label and fingerprint"
+                raise Conflict(f"cannot refer to {key.identity}", why, "hsmctl key list -o wide")
+            return key, session.reference_pem(reports[0].reference, encoding).encode()
+
+
+def _exportable(replica: Replica, token: Token, name: KeyName) -> Key:
+    key = find_one(token, name, _EXPORTED, replica.name)
+    if key.identity.object_class is ObjectClass.SECRET:
+        hint = f"hsmctl key wrap {shell_word(name.text)} --by WRAPPING_KEY --out FILE"
+        if "extractable" not in key.attributes:
+            hint = "this one is not extractable: use it on the token"
+        raise UsageError(f"cannot export {key.identity}", "secret keys can only be exported wrapped", hint)
+    return key
+
+
+def _encoded(token: Token, key: Key, encoding: str) -> bytes:
+    if key.identity.object_class is ObjectClass.PRIVATE:
+        return KeyFormats().encoded(public_key_of(token, key), encoding)
+    return KeyFormats().public(key, token.objects.values(key), encoding)
+
+
+def _web_key(token: Token, key: Key, kid: str, algorithm: str) -> dict[str, str]:
+    if key.key_type == "ML-DSA":
+        raise UsageError("cannot write an ML-DSA key as JWK", "hsmctl supports only pem and der", "--format pem")
+    public = load_public_key(public_key_of(token, key))
+    jwk = described_jwk(public, algorithm, signs=_signs(token, key))
+    if kid == "thumbprint":
+        return jwk
+    name = text(key.identity.label) if kid == "label" else key.identity.key_id.hex()
+    if not name:
+        raise UsageError(f"--kid {kid}", f"{key.identity} has no {kid}", "omit it")
+    return {**jwk, "kid": name}
+
+
+def _signs(token: Token, key: Key) -> bool:
+    """Whether a key is for signatures. A disabled key counts as that: its signatures are still verified."""
+    uses = key.attributes.intersection(USES)
+    if not uses:  # the public key of a pair for key agreement has none
+        uses = group_of(key, token.inventory().keys).key.attributes.intersection(USES)
+    return not uses or not uses.isdisjoint(("sign", "verify"))

@@ -1,0 +1,93 @@
+"""The options of wrapping and unwrapping, and the algorithm that follows from the keys if none is chosen."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from hsmctl.base.errors import UsageError
+from hsmctl.key.rules.algorithm_options import only_for
+from hsmctl.token.rules.algorithms import GCM_IV_BYTES, GCM_TAG_BYTES
+from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.mechanism import Mechanism
+from hsmctl.token.rules.rsa_padding import hash_size
+
+PKCS5_WRAP = "CLOUDHSM_AES_KEY_WRAP_PKCS5_PAD"
+WRAPS = {
+    "aes-kwp": "AES_KEY_WRAP_PAD",
+    "aes-kw": "AES_KEY_WRAP",
+    "aes-gcm": "AES_GCM",
+    "rsa-oaep": "RSA_PKCS_OAEP",
+    "rsa-aes": "RSA_AES_KEY_WRAP",
+    "aes-zero-pad": "AES_KEY_WRAP_PAD",
+    "aes-no-pad": "AES_KEY_WRAP",
+    "aes-pkcs5-pad": PKCS5_WRAP,
+    "cloudhsm-aes-gcm": "AES_GCM",
+}
+"""Mechanisms by `--algorithm`; the last four are cloudhsm-cli's names. Tokens may use other names for them."""
+RSA_WRAPS = ("rsa-oaep", "rsa-aes")
+_GCM_WRAPS = ("aes-gcm", "cloudhsm-aes-gcm")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WrapOptions:
+    """How to wrap or unwrap."""
+
+    algorithm: str | None = None
+    digest: str = "sha256"
+    mgf: str = ""
+    label: bytes = b""
+    aad: bytes = b""
+    tag_bits: int = 0
+    iv: bytes = b""
+    """For unwrapping: the IV that cloudhsm-cli prints for aes-gcm; without it, the file begins with the IV."""
+
+    def __post_init__(self) -> None:
+        if self.algorithm:
+            self.mechanism(self.algorithm)
+        if self.iv and len(self.iv) != GCM_IV_BYTES:
+            why = f"it has {len(self.iv)} bytes instead of {GCM_IV_BYTES}"
+            raise UsageError("--iv", why, "give two hex digits for each byte")
+
+    def mechanism(self, algorithm: str) -> Mechanism:
+        """The mechanism of an algorithm.
+
+        Raises:
+            UsageError: An option does not fit the algorithm.
+        """
+        only_for(RSA_WRAPS, algorithm, {"--mgf-hash": self.mgf, "--oaep-label": self.label})
+        only_for(_GCM_WRAPS, algorithm, {"--aad": self.aad, "--tag-bits": self.tag_bits})
+        only_for(("aes-gcm",), algorithm, {"--iv": self.iv})
+        if algorithm in RSA_WRAPS:
+            return Mechanism(name=WRAPS[algorithm], hash=self.digest, mgf=self.mgf, label=self.label)
+        return Mechanism(name=WRAPS[algorithm], aad=self.aad, tag_bits=self.tag_bits or 8 * GCM_TAG_BYTES)
+
+    @property
+    def oaep(self) -> Mechanism:
+        """RSA-OAEP with these options."""
+        return Mechanism(name=WRAPS["rsa-oaep"], hash=self.digest, mgf=self.mgf, label=self.label)
+
+    def algorithm_to_wrap(self, key: Key, by: Key) -> str:
+        """The chosen algorithm, or the one for these keys: RSA alone holds only a short secret."""
+        if self.algorithm:
+            return self.algorithm
+        if by.key_type != "RSA":
+            return "aes-kwp"
+        room = rsa_block_size(by) - 2 * hash_size(self.digest) - 2
+        if key.identity.object_class is ObjectClass.SECRET and (key.bits or 0) <= 8 * room:
+            return "rsa-oaep"
+        return "rsa-aes"
+
+    def algorithm_to_unwrap(self, data: bytes, by: Key) -> str:
+        """The chosen algorithm, or the one that gives so much data with this key."""
+        if self.algorithm:
+            return self.algorithm
+        if by.key_type != "RSA":
+            return "aes-kwp"
+        if len(data) > rsa_block_size(by):
+            return "rsa-aes"
+        return "rsa-oaep"
+
+
+def rsa_block_size(key: Key) -> int:
+    """Bytes of an RSA key's output."""
+    return ((key.bits or 0) + 7) // 8

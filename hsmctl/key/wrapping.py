@@ -1,0 +1,196 @@
+"""Wraps keys with a key of the token or with a partner's public key, and unwraps them."""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from hsmctl.base.errors import DeviceError
+from hsmctl.base.pem import binary_of
+from hsmctl.connection import Service
+from hsmctl.key.cloudhsm_limits import CloudHsmLimits
+from hsmctl.key.new_keys import check_name_is_free, narrowed
+from hsmctl.key.refusals import explained_use, missing_attributes_error
+from hsmctl.key.rules.algorithm_options import check_key_type
+from hsmctl.key.rules.import_templates import KEY_TYPE_NUMBERS, ImportOptions, import_attributes, import_template
+from hsmctl.key.rules.wrap_options import WrapOptions, rsa_block_size
+from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap, by_token_name, parse_wrapped_file, wrapped_file
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.rules.algorithms import GCM_IV_BYTES, new_iv
+from hsmctl.token.rules.cloudhsm import CloudHsm, Limit
+from hsmctl.token.rules.key import CLASS_NUMBERS, Key, KeyKind, ObjectClass
+from hsmctl.token.rules.key_data import Imported
+from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_purpose import Purpose
+from hsmctl.token.rules.mechanism import Mechanism
+from hsmctl.token.rules.replica import Replica
+from hsmctl.token.token_opener import find_one
+
+_logger = logging.getLogger(__name__)
+_WRAPS = (ObjectClass.SECRET, ObjectClass.PUBLIC)
+_UNWRAPS = (ObjectClass.SECRET, ObjectClass.PRIVATE)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WrappedKey:
+    """A wrapped key, and what its recipient must know."""
+
+    data: bytes
+    algorithm: str
+    digest: str
+    """The hash of RSA-OAEP."""
+    rsa_bytes: int = 0
+    """For a partner: the length of the part that their key decrypts."""
+
+
+class KeyWrapping(Service):
+    """Moves secret and private keys out of a token and into it, encrypted."""
+
+    def wrap(
+        self, replicas: Sequence[Replica], name: KeyName, by: KeyName, options: WrapOptions, *, seconds: float
+    ) -> WrappedKey:
+        """Wrap a key with another key of the same token.
+
+        Raises:
+            DeviceError: The token does not allow the key to be wrapped, or not with this key.
+        """
+        self.use(CloudHsmLimits).check(replicas, "wrap the key", lambda hsm: hsm.using(options.oaep))
+        break_glass = self.connection.check_may_write()
+
+        def work(replica: Replica, token: Token) -> WrappedKey:
+            key = find_one(token, name, _UNWRAPS, replica.name)
+            wrapping = find_one(token, by, _WRAPS, replica.name)
+            algorithm = options.algorithm_to_wrap(key, wrapping)
+            mechanism = options.mechanism(algorithm)
+            check_key_type(wrapping, mechanism.name.removeprefix("CLOUDHSM_"))
+            fields = {"on": replica.name, "key": str(key.identity), "by": str(wrapping.identity)}
+            self.journal.append("key-wrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
+            data = _wrapped(token, wrapping, key, mechanism)
+            return WrappedKey(data=data, algorithm=algorithm, digest=mechanism.hash)
+
+        return self.connection.token_opener.change(replicas, seconds, work)
+
+    def wrap_for_partner(
+        self,
+        replicas: Sequence[Replica],
+        name: KeyName,
+        partner: Imported,
+        options: WrapOptions,
+        *,
+        any_hash: bool,
+        seconds: float,
+    ) -> WrappedKey:
+        """Wrap a key with an RSA public key, which is on the token only meanwhile.
+
+        With `any_hash`, SoftHSM uses SHA-1, its only hash for OAEP.
+
+        Raises:
+            DeviceError: As in `wrap`.
+        """
+
+        def limit(hsm: CloudHsm) -> Limit | None:
+            return hsm.using(options.oaep) or hsm.wrapping_with(partner.template)
+
+        self.use(CloudHsmLimits).check(replicas, "wrap the key", limit)
+        break_glass = self.connection.check_may_write()
+        transport = self.use(TransportKeys)
+
+        def work(replica: Replica, token: Token) -> WrappedKey:
+            key = find_one(token, name, _UNWRAPS, replica.name)
+            facts = token.objects.describe()
+            usable = options
+            if any_hash and facts.is_softhsm:
+                usable = replace(options, digest="sha1")
+            transport.delete_leftovers(replica, token)
+            with transport.temporary(replica, token) as temporary:
+                names = ImportOptions(label=temporary.label, key_id=temporary.key_id, purpose=Purpose.KEK)
+                public = token.objects.create(import_template(partner, names))
+                algorithm = usable.algorithm_to_wrap(key, public)
+                mechanism = usable.mechanism(algorithm)
+                fields = {"on": replica.name, "key": str(key.identity), "by": f"sha256:{public_digest(partner)}"}
+                self.journal.append("key-wrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
+                if algorithm == "rsa-aes" and not facts.offers(mechanism.name, "wrap"):
+                    aes_key = transport.create_aes_key(token, temporary)  # the same two steps, one by one
+                    data = _wrapped(token, public, aes_key, usable.oaep)
+                    data += _wrapped(token, aes_key, key, aes_key_wrap(facts))
+                else:
+                    data = _wrapped(token, public, key, mechanism)
+            return WrappedKey(data=data, algorithm=algorithm, digest=usable.digest, rsa_bytes=rsa_block_size(public))
+
+        return self.connection.token_opener.change(replicas, seconds, work)
+
+    def unwrap(
+        self,
+        replicas: Sequence[Replica],
+        data: bytes,
+        by: KeyName,
+        options: WrapOptions,
+        kind: KeyKind,
+        wanted: ImportOptions,
+        *,
+        seconds: float,
+    ) -> tuple[Key, str]:
+        """Create a key from wrapped data; return it and the algorithm.
+
+        Raises:
+            Conflict: The label or id is already in use, or the token gives the key more rights (`narrowed`).
+            DeviceError: The token cannot unwrap the data.
+        """
+        secret = kind in (KeyKind.AES, KeyKind.GENERIC)
+        object_class = ObjectClass.SECRET if secret else ObjectClass.PRIVATE
+        template = {
+            "class": CLASS_NUMBERS[object_class],
+            "key_type": KEY_TYPE_NUMBERS[kind],
+            **import_attributes(kind, object_class, wanted),
+        }
+
+        def limit(hsm: CloudHsm) -> Limit | None:
+            return hsm.using(options.oaep) or hsm.storing(template)
+
+        self.use(CloudHsmLimits).check(replicas, "unwrap the key", limit)
+        break_glass = self.connection.check_may_write()
+        content = options.iv + binary_of(data)
+
+        def work(replica: Replica, token: Token) -> tuple[Key, str]:
+            check_name_is_free(token, replica, wanted, object_class)
+            unwrapping = find_one(token, by, _UNWRAPS, replica.name)
+            algorithm = options.algorithm_to_unwrap(content, unwrapping)
+            mechanism = options.mechanism(algorithm)
+            check_key_type(unwrapping, mechanism.name.removeprefix("CLOUDHSM_"))
+            fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(unwrapping.identity)}
+            self.journal.append("key-unwrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
+            token_mechanism, wrapped = parse_wrapped_file(by_token_name(token.objects.describe(), mechanism), content)
+            try:
+                with explained_use(token, "unwrap", unwrapping, token_mechanism):
+                    key = token.uses.unwrap(unwrapping, wrapped, token_mechanism, template)
+            except DeviceError as error:
+                if error.ckr != "CKR_TEMPLATE_INCOMPLETE":
+                    raise
+                raise missing_attributes_error(replica, kind, error) from error
+            return narrowed(token, key, template), algorithm
+
+        return self.connection.token_opener.change(replicas, seconds, work)
+
+
+def public_digest(partner: Imported) -> str:
+    """SHA-256 of a public key in DER, which its owner can compute with OpenSSL."""
+    return hashlib.sha256(partner.public_key).hexdigest()
+
+
+def _wrapped(token: Token, by: Key, key: Key, mechanism: Mechanism) -> bytes:
+    _warn_about_zeros(token, key, mechanism)
+    token_mechanism = by_token_name(token.objects.describe(), mechanism)
+    if token_mechanism.name == "AES_GCM":
+        # Every key needs a new IV; for GCM with the caller's IV, 96 random bits (NIST SP 800-38D, 8.2.2).
+        token_mechanism = replace(token_mechanism, iv=new_iv("aes-gcm")[:GCM_IV_BYTES])
+    with explained_use(token, "wrap", by, token_mechanism):
+        return wrapped_file(token_mechanism, token.uses.wrap(by, key, token_mechanism))
+
+
+def _warn_about_zeros(token: Token, key: Key, mechanism: Mechanism) -> None:
+    bits = key.bits or 0
+    is_odd = key.identity.object_class is ObjectClass.SECRET and bits % 64
+    if is_odd and mechanism.name.startswith("AES_KEY_WRAP") and token.objects.describe().is_softhsm:
+        _logger.warning("SoftHSM may pad the wrapped key with zeros, from %d to %d bits", bits, bits + -bits % 64)
