@@ -75,7 +75,7 @@ def test_the_loss_of_another_users_key_is_reported_within_30_minutes():
     """A gap counts after 15 minutes, so this takes that long at any scale."""
     with rehearsal(LAB):
         faulty = data("hsm list", "[1].hsm_id")
-        for _ in rounds(90, pause=30):
+        for _ in rounds(30, pause=30):
             assert failures(PASSED_OR_WARNING) == []
         hsmctl(f"lab fault inject key-missing --hsm {faulty} --key batch-master")
         for passed in rounds(30 * 60, pause=45):

@@ -200,6 +200,8 @@ def _finding_levels(regions: Sequence[RegionMetrics]) -> Iterator[Series]:
 def _problems(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
     for labels, status in _clusters(regions):
         for problem in status.problems:
+            if problem.topic is StatusTopic.OPERATION:
+                continue  # unfinished work has its own metric
             about = {"topic": str(problem.topic), "about": problem.about, "cause": str(problem.cause)}
             for hsm_id in problem.hsms or ("",):
                 yield {**labels, **about, "hsm": hsm_id}, int(problem.severity.level)

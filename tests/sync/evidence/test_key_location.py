@@ -165,6 +165,13 @@ def test_a_key_is_lost_only_if_every_hsm_that_lacks_it_is_known_to_have_had_it()
     assert found(EQUAL).cause == "missing"
 
 
+@pytest.mark.parametrize(("made_minutes_ago", "cause"), [(1, "missing"), (2, "missing"), (3, "lost")])
+def test_a_count_that_fell_before_the_key_was_made_is_no_sign_that_it_was_lost(made_minutes_ago, cause) -> None:
+    logs = {"a": log((GENERATE, made_minutes_ago)), "b": [], "c": []}
+    finding = found(replace(evidence([9, 8, 9], minutes=2), logs=logs))
+    assert (finding.hsms, finding.cause) == (("b",), cause)
+
+
 def test_a_key_is_one_problem_with_its_cause_and_time() -> None:
     (lost,) = judge(replace(ONE_FEWER, logs={name: [] for name in "abc"})).findings
     assert (lost.cause, lost.since, lost.hsms) == ("lost", NOW - 20 * MINUTE, ("b",))

@@ -94,7 +94,7 @@ class KeyLocator:
         losers: set[str] = set()
         if logged.deleted:
             cause = HALF_DELETED
-        elif hsms and all(self._has_lost(hsm_id, logged, counts) for hsm_id in hsms):
+        elif hsms and all(self._has_lost(hsm_id, logged, age, counts) for hsm_id in hsms):
             cause = LOST
             losers = hsms
         if counts:
@@ -152,9 +152,12 @@ class KeyLocator:
             return by_logs, behind, False
         return set(), behind | by_logs | logged.failed, False
 
-    def _has_lost(self, hsm_id: str, logged: LoggedKey, counts: CountGaps | None) -> bool:
+    def _has_lost(self, hsm_id: str, logged: LoggedKey, age: KeyAge, counts: CountGaps | None) -> bool:
         """Whether the HSM had the key and logged no deletion."""
         fell = counts is not None and counts.fell(hsm_id) and self._missing == counts.gaps[hsm_id]
+        earliest = logged.created_at or age.earliest
+        if counts and earliest and earliest >= counts.since:
+            fell = False  # the count before the fall did not include this key
         return not logged.deleted and hsm_id in self._whole_logs and (fell or hsm_id in logged.holders)
 
     def _is_new(self, since: datetime) -> bool:
