@@ -265,3 +265,9 @@ def test_busy_hours_raise_every_true_alarm_and_no_false_one(rate):
         assert tally["false alarms"] == tally["wrongly certain"] == 0
         assert tally["counted losses reported"] == tally["counted losses"] > 0
     assert tallies[Timing.OTHER_SECONDS]["listed losses reported"] == 1
+
+
+def test_the_few_counts_of_a_new_hsm_do_not_make_a_busy_cluster_look_quiet(world):
+    log(world, HSMS[0], GENERATE, 1)
+    world.estate.keys = {HSMS[0]: GROWING, HSMS[1]: [GROWING[-2], GROWING[-1] - 1], HSMS[2]: GROWING}
+    assert check(world) == COPYING

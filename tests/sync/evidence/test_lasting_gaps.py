@@ -112,3 +112,11 @@ def test_few_values_are_enough_while_no_count_changes():
 def test_an_hsm_that_has_just_joined_does_not_hide_the_gap_of_another():
     counts = {"a": counted(lambda age: 500), "b": counted(lambda age: 499), "c": counted(lambda age: 501, (1,))}
     assert set(gap_trend(counts, NOW).lasting) == {"b"}
+
+
+def test_a_repair_of_the_fullest_hsm_does_not_shrink_what_growth_explains():
+    chance = random.Random(3)
+    gaps = [chance.randint(0, 12) for _ in range(61)]
+    plain = trend(gaps.__getitem__, lambda age: WANDERING[age] - 30 * age)
+    repaired = trend(gaps.__getitem__, lambda age: WANDERING[age] - 30 * age - 500 * (age > 30))
+    assert repaired.smallest > 0.8 * plain.smallest

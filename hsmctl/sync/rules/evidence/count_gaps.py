@@ -12,7 +12,7 @@ from hsmctl.aws.metrics import Sample, Samples
 SETTLED = timedelta(minutes=15)
 """How long a difference must last until it is no copy in progress; AWS documents no time."""
 _QUIET_CHANGES = 4
-"""The most minutes of an hour in which the counts of a quiet cluster change."""
+"""The most minutes of an hour in which a count of a quiet cluster changes."""
 
 CountsByMinute = Mapping[datetime, int]
 """The counts of one HSM, oldest first."""
@@ -91,9 +91,10 @@ def latest_together(samples: Samples) -> Mapping[str, int]:
     return counts
 
 
-def is_quiet(minutes: Sequence[Minute]) -> bool:
+def is_quiet(counts: Mapping[str, CountsByMinute]) -> bool:
     """Whether the counts change so rarely that the gaps of a single minute mean something."""
-    return sum(earlier != later for (_, earlier), (_, later) in pairwise(minutes)) <= _QUIET_CHANGES
+    changes = (sum(earlier != later for earlier, later in pairwise(values.values())) for values in counts.values())
+    return max(changes, default=0) <= _QUIET_CHANGES
 
 
 def odd_ones(counts: Mapping[str, int]) -> str:

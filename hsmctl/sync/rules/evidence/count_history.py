@@ -33,7 +33,7 @@ class CountHistory:
             counts = {hsm_id: {at: -slots for at, slots in values.items()} for hsm_id, values in counts.items()}
         self.trend = gap_trend(counts, evidence.at)
         self._minutes = common_minutes({hsm_id: counts[hsm_id] for hsm_id in counts if hsm_id in self._latest})
-        self.is_quiet = is_quiet(self._minutes)
+        self.is_quiet = is_quiet(counts)
 
     @property
     def latest_gaps(self) -> dict[str, int]:

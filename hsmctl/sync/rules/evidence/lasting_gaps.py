@@ -89,11 +89,13 @@ class _Growth:
     def __init__(self, counts: CountsByMinute) -> None:
         minutes = pairwise(counts.items())
         changes = [(count - earlier) / ((at - before) / _MINUTE) for (before, earlier), (at, count) in minutes]
-        self._rate = abs(_mean(changes))
-        self._variance = _variance(changes)
-        usual_changes = sorted(changes[-_PERIOD:])[1:-1]
-        self._recent_rate = abs(_mean(usual_changes))
-        self._is_regular = _variance(usual_changes) < self._recent_rate / 6
+        # The extremes can be a loss and its repair.
+        usual_changes = sorted(changes)[1:-1]
+        recent_changes = sorted(changes[-_PERIOD:])[1:-1]
+        self._rate = abs(_mean(usual_changes))
+        self._variance = _variance(usual_changes)
+        self._recent_rate = abs(_mean(recent_changes))
+        self._is_regular = _variance(recent_changes) < self._recent_rate / 6
 
     def explains(self, gap_variance: float) -> float:
         """The gap that an HSM has if it is counted, or gets new keys, a little later than this one.
