@@ -11,6 +11,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.pem import text_of
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
+from hsmctl.key.io.key_parsing import AES_BYTES
 from hsmctl.key.io.public_keys import rsa_encrypted
 from hsmctl.key.refusals import explained_use, wrong_input
 from hsmctl.key.rules.algorithm_options import CipherOptions, check_key_type
@@ -108,6 +109,40 @@ class KeyEncryption(Service):
                 decrypt_stream = cbc_decrypted if options.algorithm == "aes-cbc" else ctr_crypted
                 yield from decrypt_stream(rest, iv, _one_request(token, "decrypt", key))
 
+    def new_data_key(
+        self, replicas: Sequence[Replica], name: KeyName, bits: int, aad: bytes, *, seconds: float
+    ) -> tuple[bytes, bytes]:
+        """A random key, plain and encrypted with AES-GCM as by `encrypt`.
+
+        Raises:
+            UsageError: The key is not an AES key that may encrypt and decrypt.
+        """
+        options = CipherOptions(algorithm="aes-gcm", aad=aad)
+        with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
+            key = find_one(token, name, _ENCRYPTS, replica.name)
+            if key.key_type != "AES" or not key.attributes >= {"encrypt", "decrypt"}:
+                why = "that needs an AES key that may encrypt and decrypt"
+                hint = "create one: hsmctl key generate AES --for data --label NAME"
+                raise UsageError(f"{key.identity} cannot protect data keys", why, hint)
+            data_key = secrets.token_bytes(bits // 8)
+            output = _use(token, "encrypt", key, data_key, options.gcm(_gcm_iv(token, options)))
+        return data_key, output.iv + output.data
+
+    def plain_data_key(
+        self, replicas: Sequence[Replica], name: KeyName, encrypted: bytes, aad: bytes, *, seconds: float
+    ) -> bytes:
+        """The plain form of a key from `new_data_key`.
+
+        Raises:
+            Conflict: The data is not such a key.
+            DeviceError: It does not decrypt with this key and AAD.
+        """
+        if len(encrypted) - GCM_IV_BYTES - GCM_TAG_BYTES not in AES_BYTES:
+            why = f"the file has {len(encrypted):,} bytes and is not an encrypted data key"
+            raise Conflict("cannot decrypt the data key", why, "give the file that --out named when it was generated")
+        options = CipherOptions(algorithm="aes-gcm", aad=aad)
+        return b"".join(self.decrypt(replicas, name, [encrypted], options, seconds=seconds))
+
 
 def _limit(hsm: CloudHsm, use: str, options: CipherOptions) -> Limit | None:
     """Why CloudHSM cannot do it. Local padding needs only raw RSA."""
@@ -177,7 +212,11 @@ def _modulus_size(key: Key) -> int:
 def _whole(parts: Iterable[bytes], options: CipherOptions, most: int) -> bytes:
     data = at_most(parts, most)
     if len(data) > most:
-        fix = "encrypt the file locally with a data key and wrap that key, or use aes-cbc or aes-ctr with a MAC"
+        key = "KEY" if options.algorithm == "aes-gcm" else "AES_KEY"
+        fix = (
+            "use aes-cbc or aes-ctr with a MAC, or encrypt the file locally with a data key: "
+            f"hsmctl key data-key generate {key} --out data.key --plaintext data.plain"
+        )
         raise UsageError("the data is too long", f"{options.algorithm} takes at most {most:,} bytes with this key", fix)
     return data
 

@@ -121,7 +121,7 @@ COMMANDS = {
 ON_A_TOKEN = {
     *("key.sign@1", "key.verify@1", "key.encrypt@1", "key.decrypt@1", "key.derive@1", "key.import@1", "key.export@1"),
     *("key.wrap@1", "key.unwrap@1", "key.csr@1", "key.selfsign@1", "key.cert.list@1", "key.cert.import@1"),
-    *("key.cert.export@1", "key.issue@1"),
+    *("key.cert.export@1", "key.issue@1", "key.data-key.generate@1", "key.data-key.decrypt@1"),
     *("integration.list@1", "integration.show@1", "integration.plan@1", "integration.check@1"),
 }
 """Answers that need a real token; tests/support/key/key_token.py checks them against their schemas."""

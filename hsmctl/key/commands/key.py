@@ -22,6 +22,7 @@ _FAMILIES = {
     ),
     "hsmctl.key.commands.sign": ("sign", "verify", "mac"),
     "hsmctl.key.commands.encrypt": ("encrypt", "decrypt"),
+    "hsmctl.key.commands.data_key": ("data-key",),
     "hsmctl.key.commands.derive": ("derive",),
     "hsmctl.key.commands.lint": ("lint",),
     "hsmctl.key.commands.inventory": ("inventory",),
