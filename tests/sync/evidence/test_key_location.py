@@ -172,6 +172,13 @@ def test_a_count_that_fell_before_the_key_was_made_is_no_sign_that_it_was_lost(m
     assert (finding.hsms, finding.cause) == (("b",), cause)
 
 
+@pytest.mark.parametrize(("other_minutes_ago", "cause"), [(2, "missing"), (30, "lost")])
+def test_a_gap_that_other_keys_may_have_left_does_not_accuse_the_maker_of_a_new_key(other_minutes_ago, cause) -> None:
+    other_key = [replace(entry, handles=(2,)) for entry in log((GENERATE, other_minutes_ago))]
+    logs = {"a": other_key, "b": log((GENERATE, 1)), "c": []}
+    assert found(replace(evidence([9, 8, 9], minutes=2, before=8), logs=logs)).cause == cause
+
+
 def test_a_key_is_one_problem_with_its_cause_and_time() -> None:
     (lost,) = judge(replace(ONE_FEWER, logs={name: [] for name in "abc"})).findings
     assert (lost.cause, lost.since, lost.hsms) == ("lost", NOW - 20 * MINUTE, ("b",))

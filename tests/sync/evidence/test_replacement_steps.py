@@ -11,11 +11,11 @@ from hsmctl.host.rules.reported import ReportedKey
 KEY = ReportedKey(reference="0x1", label="kek", coverage="inconsistent", owners={"crypto_user": "full"})
 
 
-def replacing(counts: tuple[int, ...], key: ReportedKey = KEY, *options: str) -> list[str]:
+def replacing(counts: tuple[int, ...], key: ReportedKey = KEY, via: str = "login") -> list[str]:
     world = World()
     world.consoles.cluster.keys = (key,)
     world.estate.keys = {hsm_id: [float(count)] * 30 for hsm_id, count in zip(HSMS, counts, strict=True)}
-    (finding,) = hsmctl(world, "sync", "check", "-o", "json", *options).document["data"]["findings"]
+    (finding,) = hsmctl(world, "sync", "check", "-o", "json", "--via", via).document["data"]["findings"]
     return [step["command"] for step in finding["next_steps"] if step["action"] == "replace"]
 
 
@@ -37,12 +37,12 @@ def test_another_users_key_is_verified_by_the_counts():
 
 
 @pytest.mark.parametrize(
-    ("counts", "key", "options"),
+    ("counts", "key", "via"),
     [
-        ((5, 5, 5), replace(KEY, coverage="full", differing=("check-value",)), ()),
-        ((5, 4, 5), KEY, ("--via", "control")),
+        ((5, 5, 5), replace(KEY, coverage="full", differing=("check-value",)), "login"),
+        ((5, 4, 5), KEY, "control"),
     ],
     ids=["different value", "keys not listed"],
 )
-def test_nothing_is_replaced_for_another_problem(counts, key, options):
-    assert replacing(counts, key, *options) == []
+def test_nothing_is_replaced_for_another_problem(counts, key, via):
+    assert replacing(counts, key, via) == []

@@ -157,8 +157,20 @@ class KeyLocator:
         fell = counts is not None and counts.fell(hsm_id) and self._missing == counts.gaps[hsm_id]
         earliest = logged.created_at or age.earliest
         if counts and earliest and earliest >= counts.since:
+            if self._other_keys_changed(counts.since - _SAME_TIME):
+                return False  # the gap is older than the key, and can be that of the others
             fell = False  # the count before the fall did not include this key
         return not logged.deleted and hsm_id in self._whole_logs and (fell or hsm_id in logged.holders)
+
+    def _other_keys_changed(self, since: datetime) -> bool:
+        """Whether the logs have recent entries about keys that are not missing."""
+        references = {key.reference for key in self._evidence.missing_keys}
+        return any(
+            entry.at >= since and references.isdisjoint(f"0x{handle:016x}" for handle in entry.handles)
+            for log in self._evidence.logs.values()
+            for entry in log
+            if entry.handles
+        )
 
     def _is_new(self, since: datetime) -> bool:
         return self._evidence.at is None or self._evidence.at - since < SETTLED
