@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from itertools import groupby
@@ -14,6 +14,7 @@ from hsmctl.connection import Connection
 from hsmctl.net.io.answer_cache import network_cache
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.needed_objects import NeededObject, text
+from hsmctl.net.rules.accounts import ACCESS_SECTION
 from hsmctl.net.rules.aws_query import (
     MAX_AGE,
     MAX_TELEMETRY_AGE,
@@ -31,6 +32,18 @@ from hsmctl.net.rules.missing_data import ACTIONS
 _DEFAULT_TIME_LIMIT = 60.0
 _SHARE_OF_TIME_LIMIT = 0.9
 """The time for a snapshot: this share of a command's time limit, so that what was read is still shown."""
+_OPTIONAL = (
+    NetworkKind.DX_CONNECTIONS,
+    NetworkKind.PREFIX_LISTS,
+    NetworkKind.TRANSIT_PROPAGATIONS,
+    NetworkKind.VIRTUAL_INTERFACE_ROUTES,
+)
+"""Kinds without which the other answers of an account are still of use."""
+_NEED_REGION = (NetworkKind.VPCS, NetworkKind.VPNS)
+"""Kinds whose region matters later, but is not in AWS's rows."""
+
+ChooseAccounts = Callable[[NeededObject], Collection[str]]
+"""Gives the accounts to ask for an object."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,14 +58,24 @@ class MissingData:
     """The IAM action it needs."""
     why: str
     denied: bool
+    account: str = ""
+    """The account that hides it, if that is the reason."""
 
 
 class CollectedAnswers:
-    """Sends the queries that are needed and were not sent yet; recent cached answers are used."""
+    """Sends the queries that are needed and were not sent yet; recent cached answers are used.
+
+    If another account fails to answer, none of its answers count: a part of them would make objects look missing.
+    """
 
     def __init__(self, connection: Connection, caller: Caller, *, fresh: bool) -> None:
         """`fresh` ignores the cache."""
         self.requested: set[NeededObject] = set()
+        self.home = caller.account
+        self._asked: dict[str, set[NeededObject]] = {}
+        """What each account was asked for."""
+        self._failures: dict[str, str] = {}
+        """Why other accounts could not be read."""
         self._clock = connection.clock
         self._reader = connection.use(AwsNetwork)
         self._cache = connection.use(network_cache)
@@ -62,9 +85,26 @@ class CollectedAnswers:
         self._fresh = fresh
         self._answers: dict[NetworkQuery, NetworkAnswer | NetworkFailure] = {}
 
-    def ask(self, needed: set[NeededObject]) -> None:
-        """Send the queries of one round, all at once."""
-        queries = [*_new_queries(needed, self.requested)]
+    def settled(self, choose_accounts: ChooseAccounts) -> set[NeededObject]:
+        """The objects that were requested from every account that is now known to see them."""
+        return {
+            needed_object
+            for needed_object in self.requested
+            if all(needed_object in self._asked.get(account, ()) for account in choose_accounts(needed_object))
+        }
+
+    def ask(self, needed: set[NeededObject], choose_accounts: ChooseAccounts | None = None) -> None:
+        """Send the queries of one round to all accounts at once; by default only our own is asked."""
+        new_by_account: dict[str, set[NeededObject]] = {}
+        for needed_object in needed:
+            accounts = choose_accounts(needed_object) if choose_accounts else (self.home,)
+            for account in accounts:
+                if needed_object not in self._asked.setdefault(account, set()):
+                    new_by_account.setdefault(account, set()).add(needed_object)
+        queries: list[NetworkQuery] = []
+        for account, new_objects in sorted(new_by_account.items()):
+            self._asked[account] |= new_objects
+            queries += _queries(new_objects, needed, "" if account == self.home else account)
         self.requested |= needed
         for query in queries:
             cached_answer = self._cached(query)
@@ -77,6 +117,15 @@ class CollectedAnswers:
                 self._answers[query] = NetworkFailure(action=action, why=str(outcome.error), denied=False)
             else:
                 self._answers[query] = outcome.value
+        self._drop_failed_accounts()
+
+    def _drop_failed_accounts(self) -> None:
+        for query, answer in self._answers.items():
+            if query.account and isinstance(answer, NetworkFailure) and query.kind not in _OPTIONAL:
+                self._failures.setdefault(query.account, answer.why)
+        self._answers = {
+            query: answer for query, answer in self._answers.items() if query.account not in self._failures
+        }
 
     def keep(self) -> None:
         """Store the answers in the cache."""
@@ -106,7 +155,11 @@ class CollectedAnswers:
 
     def sections(self) -> dict[str, object]:
         """The snapshot so far; a section is null if nothing was requested or a query failed."""
-        return {str(kind): self._section(kind) for kind in NetworkKind}
+        sections = {str(kind): self._section(kind) for kind in NetworkKind}
+        other_accounts = sorted({query.account for query, _ in self._answered() if query.account})
+        if other_accounts or self._failures:
+            sections[ACCESS_SECTION] = {"read": other_accounts, "failed": dict(self._failures)}
+        return sections
 
     def _section(self, kind: NetworkKind) -> object:
         if kind in READ_ONE_BY_ONE:
@@ -119,8 +172,8 @@ class CollectedAnswers:
             return None
         rows: list[JsonObject] = []
         for region, row in self.rows(kind):
-            if kind is NetworkKind.VPCS:
-                row = {**row, "_region": region}  # AWS's row does not name the region
+            if kind in _NEED_REGION:
+                row = {**row, "_region": region}
             if row not in rows:
                 rows.append(row)
         return rows
@@ -154,22 +207,20 @@ class CollectedAnswers:
         return None
 
     def _key(self, query: NetworkQuery) -> str:
-        return " ".join((self._scope, query.kind, query.region, query.select_by, *query.values))
+        return " ".join((self._scope, query.account, query.kind, query.region, query.select_by, *query.values))
 
 
-def _new_queries(needed: set[NeededObject], requested: set[NeededObject]) -> Iterator[NetworkQuery]:
-    """As few queries as possible for what was not requested yet."""
-    for (kind, region, select_by), group in groupby(
-        sorted(needed - requested), key=lambda needed_object: needed_object[:3]
-    ):
+def _queries(new_objects: set[NeededObject], needed: set[NeededObject], account: str) -> Iterator[NetworkQuery]:
+    """As few queries as possible for those of the needed objects that an account was not asked for yet."""
+    for (kind, region, select_by), group in groupby(sorted(new_objects), key=lambda needed_object: needed_object[:3]):
         values = tuple(value for *_, value in group if value)
         if select_by is SelectBy.BETWEEN_VPCS:  # a new VPC may be connected to one of an earlier query
             values = tuple(sorted(value for *selection, value in needed if selection == [kind, region, select_by]))
         if kind in READ_ONE_BY_ONE:
             for value in values:
-                yield NetworkQuery(kind=kind, region=region, select_by=select_by, values=(value,))
+                yield NetworkQuery(kind=kind, region=region, select_by=select_by, values=(value,), account=account)
         else:
-            yield NetworkQuery(kind=kind, region=region, select_by=select_by, values=values)
+            yield NetworkQuery(kind=kind, region=region, select_by=select_by, values=values, account=account)
 
 
 def _relevant_values(kind: NetworkKind, rows: tuple[JsonObject, ...]) -> list[JsonObject] | list[str]:

@@ -13,6 +13,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.settings import Context
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.answers import CollectedAnswers, MissingData
@@ -21,6 +22,7 @@ from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.needed_objects import AnswersSoFar, listed_in_full
 from hsmctl.net.next_queries import needed_objects
 from hsmctl.net.other_accounts import without_incomplete
+from hsmctl.net.query_accounts import QueryAccounts
 from hsmctl.net.rules.endpoint import Client
 from hsmctl.net.rules.exposure import Registered, allowed_clients
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
@@ -57,7 +59,7 @@ class Collection:
     @property
     def snapshot(self) -> Snapshot:
         """The parsed snapshot."""
-        return read_snapshot(self.sections, self.account)
+        return read_snapshot({**self.sections, "_collection": self._provenance()})
 
     @property
     def document(self) -> dict[str, object]:
@@ -97,7 +99,7 @@ class Collection:
 
 
 class NetCollector(Service):
-    """Collects snapshots in one account."""
+    """Collects snapshots in the context's account, and in the others that a path leads to and it gives access to."""
 
     def collect(
         self, ends: Endpoints, *, port: int = PORTS[0], hsm_id: str | None = None, fresh: bool = False
@@ -119,7 +121,7 @@ class NetCollector(Service):
         network = self.use(AwsNetwork)
         calls_before = network.calls
         answers = CollectedAnswers(self.connection, caller, fresh=fresh)
-        _read_all(answers, ends)
+        _read_all(answers, ends, self.context)
         sections, hidden_data = without_incomplete(answers.sections(), answers.requested, caller.account)
         times = answers.times() or [self.clock.now()]
         return Collection(
@@ -153,18 +155,20 @@ class NetCollector(Service):
         return replace(second, ends=with_members, calls=first.calls + second.calls)
 
 
-def _read_all(answers: CollectedAnswers, ends: Endpoints) -> None:
-    """Send queries until the answers mention nothing new."""
-    needed = needed_objects(ends, _answers_so_far(answers))
-    while not needed <= answers.requested:
-        answers.ask(needed)
-        needed = needed_objects(ends, _answers_so_far(answers))
+def _read_all(answers: CollectedAnswers, ends: Endpoints, context: Context) -> None:
+    """Send queries until the answers mention no new object, and no new owner of one."""
+    client_ids = {name for client in ends.clients for name in (client.name, client.vpc_id)}
+    while True:
+        snapshot = read_snapshot(answers.sections(), answers.home)
+        accounts = QueryAccounts(
+            snapshot=snapshot, context=context, client_ids=client_ids, requested=frozenset(answers.requested)
+        )
+        settled = answers.settled(accounts.for_object)
+        needed = needed_objects(ends, AnswersSoFar(snapshot=snapshot, rows=answers.rows, requested=settled))
+        if needed <= settled:
+            break
+        answers.ask(needed, accounts.for_object)
     answers.keep()
-
-
-def _answers_so_far(answers: CollectedAnswers) -> AnswersSoFar:
-    snapshot = read_snapshot(answers.sections())
-    return AnswersSoFar(snapshot=snapshot, rows=answers.rows, requested=answers.requested)
 
 
 def _selected_hsm(cluster: Cluster, hsm_id: str | None) -> Hsm:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.errors import ExitCode
 from hsmctl.host.rules.probe import PORTS
+from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.endpoint import Client, ClientKind
 from hsmctl.net.rules.explain import Question
 from hsmctl.net.rules.explain import explain as explain_client
@@ -120,7 +121,7 @@ def _read_snapshot(row: Row, hsms: tuple[Hsm, ...]) -> Snapshot:
         return snapshot
     interfaces = snapshot.interfaces or {}
     owners = (interfaces[hsm.eni_id].owner_id for hsm in hsms if hsm.eni_id in interfaces)
-    return replace(snapshot, account=next(owners, ""))
+    return replace(snapshot, accounts=Accounts(row, next(owners, "")))
 
 
 def _explain_hsm(

@@ -75,6 +75,9 @@ class NeededObjects:
             for rule in group.ingress:
                 if _concerns_hsm_ports(rule):
                     self.add(NetworkKind.INTERFACES, region, SelectBy.BY_GROUP, *rule.group_ids)
+                    # Those of participants in our VPC show, and so do their members.
+                    foreign_ids = filter(self._answers.snapshot.accounts.hidden_owner, rule.group_ids)
+                    self.add(NetworkKind.SECURITY_GROUPS, region, SelectBy.BY_ID, *foreign_ids)
 
     def groups(self, interface: Interface, region: str) -> None:
         """The security groups of an interface, and the prefix lists in those rules that concern the HSM ports."""

@@ -12,11 +12,12 @@ from collections.abc import Callable, Iterator
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.endpoints import Endpoints, is_interface_of, split_client
 from hsmctl.net.needed_objects import AnswersSoFar, NeededObject, NeededObjects, text
+from hsmctl.net.query_accounts import MAX_SEARCHED_ACCOUNTS
 from hsmctl.net.rules.aws_query import NetworkKind, SelectBy
 from hsmctl.net.rules.cidr import Address
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface, Subnet
 from hsmctl.net.rules.locate import locate_client, locate_hsm
-from hsmctl.net.rules.on_premises import SITE_KINDS, site_gateways
+from hsmctl.net.rules.on_premises import SITE_KINDS, backup_attachments, site_gateways
 from hsmctl.net.rules.pods import node_of
 from hsmctl.net.rules.route import RouteTable, TargetKind, choose_route, unread_lists
 from hsmctl.net.rules.security_group import GroupReferences, Opening, check_opening
@@ -88,8 +89,47 @@ class _Round:
                     self._follow_subnet(client_end.subnet, hsm)
                     self._follow_translations(client_end, hsm)
                     self._query_own_groups(client, client_end, hsm)
-                elif not self._follow_subnet(hsm.subnet, client_end) and not client_end.vpc_id:
+                elif client_end.vpc_id:
+                    self._query_hidden_vpc(client_end, hsm)
+                    self._follow_subnet(hsm.subnet, client_end)
+                elif not self._follow_subnet(hsm.subnet, client_end):
                     self._follow_site_gateways(hsm.vpc_id)
+                    self._search_address(hsm.vpc_id, client_end)
+
+    def _query_hidden_vpc(self, client: Endpoint, hsm: Endpoint) -> None:
+        """Ask for the client's VPC if a peering or a common gateway shows it, even if no route leads there."""
+        for attachment in self._snapshot.vpc_attachments or ():
+            if attachment.vpc_id == client.vpc_id and self._snapshot.vpc_attachment(attachment.gateway_id, hsm.vpc_id):
+                self._needed.vpc(client.vpc_id, self._region(hsm.vpc_id))
+        for peering in (self._snapshot.peerings or {}).values():
+            for side in peering.sides:
+                if side.vpc_id == client.vpc_id:
+                    self._needed.vpc(side.vpc_id, side.region or self._ends.region)
+
+    def _search_address(self, vpc_id: str, client: Endpoint) -> None:
+        """Ask whether an address to which no route leads is in a connected VPC; its interface would not show."""
+        region = self._region(vpc_id)
+        self._needed.add(NetworkKind.PEERINGS, region, SelectBy.BY_VPC, vpc_id)
+        for vpc_attachment in self._snapshot.vpc_attachments or ():
+            if vpc_attachment.vpc_id == vpc_id and self._snapshot.accounts.neighbors:
+                self._follow_attachment_table(vpc_attachment.gateway_id, vpc_attachment.id, client, region)
+        for vpc in self._snapshot.vpcs.values():
+            if vpc.cidr_of(client.address):
+                self._needed.vpc(vpc.id, vpc.region)
+
+    def _query_unrouted_vpcs(self, attachment: Attachment, region: str) -> None:
+        """Ask for the ranges of other accounts' VPCs whose routes do not get into an attachment's table."""
+        propagating = (self._snapshot.propagations or {}).get(attachment.table_id) or ()
+        vpc_ids = [
+            other.resource_id
+            for other in (self._snapshot.attachments or {}).values()
+            if other.gateway_id == attachment.gateway_id
+            and other.kind == "vpc"
+            and other.id not in propagating
+            and other.resource_owner_id not in ("", self._snapshot.account)
+        ]
+        if len(vpc_ids) <= MAX_SEARCHED_ACCOUNTS and not self._ends.members:
+            self._needed.add(NetworkKind.VPCS, region, SelectBy.BY_ID, *vpc_ids)
 
     def _query_members(self, client: Client) -> None:
         """Ask for the VPC of a subnet, and for the interfaces in the subnets of a range."""
@@ -169,8 +209,11 @@ class _Round:
             self._needed.add(NetworkKind.TRANSIT_ATTACHMENTS, region, SelectBy.BY_GATEWAY, target)
             for attachment in self._peers_of(target):
                 far_region = self._needed.region_across(attachment, region)
-                if far_region:
-                    yield far_region
+                if not far_region:
+                    continue
+                if attachment.resource_owner_id != attachment.owner_id:  # its attachments name more accounts
+                    self._needed.transit_gateway(attachment.resource_id, far_region)
+                yield far_region
 
     def _follow_subnet(self, subnet: Subnet | None, destination: Endpoint) -> bool:
         """Follow the route table of a subnet."""
@@ -276,13 +319,22 @@ class _Round:
         if route is None or route.state == "blackhole":
             if destination.vpc_id and self._snapshot.vpc_attachment(attachment.gateway_id, destination.vpc_id) is None:
                 self._query_peered_gateways(attachment.gateway_id, region)
+            if table is not None and not destination.vpc_id:
+                self._query_unrouted_vpcs(attachment, region)
             return False
+        if not destination.vpc_id and any(kind in SITE_KINDS for _, kind, _ in route.attachments):
+            for backup in backup_attachments(
+                self._snapshot, attachment.gateway_id, attachment.table_id, route, destination.address
+            ):
+                self._needed.attachment_links(backup, region)
         hops = [self._attachment(attachment.gateway_id, attachment_id) for attachment_id, _, _ in route.attachments]
         reached = [self._follow_attachment(hop, destination, region) for hop in hops if hop is not None]
         return any(reached)
 
     def _follow_attachment(self, hop: Attachment, destination: Endpoint, region: str) -> bool:
         """Leave a transit gateway: to a VPC, to an on-premises network, or over a peering to the next gateway."""
+        if self._is_last_in_sight(hop, destination):
+            self._follow_to_hsms(hop, region)
         if hop.kind == "vpc":
             return self._into_vpc(hop, destination, region)
         if hop.kind in SITE_KINDS and not destination.vpc_id:
@@ -294,6 +346,12 @@ class _Round:
         if not far_region or self._needed.transit_gateway(hop.resource_id, far_region):
             return True
         return self._follow_attachment_table(hop.resource_id, hop.id, destination, far_region)
+
+    def _is_last_in_sight(self, hop: Attachment, destination: Endpoint) -> bool:
+        """Whether the client is in a VPC, or behind a gateway, that another account hides behind this attachment."""
+        if hop.kind in PEERINGS:
+            return not destination.vpc_id and bool(self._snapshot.accounts.hidden_owner(hop.resource_id))
+        return hop.resource_id == destination.hidden_vpc
 
     def _into_vpc(self, hop: Attachment, destination: Endpoint, region: str) -> bool:
         if self._needed.vpc(hop.resource_id, region) or self._query_region(region, destination):
@@ -308,6 +366,9 @@ class _Round:
     def _to_site(self, hop: Attachment, region: str) -> None:
         """Ask for the links to an on-premises network, and follow the packets that come in through them."""
         self._needed.attachment_links(hop, region)
+        self._follow_to_hsms(hop, region)
+
+    def _follow_to_hsms(self, hop: Attachment, region: str) -> None:
         for hsm in self._hsms:
             self._follow_attachment_table(hop.gateway_id, hop.id, hsm, region)
 

@@ -40,6 +40,7 @@ _HOPS = {
     HopKind.VPN_GATEWAY: ("VPN gateway", "attached"),
     HopKind.VPN: ("VPN", "up"),
     HopKind.DIRECT_CONNECT: ("Direct Connect", "up"),
+    HopKind.OTHER_LINK: ("Other link", "not used"),
 }
 """The name of each kind of hop, and what is said if it lets the packet pass."""
 _IN_VPC = (HopKind.CLIENT, HopKind.HSM, HopKind.SECURITY_GROUP, HopKind.NETWORK_ACL, HopKind.ROUTE_TABLE)

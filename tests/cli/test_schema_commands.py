@@ -73,6 +73,7 @@ COMMANDS = {
     "sync.hold.set@1": ["sync", "hold", "set", "cluster-a2b3c4d5e6f", "--reason", "sole copy"],
     "sync.hold.release@1": ["sync", "hold", "release", "cluster-held0000000", "--reason", "healed"],
     "net.explain@1": ["net", "explain", "--client", "10.0.0.9"],
+    "net.links@1": ["net", "links", "--client", "10.0.0.9"],
     "net.exposure@1": ["net", "exposure"],
     "net.collect@1": ["net", "collect", "--client", "10.0.0.9", "-o", "{folder}/net.json"],
     "net.probe@1": ["net", "probe", "--local", "--deadline", "1s"],

@@ -13,6 +13,7 @@ import click
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.settings_hints import access_hint
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath
 from hsmctl.cli.session import Session
@@ -38,6 +39,8 @@ class HoleRow:
     """The IAM action it needs."""
     why: str
     denied: bool
+    account: str | None
+    """The account that hides it, if that is the reason."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -134,6 +137,7 @@ def _row(hole: MissingData) -> HoleRow:
         action=hole.action,
         why=hole.why,
         denied=hole.denied,
+        account=hole.account or None,
     )
 
 
@@ -146,6 +150,7 @@ def _lines(document: NetCollected, page: Page) -> Iterator[str]:
     if document.unreadable:
         yield ""
         yield from _holes(document, page)
+        yield from dict.fromkeys(f"  fix  {access_hint(row.account)}" for row in document.unreadable if row.account)
 
 
 def _holes(document: NetCollected, page: Page) -> list[str]:

@@ -27,6 +27,7 @@ from hsmctl.net.commands.path_output import NetFindingRow, finding_row
 from hsmctl.net.explain import Inquiry, load
 from hsmctl.net.rules.endpoint import named_client
 from hsmctl.net.rules.exposure import AccessFound, Exposure, Registered, find_exposure
+from hsmctl.net.rules.finding import FindingCode
 from hsmctl.net.rules.json_row import row_of
 
 
@@ -218,6 +219,10 @@ def _lines(document: NetExposure, page: Page) -> Iterator[str]:
     if document.unknown:
         yield ""
         yield from (f"{Mark.UNREADABLE.glyph} {gap.code}: {gap.sentence}" for gap in document.unknown)
+    uncertainties = (*document.unknown, *(row.why for row in document.sources if row.why))
+    yield from dict.fromkeys(
+        f"  fix  {gap.fix}" for gap in uncertainties if gap.code == FindingCode.CROSS_ACCOUNT_OPAQUE
+    )
 
 
 def _table(document: NetExposure, page: Page) -> list[str]:

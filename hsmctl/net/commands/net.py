@@ -7,5 +7,5 @@ from hsmctl.cli.verb import Noun
 noun = Noun(
     "net",
     "Check whether clients can reach the HSMs.",
-    later={verb: f"hsmctl.net.commands.{verb}" for verb in ("explain", "probe", "exposure", "collect")},
+    later={verb: f"hsmctl.net.commands.{verb}" for verb in ("explain", "probe", "links", "exposure", "collect")},
 )

@@ -172,7 +172,10 @@ def _hop(hop: HopRow, client: str, *, wide: bool) -> str:
         text = shortened(hop.id, length)
     if hop.leads_to:
         text += f" →{shortened(hop.leads_to, length)}"
-    return " ".join([NetVerdict(hop.verdict).mark.glyph, text, *hop.codes])
+    drawn = " ".join([NetVerdict(hop.verdict).mark.glyph, text, *hop.codes])
+    if hop.kind == HopKind.OTHER_LINK:
+        return f"(other link: {drawn})"
+    return drawn
 
 
 def _similar_pairs(drawn_row: PairRow, rows: Sequence[PairRow]) -> Iterator[str]:

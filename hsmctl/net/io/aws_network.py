@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from hsmctl.aws.errors import translated
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.connection import Connection, Service
+from hsmctl.net.io.account_sessions import AccountSessions
 from hsmctl.net.io.aws_operations import OPERATIONS, AwsOperation, Request
 from hsmctl.net.rules.aws_query import JsonObject, NetworkAnswer, NetworkFailure, NetworkQuery
 from hsmctl.net.rules.endpoint import is_cni_description, is_kms_description
@@ -41,7 +42,7 @@ class AwsNetwork(Service):
         """The whole answer, all its pages, or the reason why there is none; ids that are unknown are left out."""
         source = OPERATIONS[query.kind]
         try:
-            client = self.aws.client(source.service, query.region)
+            client = self.use(AccountSessions).session(query.account).client(source.service, query.region)
             requests = source.ask[query.select_by](query.values)
             rows = tuple(row for request in requests for row in self._rows(client, source, request))
         except HsmctlError as error:

@@ -83,9 +83,15 @@ def _by_gateway(values: Sequence[str]) -> Iterator[Request]:
     yield from _by_filters("transit-gateway-id")([value for value in values if not value.startswith("vgw-")])
 
 
+def _by_either_side(values: Sequence[str]) -> Iterator[Request]:
+    """EC2 joins filters with "and", so each side of a peering needs its own request."""
+    for side in _BOTH_SIDES_OF_PEERING:
+        yield from _by_filters(side)(values)
+
+
 _BOTH_SIDES_OF_PEERING = ("requester-vpc-info.vpc-id", "accepter-vpc-info.vpc-id")
 _PERMISSION = """IpProtocol FromPort ToPort IpRanges CidrIp Ipv6Ranges CidrIpv6 PrefixListIds PrefixListId
-    UserIdGroupPairs VpcId PeeringStatus VpcPeeringConnectionId"""
+    UserIdGroupPairs UserId VpcId PeeringStatus VpcPeeringConnectionId"""
 _TARGETS = """GatewayId NatGatewayId TransitGatewayId VpcPeeringConnectionId NetworkInterfaceId InstanceId
     CoreNetworkArn EgressOnlyInternetGatewayId CarrierGatewayId LocalGatewayId"""
 
@@ -123,7 +129,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         operation="DescribeSecurityGroups",
         rows=("SecurityGroups",),
         ask={SelectBy.BY_ID: _by_filters("group-id")},
-        kept=_fields(f"GroupId GroupName IpPermissions IpPermissionsEgress {_PERMISSION}"),
+        kept=_fields(f"GroupId GroupName OwnerId IpPermissions IpPermissionsEgress {_PERMISSION}"),
     ),
     NetworkKind.INTERFACES: AwsOperation(
         operation="DescribeNetworkInterfaces",
@@ -168,6 +174,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         rows=("VpcPeeringConnections",),
         ask={
             SelectBy.BY_ID: _by_filters("vpc-peering-connection-id"),
+            SelectBy.BY_VPC: _by_either_side,
             SelectBy.BETWEEN_VPCS: _by_filters(*_BOTH_SIDES_OF_PEERING),
         },
         kept=_fields("""VpcPeeringConnectionId Status Code RequesterVpcInfo AccepterVpcInfo VpcId OwnerId Region
@@ -266,7 +273,8 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         operation="DescribeDirectConnectGatewayAttachments",
         rows=("directConnectGatewayAttachments",),
         ask={SelectBy.BY_ID: _one_call_each("directConnectGatewayId")},
-        kept=_fields("directConnectGatewayId virtualInterfaceId virtualInterfaceRegion attachmentState attachmentType"),
+        kept=_fields("""directConnectGatewayId virtualInterfaceId virtualInterfaceRegion virtualInterfaceOwnerAccount
+            attachmentState attachmentType"""),
     ),
     NetworkKind.DX_CONNECTIONS: AwsOperation(
         service="directconnect",

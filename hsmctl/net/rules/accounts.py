@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from functools import cached_property
 
 from hsmctl.net.rules.json_row import Row
+from hsmctl.net.rules.missing_data import ACTIONS
 
 ACCESS_SECTION = "_accounts"
 """The section of a snapshot that says which other accounts were read, and why others could not be."""
@@ -84,6 +85,16 @@ class Accounts:
         failures = access.row("failed")
         self.failures = {account: failures.text(account) for account in failures.value}
         """Why an account could not be read although the context gives access to it."""
+        self.denied_actions: set[str] = set()
+        """The IAM actions that AWS denied, and that a policy can allow."""
+        self.hidden_ids: dict[str, tuple[str, ...]] = {}
+        """By IAM action: the objects of other accounts because of which its whole section counts as unread."""
+        for hole in snapshot.row("_collection").rows("unreadable"):
+            section = hole.text("kind")
+            if hole.flag("denied") and section != "TgwRoutes":
+                self.denied_actions.add(hole.text("action"))
+            if hole.text("account") and section in ACTIONS and not snapshot.has(section):
+                self.hidden_ids[ACTIONS[section]] = hole.texts("values")
 
     def owner_of(self, identifier: str) -> str:
         """The account that owns an object, or else one that owns what it is part of; "" if unknown."""
@@ -114,10 +125,17 @@ class Accounts:
         return bool(self.hidden_owner(group_id)) and self.viewers_of(group_id).isdisjoint(self.read)
 
     @cached_property
-    def network_owners(self) -> tuple[str, ...]:
-        """The other accounts that own a VPC which the snapshot mentions."""
-        owners = {owner for identifier, owner in self._owners.items() if identifier.startswith("vpc-")}
+    def neighbors(self) -> tuple[str, ...]:
+        """The other accounts that own a VPC or a transit gateway which the snapshot mentions."""
+        owners = {owner for identifier, owner in self._owners.items() if identifier.startswith(("vpc-", "tgw-"))}
         return tuple(sorted(owners - {self.home}))
+
+    @property
+    def unread_neighbors(self) -> tuple[str, ...]:
+        """Those of them that were not read."""
+        if not self.home:
+            return ()
+        return tuple(account for account in self.neighbors if account not in self.read)
 
     @cached_property
     def interface_owners(self) -> frozenset[str]:

@@ -99,6 +99,8 @@ class NetworkQuery:
     region: str
     select_by: SelectBy
     values: tuple[str, ...] = ()
+    account: str = ""
+    """The account to ask; "" for the context's own."""
 
     def __str__(self) -> str:
         return f"{self.kind} of {self.region}"

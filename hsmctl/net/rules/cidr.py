@@ -103,6 +103,10 @@ class PrefixMap(Generic[T]):
         """All prefixes that have a value."""
         return (cidr for entries in self._entries_by_prefix.values() for cidr, _ in entries)
 
+    def values(self) -> Iterator[T]:
+        """All values."""
+        return (value for entries in self._entries_by_prefix.values() for _, value in entries)
+
     def matches(self, address: Address) -> Iterator[tuple[Cidr, T]]:
         """Entries whose prefix contains the address, longest prefix first; equal prefixes in insertion order."""
         for family, bits in self._lengths:

@@ -51,6 +51,7 @@ class VirtualInterface:
     connection_id: str
     peers: tuple[BgpPeer, ...] | None
     """None if the snapshot does not have them."""
+    region: str = ""
 
     @classmethod
     def read(cls, row: Row) -> VirtualInterface:
@@ -72,6 +73,7 @@ class VirtualInterface:
             gateway_id=row.text("directConnectGatewayId"),
             connection_id=row.text("connectionId"),
             peers=peers,
+            region=row.text("region"),
         )
 
 

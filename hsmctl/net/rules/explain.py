@@ -9,9 +9,9 @@ lists *all* problems of a pair.
     HSM ─ acl ─ route table ─ ... ─ acl ─ client                                                          reply
 
 The verdict is the worst finding: blocked, then unknown, then degraded. What could not be read is unknown, and the
-finding names the IAM action that would read it; it never counts as reachable or as blocked. Nothing here calls AWS:
-the input is a snapshot. Findings also say what a snapshot cannot show, such as what a firewall appliance or the
-customer's own routers do.
+finding names the IAM action that would read it, or the account that hides it; it never counts as reachable or as
+blocked. Nothing here calls AWS: the input is a snapshot. Findings also say what a snapshot cannot show, such as what a
+firewall appliance or the customer's own routers do.
 
 Each module has the rules for one kind of AWS resource: `security_group`, `acl`, `route`, `peering`,
 `transit_gateway`, `vpn`, `direct_connect`. `vpc_path` and `transit_path` follow packets.
@@ -19,7 +19,7 @@ Each module has the rules for one kind of AWS resource: `security_group`, `acl`,
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -43,6 +43,7 @@ from hsmctl.net.rules.finding import (
     too_fragmented,
     verdict_of,
 )
+from hsmctl.net.rules.hidden_owners import naming_owner
 from hsmctl.net.rules.lasting_names import as_client, as_cluster, as_whole_subnet
 from hsmctl.net.rules.locate import locate_client, locate_hsm, platform_of
 from hsmctl.net.rules.members import as_range, members_of_group, members_of_range
@@ -139,6 +140,8 @@ class _Check:
 
     def _of_end(self, end: Endpoint | None, ends: _Ends) -> tuple[PairResult, ...]:
         hsm = self._hsm
+        named_findings = tuple(naming_owner(self._snapshot.accounts, finding) for finding in ends.client_findings)
+        ends = ends._replace(client_findings=named_findings)
         if end is None or hsm is None:
             return tuple(_pair_result(self._question, port, ends) for port in self._question.ports)
         if leaves_as_node(self._snapshot, end, hsm):
@@ -213,12 +216,22 @@ def _check_paths(
     forward: PacketPath, reply: PacketPath, question: Question, ends: _Ends, reply_ports: PortRange
 ) -> tuple[PairResult, ...]:
     remarks = tuple(path_remarks(forward.sender, forward, reply))
-    reply_hops = tuple(reply.hops_for_ports(reply_ports))
+    reply_hops = tuple(_naming_owners(forward, reply.hops_for_ports(reply_ports)))
     pairs = []
     for port in question.ports:
-        forward_hops = tuple(_check_first_packet(forward.snapshot, forward, port))
+        forward_hops = tuple(_naming_owners(forward, _check_first_packet(forward.snapshot, forward, port)))
         pairs.append(_pair_result(question, port, ends, forward_hops, reply_hops, remarks))
     return tuple(pairs)
+
+
+def _naming_owners(forward: PacketPath, hops: Iterable[CheckedHop]) -> Iterator[CheckedHop]:
+    """The hops, with the owner in each finding about something that another account hides."""
+    for hop, findings in hops:
+        named = tuple(naming_owner(forward.snapshot.accounts, finding, forward.sender.vpc_id) for finding in findings)
+        if named == findings:
+            yield hop, findings
+        else:
+            yield make_hop(hop.kind, hop.id, named, hop.leads_to), named
 
 
 class _Ends(NamedTuple):
@@ -236,12 +249,22 @@ def _follow_both(snapshot: Snapshot, flow: PacketFlow) -> tuple[PacketPath, Pack
         forward = follow_from_subnet(snapshot, flow)
         return forward, follow_reply(forward)
     reply = follow_reply(PacketPath(snapshot, flow))
-    if client.vpc_id:
-        return follow_from_hidden_vpc(snapshot, flow, reply), reply
+    hidden_place = client.vpc_id or _hidden_connection(reply)
+    if hidden_place:
+        hidden_flow = flow._replace(source=replace(client, hidden_vpc=hidden_place))
+        return follow_from_hidden_vpc(snapshot, hidden_flow, reply), reply
     forward = follow_from_site(snapshot, flow, reply)
     if forward.earlier_senders or forward.has_unknown_source:
         reply = follow_reply(forward)
     return forward, reply
+
+
+def _hidden_connection(reply: PacketPath) -> str:
+    """The gateway or peering of another account at which the reply is lost from sight; a VPC may be behind it."""
+    if reply.site_gateway:
+        return ""
+    connection_ids = [step.id for step in reply.steps if step.kind in (HopKind.TRANSIT_GATEWAY, HopKind.PEERING)]
+    return next(filter(reply.snapshot.accounts.hidden_owner, connection_ids), "")
 
 
 def _check_first_packet(snapshot: Snapshot, forward: PacketPath, port: int) -> Iterator[CheckedHop]:
@@ -406,6 +429,9 @@ def _appliances(path: PacketPath) -> set[str]:
 def _asymmetry(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
     """Different paths for request and reply are allowed, but a stateful appliance on only one of them drops packets."""
     if forward.via == reply.via or forward.blocked or reply.blocked or forward.has_unknown_source:
+        return
+    findings = (naming_owner(path.snapshot.accounts, finding) for path in (forward, reply) for finding in path.findings)
+    if any(finding.code is FindingCode.CROSS_ACCOUNT_OPAQUE for finding in findings):  # a part of the way is unknown
         return
     request_way, reply_way = (", ".join(sorted(path.via)) or "the VPC itself" for path in (forward, reply))
     finding = make_finding(

@@ -18,6 +18,7 @@ from hsmctl.net.rules.cidr import Cidr, TooFragmentedError, collapse, split_rang
 from hsmctl.net.rules.endpoint import Client, ClientKind, Interface
 from hsmctl.net.rules.explain import Question, explain
 from hsmctl.net.rules.finding import Direction, NetFinding, NetVerdict, PairResult, too_fragmented
+from hsmctl.net.rules.hidden_owners import in_other_account, naming_owner
 from hsmctl.net.rules.missing_data import not_read
 from hsmctl.net.rules.security_group import Permission, SecurityGroup
 from hsmctl.net.rules.snapshot import Snapshot
@@ -114,6 +115,7 @@ def find_exposure(
             continue  # an HSM without an interface cannot be reached
         allowed = _allowed_sources(snapshot, hsm, ports)
         gaps += allowed.gaps
+        gaps += _hidden_members(snapshot, registered, allowed.member_ids)
         if allowed.member_ids and not members_known:
             gaps.append(
                 not_read(
@@ -130,7 +132,17 @@ def find_exposure(
     accesses = [
         _access_found(snapshot, registered, source, pairs) for source, pairs in sorted(pairs_by_source.items()) if pairs
     ]
-    return Exposure(opened=tuple(accesses), gaps=tuple(dict.fromkeys(gaps)))
+    return Exposure(
+        opened=tuple(accesses), gaps=tuple(dict.fromkeys(naming_owner(snapshot.accounts, gap) for gap in gaps))
+    )
+
+
+def _hidden_members(snapshot: Snapshot, registered: Registered, group_ids: frozenset[str]) -> Iterator[NetFinding]:
+    """The allowed groups of other accounts; AWS lists none of their members, so an empty list proves nothing."""
+    for group_id in sorted(group_ids - {client.name for client in registered.clients}):
+        if snapshot.accounts.hides_members(group_id):
+            consequence = "its members cannot be listed, and the HSMs' security group admits them"
+            yield in_other_account(snapshot.accounts, group_id, consequence, Direction.FORWARD)
 
 
 def allowed_clients(snapshot: Snapshot, registered: Registered, ports: tuple[int, ...]) -> tuple[Client, ...]:
@@ -284,7 +296,7 @@ def _access_found(
     }
     uncertainty = None
     if not certain_pairs:
-        uncertainty = next(iter(pairs[0].findings), None)
+        uncertainty = next((finding for finding in pairs[0].findings if finding.decides), None)
     return AccessFound(
         source=source,
         sure=bool(certain_pairs),

@@ -256,6 +256,8 @@ class HopKind(StrEnum):
     VPN_GATEWAY = "vpn_gateway"
     VPN = "vpn"
     DIRECT_CONNECT = "direct_connect"
+    OTHER_LINK = "other_link"
+    """A VPN or a virtual interface with findings, beside the one that the path takes."""
 
 
 _LINKS = {

@@ -10,6 +10,7 @@ from hsmctl.base.text_format import shell_word
 from hsmctl.net.rules.cidr import Address
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, NetSeverity, aws_command, make_finding
+from hsmctl.net.rules.hidden_owners import in_other_account
 from hsmctl.net.rules.missing_data import not_read
 from hsmctl.net.rules.snapshot import Snapshot
 
@@ -108,7 +109,13 @@ def _locate_address(snapshot: Snapshot, client: Client, address: Address, family
         return _endpoint(snapshot, client.name, address, owners[0])
     subnets = [subnet for subnet in snapshot.subnets_at(address) if client.vpc_id in ("", subnet.vpc_id)]
     if len(subnets) == 1 and not owners:
-        return Located(Endpoint(name=client.name, address=address, subnet=subnets[0]))
+        endpoint = Endpoint(name=client.name, address=address, subnet=subnets[0])
+        if client.kind is ClientKind.IP and snapshot.is_shared(endpoint.vpc_id):
+            consequence = f"the interface and the security groups of {client.name} were not checked"
+            return Located(
+                endpoint, (in_other_account(snapshot.accounts, endpoint.vpc_id, consequence, Direction.FORWARD),)
+            )
+        return Located(endpoint)
     hidden_vpc = _hidden_vpc_of(snapshot, client, address)
     if owners or subnets or (client.vpc_id and not hidden_vpc):
         return Located(None, (_not_found(client.name),))

@@ -5,9 +5,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
+from hsmctl.net.rules.cidr import Address
 from hsmctl.net.rules.endpoint import Endpoint
 from hsmctl.net.rules.finding import (
     Direction,
@@ -25,7 +26,7 @@ from hsmctl.net.rules.on_premises_link import SiteLink, over_association, over_i
 from hsmctl.net.rules.peering import NEXT_STEPS, Side, request_peering
 from hsmctl.net.rules.route import RouteTable
 from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.net.rules.transit_gateway import Attachment
+from hsmctl.net.rules.transit_gateway import Attachment, TransitRoute
 
 SITE_KINDS = frozenset({"vpn", "direct-connect-gateway"})
 """Types of transit gateway attachments that lead to an on-premises network."""
@@ -50,6 +51,10 @@ class SiteGateway:
 
     gateway_id: str
     attachments: tuple[Attachment, ...] = ()
+    backups: tuple[Attachment, ...] = ()
+    """The attachments that a transit gateway could use instead."""
+    fails_over: bool = True
+    """Whether it does so by itself; a static route stays with a link that is down."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,10 +63,16 @@ class SiteLinks:
 
     links: tuple[SiteLink, ...]
     gaps: tuple[NetFinding, ...]
+    backups: tuple[SiteLink, ...] = ()
+    """The links that no route leads to now."""
+    fails_over: bool = True
 
     @property
     def best(self) -> SiteLink | None:
-        """The link to draw: the first one with the best verdict."""
+        """The link to draw: a working Direct Connect interface, which AWS prefers, else the best one."""
+        for link in self.links:
+            if link.kind is HopKind.DIRECT_CONNECT and link.verdict is NetVerdict.REACHABLE:
+                return link
         order = list(NetVerdict)
         return min(self.links, key=lambda link: order.index(link.verdict), default=None)
 
@@ -70,26 +81,48 @@ class SiteLinks:
         """Whether at least one link works."""
         return self.best is not None and self.best.verdict in (NetVerdict.REACHABLE, NetVerdict.DEGRADED)
 
+    def serving(self, links: Iterable[SiteLink]) -> list[SiteLink]:
+        """The links without those that work, but for other addresses than a link that serves the site."""
+        if not self.usable:
+            return list(links)
+        return [link for link in links if link.verdict is not NetVerdict.BLOCKED or not _serves_others(link)]
+
     def weigh(self, direction: Direction) -> tuple[NetFinding, ...]:
         """What the links together mean for packets in this direction."""
-        return tuple(finding for finding in self._weighed() if finding.direction in (direction, Direction.BOTH))
+        findings = (finding for link in self.links for finding in self.weigh_link(link, direction))
+        return (*findings, *self.weigh_gaps(direction))
 
-    def _weighed(self) -> Iterator[NetFinding]:
+    def weigh_gaps(self, direction: Direction) -> tuple[NetFinding, ...]:
+        """What could not be read matters only if no link is known to work."""
+        if self.usable:
+            return ()
+        return tuple(gap for gap in self.gaps if gap.direction in (direction, Direction.BOTH))
+
+    def weigh_link(self, link: SiteLink, direction: Direction) -> Iterator[NetFinding]:
         """A broken link beside a working one only costs redundancy; beside one that was not read it proves nothing."""
-        any_unknown = bool(self.gaps) or any(link.verdict is NetVerdict.UNKNOWN for link in self.links)
-        for link in self.links:
-            is_bypassed = self.usable and link.verdict in (NetVerdict.BLOCKED, NetVerdict.UNKNOWN)
-            for finding in link.findings:
-                if is_bypassed and finding.code in _OTHER_ADDRESSES:
-                    continue
-                if finding.blocks and (is_bypassed or any_unknown):
-                    yield replace(finding, severity=NetSeverity.DEGRADED)
-                elif is_bypassed:
-                    yield replace(finding, severity=NetSeverity.WARN)
-                else:
-                    yield finding
-        if not self.usable:
-            yield from self.gaps
+        any_unknown = bool(self.gaps) or any(other.verdict is NetVerdict.UNKNOWN for other in self.links)
+        is_spare = self.usable or link in self.backups
+        is_bypassed = is_spare and link.verdict in (NetVerdict.BLOCKED, NetVerdict.UNKNOWN)
+        for finding in link.findings:
+            if finding.direction not in (direction, Direction.BOTH):
+                continue
+            if is_bypassed and finding.code in _OTHER_ADDRESSES:
+                continue
+            if finding.blocks and (is_bypassed or any_unknown):
+                yield replace(finding, severity=NetSeverity.DEGRADED, sentence=self._with_working_link(finding))
+            elif is_bypassed:
+                yield replace(finding, severity=NetSeverity.WARN)
+            else:
+                yield finding
+
+    def _with_working_link(self, finding: NetFinding) -> str:
+        if self.best is None or not self.usable:
+            return finding.sentence
+        return f"{finding.sentence} The traffic runs over {self.best.id}."
+
+
+def _serves_others(link: SiteLink) -> bool:
+    return all(finding.code in _OTHER_ADDRESSES for finding in link.findings if finding.blocks)
 
 
 def site_gateways(snapshot: Snapshot, vpc_id: str) -> tuple[SiteGateway, ...]:
@@ -115,9 +148,52 @@ def links_of(snapshot: Snapshot, gateway: SiteGateway, site: Endpoint, hsm: Endp
             gaps = (_no_link(snapshot, gateway.gateway_id),)
         return SiteLinks(links, gaps)
     attachments = gateway.attachments
+    backups = tuple(link for backup in gateway.backups for link in _backup_links(snapshot, backup, site, hsm))
     gaps = tuple(gap for attachment in attachments for gap in _unread_behind(snapshot, attachment))
     links = tuple(link for attachment in attachments for link in _links_of_attachment(snapshot, attachment, site, hsm))
-    return SiteLinks(links, gaps)
+    return SiteLinks(links, gaps, backups, gateway.fails_over)
+
+
+def backup_attachments(
+    snapshot: Snapshot, gateway_id: str, table_id: str, route: TransitRoute, site: Address
+) -> tuple[Attachment, ...]:
+    """The other attachments that may lead to the site of a route.
+
+    A table shows only the preferred route for a prefix, and a link that is down has withdrawn its routes. So a backup
+    has a wider route to the site, or propagates to the table and has no route in it; one with other routes serves
+    another site (transit gateway guide, "Route evaluation order").
+    """
+    table = snapshot.transit_tables[table_id]
+    in_use = {attachment_id for attachment_id, _, _ in route.attachments}
+    candidates = [
+        attachment
+        for attachment in (snapshot.attachments or {}).values()
+        if attachment.gateway_id == gateway_id
+        and attachment.kind in SITE_KINDS
+        and attachment.id not in in_use
+        and not attachment.is_removed
+    ]
+    if not candidates:
+        return ()
+    leading_to_site = _next_hops(other for _, other in table.matches(site))
+    with_routes = _next_hops(table.values())
+    propagating = (snapshot.propagations or {}).get(table_id)
+    return tuple(
+        attachment
+        for attachment in candidates
+        if attachment.id in leading_to_site
+        or (attachment.id not in with_routes and (propagating is None or attachment.id in propagating))
+    )
+
+
+def _next_hops(routes: Iterable[TransitRoute]) -> set[str]:
+    return {attachment_id for route in routes for attachment_id, _, _ in route.attachments}
+
+
+def _backup_links(snapshot: Snapshot, attachment: Attachment, site: Endpoint, hsm: Endpoint) -> Iterator[SiteLink]:
+    yield from _links_of_attachment(snapshot, attachment, site, hsm)
+    kind = HopKind.VPN if attachment.kind == "vpn" else HopKind.DIRECT_CONNECT
+    yield from (SiteLink(kind, attachment.resource_id, (gap,)) for gap in _unread_behind(snapshot, attachment))
 
 
 def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: Endpoint) -> tuple[NetFinding, ...]:
@@ -135,10 +211,10 @@ def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: End
         return ()
     if snapshot.vpn_gateways is None:
         return (not_read("VpnGateways", f"the virtual private gateway of {table.vpc_id}", Direction.RETURN),)
-    if snapshot.vpc_attachments is None or snapshot.attachments is None:
+    attached = any(attachment.vpc_id == table.vpc_id for attachment in snapshot.vpc_attachments or ())
+    if snapshot.vpc_attachments is None or (attached and snapshot.attachments is None):
         return (not_read("TransitGatewayAttachments", f"the transit gateway of {table.vpc_id}", Direction.RETURN),)
-    attached = any(attachment.vpc_id == table.vpc_id for attachment in snapshot.vpc_attachments)
-    if attached:
+    if attached or snapshot.attachments is None or snapshot.is_shared(table.vpc_id):
         return ()
     return (no_candidate_path(snapshot, table.vpc_id, site.name),)
 

@@ -158,18 +158,26 @@ class PacketPath:
             self.references = references
 
     def follow_links(self, gateway: SiteGateway) -> None:
-        """Leave or enter AWS through the links of a gateway."""
+        """Leave or enter AWS through the links of a gateway; each link that has findings is a hop of its own."""
         self.site_gateway = gateway
         if self.flow.source.vpc_id:
             links = links_of(self.snapshot, gateway, site=self.destination, hsm=self.flow.source)
         else:
             links = links_of(self.snapshot, gateway, site=self.flow.source, hsm=self.destination)
         best_link = links.best
+        taken = PathStep(kind=HopKind.VPN, id=f"links of {gateway.gateway_id}")
         if best_link:
-            self.add_hop(best_link.kind, best_link.id)
-        else:
-            self.add_hop(HopKind.VPN, f"links of {gateway.gateway_id}")
-        self.add_findings(*links.weigh(self.direction))
+            taken = PathStep(kind=best_link.kind, id=best_link.id)
+            taken.findings += links.weigh_link(best_link, self.direction)
+        taken.findings += links.weigh_gaps(self.direction)
+        steps = [taken]
+        for link in (*links.links, *links.backups):
+            findings = list(links.weigh_link(link, self.direction))
+            if findings and link is not best_link:
+                steps.append(PathStep(kind=HopKind.OTHER_LINK, id=link.id, findings=findings))
+        if self.direction is Direction.RETURN:
+            steps.reverse()
+        self.steps += steps
 
     @property
     def findings(self) -> Iterator[NetFinding]:

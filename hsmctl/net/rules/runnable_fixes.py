@@ -25,7 +25,10 @@ def with_runnable_fixes(snapshot: Snapshot, pairs: Sequence[PairResult], region:
     completed: dict[NetFinding, NetFinding] = {}
     for finding in findings:
         place = places.get(finding.fix_at, Place())
-        place = Place(account=place.account or snapshot.account, region=place.region or region)
+        place = Place(
+            account=place.account or snapshot.accounts.owner_of(finding.fix_at) or snapshot.account,
+            region=place.region or region,
+        )
         completed[finding] = _completed(finding, commands, place, snapshot.account)
     return tuple(
         replace(pair, findings=tuple(completed.get(finding, finding) for finding in pair.findings)) for pair in pairs

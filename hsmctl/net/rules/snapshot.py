@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeVar
 
+from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.acl import Acl
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.direct_connect import Association, DxGateway, VifRoutes, VirtualInterface
@@ -88,20 +89,23 @@ class Snapshot:
     """Sections with a row that lacks members; in these, a missing object proves nothing."""
     unread_tables: frozenset[str] = frozenset()
     """The users of route tables that lack members."""
-    account: str = ""
-    """The account that read the snapshot, "" if unknown."""
-
+    accounts: Accounts = field(compare=False, repr=False)
     listed: frozenset[str] = frozenset()
     """The security groups and subnets of which all interfaces were read."""
+
+    @property
+    def account(self) -> str:
+        """The account that collected the snapshot, "" if unknown."""
+        return self.accounts.home
 
     def lacks(self, section: str) -> bool:
         """Whether an object may be missing in this section although it exists."""
         return section in self.incomplete
 
     def is_shared(self, vpc_id: str) -> bool:
-        """Whether another account shares this VPC with ours; its gateways and peerings are hidden then."""
+        """Whether an account that was not read shares this VPC; its gateways and peerings are hidden then."""
         vpc = self.vpcs.get(vpc_id)
-        return vpc is not None and bool(self.account and vpc.owner_id) and vpc.owner_id != self.account
+        return vpc is not None and bool(self.account and vpc.owner_id) and vpc.owner_id not in self.accounts.read
 
     def vpc_cidr_at(self, vpc_id: str, address: Address) -> Cidr | None:
         """The prefix of this VPC that contains the address; None if there is none, or the VPC is not visible."""
@@ -127,12 +131,12 @@ class Snapshot:
         for side in sides:
             if side.vpc_id not in self.vpcs and any(cidr.holds(address) for cidr in side.cidrs):
                 return side.vpc_id
-        for table in self.transit_tables.values():
-            route = choose_route(table, address)
-            if route is None or not route.attachments:
-                continue
+        chosen_routes = (choose_route(table, address) for table in self.transit_tables.values())
+        routes = [route for route in chosen_routes if route is not None and route.attachments]
+        longest = max((route.cidr.bits for route in routes), default=0)  # a wider route may only lead to a firewall
+        for route in routes:
             _, kind, resource_id = route.attachments[0]
-            if kind == "vpc" and resource_id not in self.vpcs:
+            if route.cidr.bits == longest and kind == "vpc" and resource_id not in self.vpcs:
                 return resource_id
         return ""
 
@@ -249,7 +253,7 @@ def read_snapshot(document: object, account: str = "") -> Snapshot:
         listed=frozenset(row.row("_collection").texts("listed")),
         incomplete=frozenset(reader.incomplete),
         unread_tables=frozenset(user for table in reader.incomplete.get("RouteTables", ()) for user in _users(table)),
-        account=account or row.row("_collection").text("account"),
+        accounts=Accounts(row, account or row.row("_collection").text("account")),
     )
 
 

@@ -13,8 +13,6 @@ from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding
 from hsmctl.net.rules.missing_data import not_read
 from hsmctl.net.rules.transit_gateway import Attachment, TransitRoute, VpcAttachment
 
-_USABLE_STATES = frozenset({"", "available", "modifying"})
-
 
 def check_attachment(attachment: VpcAttachment, family: int, direction: Direction) -> Iterator[NetFinding]:
     """An attachment works while it is available, and carries IPv6 only if that is enabled."""
@@ -33,7 +31,7 @@ def check_attachment(attachment: VpcAttachment, family: int, direction: Directio
 
 def check_state(attachment: Attachment | VpcAttachment, direction: Direction) -> Iterator[NetFinding]:
     """An attachment works while it is available or being modified."""
-    if attachment.state in _USABLE_STATES:
+    if attachment.is_usable:
         return
     if attachment.state == "pendingAcceptance":
         command = ("accept-transit-gateway-vpc-attachment", "--transit-gateway-attachment-id")

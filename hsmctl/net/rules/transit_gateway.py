@@ -19,6 +19,8 @@ NO_REFERENCING_ZONE = "use1-az3"
 PEERINGS = frozenset({"peering", "tgw-peering"})
 """The resource types of attachments that lead to another transit gateway."""
 
+_USABLE_STATES = frozenset({"", "available", "modifying"})
+
 _PREFERENCE = ("vpc", "direct-connect-gateway", "connect", "vpn", "vpn-concentrator", "client-vpn", "peering")
 """Order of preference for propagated routes of equal length, by type of attachment."""
 
@@ -74,6 +76,16 @@ class Attachment:
             resource_owner_id=row.text("ResourceOwnerId"),
         )
 
+    @property
+    def is_removed(self) -> bool:
+        """Whether AWS only lists it for a while after its end."""
+        return self.state in ("deleting", "deleted", "rejected", "failed")
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether it carries packets: while it is available or being modified."""
+        return self.state in _USABLE_STATES
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VpcAttachment:
@@ -103,6 +115,11 @@ class VpcAttachment:
             appliance_mode=options.text("ApplianceModeSupport") == "enable",
             references_groups=_enabled(row, _REFERENCING),
         )
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether it carries packets: while it is available or being modified."""
+        return self.state in _USABLE_STATES
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

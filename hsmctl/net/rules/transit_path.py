@@ -7,13 +7,13 @@ AWS. Source: transit gateway guide, "How transit gateways work".
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from hsmctl.net.rules.endpoint import Subnet
 from hsmctl.net.rules.finding import Direction, HopKind, NetFinding
 from hsmctl.net.rules.missing_data import not_read, of_other_account
-from hsmctl.net.rules.on_premises import SITE_KINDS, SiteGateway
+from hsmctl.net.rules.on_premises import SITE_KINDS, SiteGateway, backup_attachments
 from hsmctl.net.rules.packet_path import PacketPath
 from hsmctl.net.rules.route import Route, TargetKind
 from hsmctl.net.rules.route import choose_route as choose_vpc_route
@@ -68,6 +68,22 @@ def from_site(path: PacketPath, gateway: SiteGateway) -> tuple[Subnet, ...]:
     return _follow(path, gateway.gateway_id, gateway.attachments[0].id, _Entrance())
 
 
+def from_hidden_place(path: PacketPath, gateway_ids: Sequence[str]) -> tuple[Subnet, ...]:
+    """The same for a packet from a hidden VPC or gateway, to which the reply passes these gateways."""
+    place = path.flow.source.vpc_id
+    for attachment in (path.snapshot.attachments or {}).values():
+        if attachment.resource_id == place and attachment.gateway_id in gateway_ids and not attachment.is_removed:
+            path.via.update({place} & set(gateway_ids))
+            path.add_hop(HopKind.TRANSIT_GATEWAY, attachment.gateway_id, via=True)
+            path.add_findings(of_other_account("VPC", place, path.direction))
+            near = path.snapshot.vpc_attachment(attachment.gateway_id, place)
+            return _follow(path, attachment.gateway_id, attachment.id, _Entrance(near))
+    for gateway_id in reversed(gateway_ids):
+        path.add_hop(HopKind.TRANSIT_GATEWAY, gateway_id, via=True)
+        path.add_findings(of_other_account("VPC", place, path.direction))
+    return _continue_anyway(path, gateway_ids[0], _Entrance())
+
+
 def _cross_into(path: PacketPath, near: VpcAttachment, subnet: Subnet) -> NetFinding | None:
     """A packet enters only in its own zone, through the inbound ACL rules of the attachment's subnet there."""
     subnets = path.snapshot.subnets
@@ -113,8 +129,8 @@ def _look_up(path: PacketPath, gateway_id: str, attachment_id: str) -> TransitRo
     if attachment.table_unread:
         path.add_findings(not_read("TransitGatewayAttachments", f"the route table of {attachment.id}", path.direction))
         return None
-    our_account = path.snapshot.account or attachment.resource_owner_id
-    if not attachment.table_id and attachment.owner_id not in ("", our_account):
+    read_accounts = path.snapshot.accounts.read if path.snapshot.account else {attachment.resource_owner_id}
+    if not attachment.table_id and attachment.owner_id not in ("", *read_accounts):
         path.add_findings(of_other_account(f"the route table of {attachment.id} at", gateway_id, path.direction))
         return None
     if not attachment.table_id:
@@ -160,6 +176,10 @@ def _into_vpc(path: PacketPath, gateway_id: str, route: TransitRoute, entrance: 
     if far is None:
         path.add_findings(_hidden_attachment(path, vpc_id))
         return ()
+    is_unseen = not any(subnet_id in path.snapshot.subnets for subnet_id in far.subnet_ids)
+    if vpc_id != path.destination.vpc_id and is_unseen:  # it may lead on, as an inspection VPC does
+        path.add_findings(of_other_account("VPC", vpc_id, path.direction))
+        return _continue_anyway(path, gateway_id, entrance)
     if vpc_id != path.destination.vpc_id and not _leads_to_appliance(path, far):
         path.add_findings(_leads_elsewhere(path, gateway_id, route))
         return _continue_anyway(path, gateway_id, entrance)
@@ -204,7 +224,8 @@ def _to_site(path: PacketPath, gateway_id: str, route: TransitRoute) -> None:
     for attachment in attachments:
         path.add_findings(*check_state(attachment, path.direction))
     if attachments:
-        path.follow_links(SiteGateway(gateway_id, attachments))
+        backups = backup_attachments(path.snapshot, gateway_id, path.steps[-1].id, route, path.destination.address)
+        path.follow_links(SiteGateway(gateway_id, attachments, backups, fails_over=route.kind != "static"))
 
 
 def _leads_to_appliance(path: PacketPath, far: VpcAttachment) -> bool:

@@ -34,7 +34,7 @@ from hsmctl.net.rules.route_findings import (
 )
 from hsmctl.net.rules.security_group import GroupReferences
 from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.net.rules.transit_path import from_site, from_subnet
+from hsmctl.net.rules.transit_path import from_hidden_place, from_site, from_subnet
 
 
 def follow_from_subnet(snapshot: Snapshot, flow: PacketFlow) -> PacketPath:
@@ -82,11 +82,15 @@ def follow_from_site(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) ->
 def follow_from_hidden_vpc(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
     """The path of a packet from a VPC that is not visible: over the connections that the reply uses."""
     path = PacketPath(snapshot, flow)
+    path.limit_references(reply.references)
+    gateway_ids = [step.id for step in reply.steps if step.kind is HopKind.TRANSIT_GATEWAY]
+    if gateway_ids:
+        _come_out(path, from_hidden_place(path, gateway_ids))
+        return path
     for step in reversed(reply.steps):
-        if step.kind in (HopKind.PEERING, HopKind.TRANSIT_GATEWAY):
+        if step.kind is HopKind.PEERING:
             path.add_hop(step.kind, step.id, via=True)
             path.add_findings(of_other_account("VPC", flow.source.vpc_id, path.direction))
-    path.limit_references(reply.references)
     _arrive(path)
     return path
 

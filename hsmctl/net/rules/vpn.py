@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import UTC, datetime
 
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
@@ -24,6 +25,7 @@ class Tunnel:
     message: str
     accepted: int | None
     """Number of BGP routes accepted from the customer's side."""
+    changed_at: datetime | None = None
 
     @classmethod
     def read(cls, row: Row) -> Tunnel:
@@ -33,7 +35,16 @@ class Tunnel:
             status=row.need("Status").upper(),
             message=row.text("StatusMessage").upper(),
             accepted=row.number("AcceptedRouteCount"),
+            changed_at=_moment(row.text("LastStatusChange")),
         )
+
+
+def _moment(text: str) -> datetime | None:
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        return None
+    return moment.replace(tzinfo=moment.tzinfo or UTC)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,10 +63,11 @@ class Vpn:
     """Prefixes on the AWS side that the tunnels accept; EC2 calls them remote."""
     static_routes: tuple[Cidr, ...]
     tunnels: tuple[Tunnel, ...]
+    region: str = ""
 
     @classmethod
     def read(cls, row: Row) -> Vpn:
-        """The connection of a DescribeVpnConnections row."""
+        """The connection of a DescribeVpnConnections row; the collector adds `_region`."""
         options = row.row("Options")
         targets = ("VpnGatewayId", "TransitGatewayId", "CoreNetworkArn", "GatewayAssociationState")
         if row.text("State") == "available" and not any(map(row.has, targets)):
@@ -72,6 +84,7 @@ class Vpn:
             aws_selectors=_selectors(options, "Remote"),
             static_routes=tuple(cidr for cidr in routes if cidr is not None),
             tunnels=tuple(map(Tunnel.read, row.rows("VgwTelemetry"))),
+            region=row.text("_region"),
         )
 
 

@@ -99,7 +99,7 @@ class SnapshotNetwork:
         rules: dict[SelectBy, Callable[[], bool]] = {
             SelectBy.ALL: lambda: True,
             SelectBy.BY_ID: lambda: row[_IDS[query.kind]] in values,
-            SelectBy.BY_VPC: lambda: not values.isdisjoint({row.get("VpcId"), *attached}),
+            SelectBy.BY_VPC: lambda: not values.isdisjoint({row.get("VpcId"), *attached, *sides}),
             SelectBy.BY_SUBNET: lambda: row.get("SubnetId") in values,
             SelectBy.BETWEEN_VPCS: lambda: sides <= values,
             SelectBy.BY_GROUP: lambda: not values.isdisjoint(each["GroupId"] for each in row.get("Groups", ())),

@@ -1,0 +1,232 @@
+"""`net links`: the peerings, VPN tunnels and Direct Connect interfaces that clients depend on, and their health."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from pathlib import Path
+
+import click
+
+from hsmctl.base.text_format import counted, instant, some
+from hsmctl.cli.parameters import CLUSTER_NAME
+from hsmctl.cli.session import Session
+from hsmctl.cli.table import Column, table, wrapped
+from hsmctl.cli.time_limit import time_limited
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.net.commands import options
+from hsmctl.net.commands.matrix_output import worst
+from hsmctl.net.commands.monitoring_line import monitoring_line
+from hsmctl.net.commands.path_output import NetFindingRow, finding_row
+from hsmctl.net.explain import explain
+from hsmctl.net.links import Histories, LinkHistories, client_links, why_no_links
+from hsmctl.net.rules.accounts import Accounts
+from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.link_history import LinkHistory, day_summary
+from hsmctl.net.rules.links import Link, LinkState, links_verdict, usage
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LinkRow:
+    """A link, and the clients that depend on it."""
+
+    name: str
+    """Its id; for a VPN tunnel, the connection's id and the tunnel's outside address."""
+    kind: str
+    """vpc-peering, transit-gateway-peering, vpn-tunnel or direct-connect."""
+    id: str
+    account: str | None
+    region: str | None
+    clients: tuple[str, ...]
+    state: str
+    """up, down or unknown."""
+    why: str | None
+    """Why it is not up."""
+    since: datetime | None
+    """Null if AWS does not say, and CloudWatch shows no change in the last day."""
+    in_use: bool
+    """Whether it carries the traffic; a link that is up and not in use is a backup."""
+    takes_over: tuple[str, ...]
+    """The links that carry the traffic without it."""
+    last_day: LinkHistory | None
+    """Null for peerings, and if CloudWatch has no samples or was not read."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UnknownLinks:
+    """A client whose links could not be listed."""
+
+    client: str
+    why: NetFindingRow
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NetLinks:
+    """The links of all clients."""
+
+    verdict: str
+    """blocked if a client has no working link, degraded if a link is down; else unknown or reachable."""
+    says: str
+    exit: int
+    links: tuple[LinkRow, ...]
+    unknown: tuple[UnknownLinks, ...]
+
+
+@verb(
+    "links",
+    "hsmctl -c prod net links",
+    "hsmctl -c prod net links --client 192.168.0.0/16 -o json --query 'links[].state'",
+    checks=True,
+)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@options.client_option
+@options.snapshot_option
+@options.fresh_option
+@time_limited("60s")
+def links(
+    session: Session, *, cluster: str | None, typed_clients: tuple[str, ...], from_snapshot: Path | None, fresh: bool
+) -> int:
+    """Show the health of the peerings, VPN tunnels and Direct Connect interfaces that clients depend on.
+
+    Each has its state, its last day from CloudWatch, and the links that take over if it fails.
+    """
+    question = options.NetOptions(cluster=cluster, typed_clients=typed_clients, file=from_snapshot, fresh=fresh)
+    loaded = options.load_inquiry(session, question)
+    pairs = explain(loaded.inquiry).pairs
+    links_by_client = {}
+    unknown = []
+    for client, own_links in client_links(loaded.inquiry, pairs).items():
+        name = loaded.names.get(client, client)
+        links_by_client[name] = own_links
+        finding = why_no_links([pair for pair in pairs if pair.client == client])
+        if finding and not own_links:
+            unknown.append(UnknownLinks(client=name, why=finding_row(finding)))
+    accounts = loaded.inquiry.snapshot.accounts
+    histories = Histories()
+    if not from_snapshot:
+        all_links = [link for own_links in links_by_client.values() for link in own_links]
+        histories = session.connection.use(LinkHistories).read(all_links, accounts)
+    rows = _rows(links_by_client, histories, accounts)
+    document = _document(links_by_client, rows, unknown)
+    warnings = (*loaded.warnings, *(f"could not read the last day: {why}" for why in histories.failures))
+    return replace(loaded, warnings=warnings).show(session, LINKS, document, document.exit)
+
+
+def _rows(links_by_client: Mapping[str, Sequence[Link]], histories: Histories, accounts: Accounts) -> list[LinkRow]:
+    clients_by_link: dict[Link, list[str]] = {}
+    for client, own_links in links_by_client.items():
+        for link in own_links:
+            clients_by_link.setdefault(link, []).append(client)
+    return [
+        LinkRow(
+            name=link.name,
+            kind=link.kind.value,
+            id=link.id,
+            account=accounts.owner_of(link.id) or None,
+            region=link.region or None,
+            clients=tuple(clients),
+            state=link.state.value,
+            why=link.why or None,
+            since=histories.since(link),
+            in_use=link.in_use,
+            takes_over=link.takes_over,
+            last_day=histories.by_link.get(link.name),
+        )
+        for link, clients in clients_by_link.items()
+    ]
+
+
+def _document(
+    links_by_client: Mapping[str, Sequence[Link]], rows: Sequence[LinkRow], unknown: Sequence[UnknownLinks]
+) -> NetLinks:
+    verdicts = {client: links_verdict(own_links) for client, own_links in links_by_client.items()}
+    verdicts |= {entry.client: NetVerdict.UNKNOWN for entry in unknown}
+    verdict = NetVerdict(worst(list(verdicts.values())))
+    all_links = counted(len({row.name for row in rows}), "link")
+    counts = Counter(state for _, state in {(row.name, row.state) for row in rows})
+    clauses = [
+        f"{counts[state]} of {all_links} {state}" for state in (LinkState.DOWN, LinkState.UNKNOWN) if counts[state]
+    ]
+    if cut_off := [client for client in verdicts if verdicts[client] is NetVerdict.BLOCKED]:
+        clauses.append(f"no working link for {some(cut_off)}")
+    if unknown:
+        clauses.append(f"could not list the links of {some([entry.client for entry in unknown])}")
+    healthy = f"{all_links} up" if rows else "no client depends on a peering, a VPN or Direct Connect"
+    return NetLinks(
+        verdict=verdict,
+        says=", ".join(clauses) or healthy,
+        exit=verdict.exit_code,
+        links=tuple(rows),
+        unknown=tuple(unknown),
+    )
+
+
+def _lines(document: NetLinks, page: Page) -> Iterator[str]:
+    yield f"{NetVerdict(document.verdict).mark.glyph} {document.says}"
+    if document.links:
+        yield ""
+        yield from table(_COLUMNS, document.links, wide=page.wide, width=page.width)
+    reasons = dict.fromkeys(f"{row.name}: {row.why}" for row in document.links if row.why)
+    if reasons or document.unknown:
+        yield ""
+    for reason in reasons:
+        yield from wrapped("", reason.split(" "), page.width, indent=2)
+    for entry in document.unknown:
+        yield from wrapped("", f"{entry.client}: {entry.why.sentence}".split(" "), page.width, indent=2)
+        yield f"  fix  {entry.why.fix}"
+
+
+def _hours(row: LinkRow) -> str:
+    if row.last_day is None:
+        return ""
+    return "".join(state.mark.glyph for state in row.last_day.hours)
+
+
+_COLUMNS: tuple[Column[LinkRow], ...] = (
+    Column(title="", cell=lambda row: LinkState(row.state).mark.glyph),
+    Column(title="LINK", cell=lambda row: row.name),
+    Column(title="TYPE", cell=lambda row: row.kind, wide=True),
+    Column(title="ACCOUNT", cell=lambda row: row.account or "", wide=True),
+    Column(title="STATE", cell=lambda row: usage(LinkState(row.state), in_use=row.in_use)),
+    Column(title="SINCE", cell=lambda row: instant(row.since)),
+    Column(title="LAST DAY", cell=lambda row: day_summary(row.last_day)),
+    Column(title="BY HOUR", cell=_hours, wide=True),
+    Column(title="TAKES OVER", cell=lambda row: " ".join(row.takes_over) or "nothing", shrinks=True),
+    Column(title="CLIENTS", cell=lambda row: " ".join(row.clients), shrinks=True),
+)
+
+
+def _check(document: NetLinks) -> Check:
+    states = [row.state for row in document.links]
+    return Check(
+        level=NetVerdict(document.verdict).level,
+        says=monitoring_line(document.says, [row.name for row in document.links if row.state != LinkState.UP]),
+        figures={"links": len(states), **{state.value: states.count(state) for state in LinkState}},
+        cases=[*map(_case, document.links), *map(_unknown_case, document.unknown)],
+    )
+
+
+def _case(row: LinkRow) -> Case:
+    level = LinkState(row.state).level
+    if row.state == LinkState.DOWN and not row.takes_over:
+        level = Level.CRITICAL
+    return Case(labels={"link": row.name, "clients": " ".join(row.clients)}, level=level, says=row.why or "")
+
+
+def _unknown_case(entry: UnknownLinks) -> Case:
+    return Case(labels={"link": "", "clients": entry.client}, level=Level.UNKNOWN, says=entry.why.sentence)
+
+
+LINKS: View[NetLinks] = View(
+    schema="net.links@1",
+    document=NetLinks,
+    lines=_lines,
+    names=lambda document: dict.fromkeys(row.name for row in document.links),
+    items=lambda document: document.links,
+    check=_check,
+)
+
+verbs = (links,)

@@ -1,0 +1,112 @@
+"""The links of every client of an inquiry, and their last day from CloudWatch."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+
+from hsmctl.aws.metrics import Sample
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each
+from hsmctl.connection import Service
+from hsmctl.net.endpoints import split_client
+from hsmctl.net.explain import Inquiry
+from hsmctl.net.io.link_metrics import LinkMetrics
+from hsmctl.net.rules.accounts import Accounts
+from hsmctl.net.rules.endpoint import Client
+from hsmctl.net.rules.finding import FindingCode, NetFinding, PairResult
+from hsmctl.net.rules.link_history import LinkHistory, link_history
+from hsmctl.net.rules.links import Link, LinkState, peering_links, site_links
+from hsmctl.net.rules.locate import locate_client, locate_hsm
+
+_HISTORY_SECONDS = 15.0
+_HIDING_LINKS = (FindingCode.CROSS_ACCOUNT_OPAQUE, FindingCode.PERMISSION_GAP, FindingCode.CLOUDWAN_OPAQUE)
+
+
+def client_links(inquiry: Inquiry, pairs: Sequence[PairResult]) -> dict[str, tuple[Link, ...]]:
+    """The links of each client by its id or address; `pairs` are the answers to the inquiry."""
+    links_by_client = {}
+    for client in inquiry.clients:
+        own_pairs = [pair for pair in pairs if pair.client == client.name]
+        links_by_name: dict[str, Link] = {}
+        for link in (*peering_links(inquiry.snapshot, own_pairs), *_site_links(inquiry, client)):
+            if link.name not in links_by_name or link.state is LinkState.DOWN:  # down for one HSM is down
+                links_by_name[link.name] = link
+        links_by_client[client.name] = tuple(links_by_name.values())
+    return links_by_client
+
+
+def why_no_links(pairs: Sequence[PairResult]) -> NetFinding | None:
+    """Why a client without known links may depend on some all the same; None if its paths need none."""
+    for pair in pairs:
+        for finding in pair.findings:
+            if finding.code in _HIDING_LINKS and pair.link != "same VPC":
+                return finding
+        if not pair.link:
+            return pair.primary
+    return None
+
+
+def _site_links(inquiry: Inquiry, client: Client) -> Iterator[Link]:
+    snapshot = inquiry.snapshot
+    for family in client.families:
+        located_hsms = (locate_hsm(snapshot, hsm, family).endpoint for hsm in inquiry.hsms)
+        hsms_by_subnet = {hsm.subnet: hsm for hsm in located_hsms if hsm is not None}
+        for client_part in split_client(client, family, snapshot):
+            for hsm in hsms_by_subnet.values():
+                site = locate_client(snapshot, client_part, family, hsm).endpoint
+                if site is not None and not site.vpc_id:
+                    yield from site_links(snapshot, site, hsm)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Histories:
+    """The last day of links, by their names."""
+
+    by_link: Mapping[str, LinkHistory] = field(default_factory=dict)
+    failures: tuple[str, ...] = ()
+    """Why CloudWatch could not be read."""
+
+    def since(self, link: Link) -> datetime | None:
+        """Since when a link has its state; only a tunnel says so itself."""
+        history = self.by_link.get(link.name)
+        if link.since is None and history is not None and history.last_state is link.state:
+            return history.changed_at
+        return link.since
+
+
+class LinkHistories(Service):
+    """Reads CloudWatch with one request for each account and region, all at once."""
+
+    def read(self, links: Sequence[Link], accounts: Accounts) -> Histories:
+        """The histories of the tunnels and interfaces among the links; AWS keeps none for peerings."""
+        links_by_place: dict[tuple[str, str], dict[str, Link]] = {}
+        for link in links:
+            if link.tunnel or link.connection_id:
+                place = (_reading_account(link, accounts), link.region)
+                links_by_place.setdefault(place, {})[link.name] = link
+        metrics = self.use(LinkMetrics)
+
+        def read_place(place: tuple[str, str]) -> dict[str, list[Sample]]:
+            return metrics.samples(*place, tuple(links_by_place[place].values()))
+
+        deadline = self.clock.monotonic() + _HISTORY_SECONDS
+        by_link = {}
+        failures = []
+        for _, outcome in each(list(links_by_place), read_place, clock=self.clock, deadline=deadline):
+            if isinstance(outcome, Failed):
+                failures.append(str(outcome.error))
+                continue
+            for name, samples in outcome.value.items():
+                if history := link_history(samples, self.clock.now()):
+                    by_link[name] = history
+        return Histories(by_link=by_link, failures=tuple(dict.fromkeys(failures)))
+
+
+def _reading_account(link: Link, accounts: Accounts) -> str:
+    """The link's owner if that is another account that can be read; else "" for our own."""
+    owner = accounts.owner_of(link.id)
+    if owner != accounts.home and owner in accounts.read:
+        return owner
+    return ""

@@ -1,0 +1,104 @@
+"""Choose the accounts to ask for an object: its owner if the context gives access to it, else whoever else sees it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+from functools import cached_property
+
+from hsmctl.base.settings import Context
+from hsmctl.net.needed_objects import NeededObject
+from hsmctl.net.rules.aws_query import NetworkKind, SelectBy
+from hsmctl.net.rules.cidr import Address
+from hsmctl.net.rules.snapshot import Snapshot
+
+MAX_SEARCHED_ACCOUNTS = 20
+"""Most accounts to search for a client of which only the id is known."""
+
+_OWNER_ONLY = (NetworkKind.TRANSIT_ROUTES, NetworkKind.TRANSIT_PROPAGATIONS)
+"""No policy lets another account read these, not even if the transit gateway is shared with it."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class QueryAccounts:
+    """The choice for one round, from the answers so far."""
+
+    snapshot: Snapshot
+    context: Context
+    client_ids: Collection[str]
+    requested: Collection[NeededObject]
+
+    def for_object(self, needed: NeededObject) -> set[str]:
+        """The accounts to ask; none if the object is known already, or if nobody who can be asked sees it."""
+        kind, _, select_by, value = needed
+        accounts = self.snapshot.accounts
+        if not self.context.accounts and kind not in _OWNER_ONLY:
+            return {accounts.home}
+        if select_by is SelectBy.ALL:
+            return self._usable(self._direct_connect_owners) or {accounts.home}
+        if select_by is SelectBy.BY_ADDRESS:
+            return self._usable(self._address_owners(value)) or {accounts.home}
+        if self._is_known(needed):
+            return set()
+        owner = accounts.stated_owner(value)
+        if owner and kind in _OWNER_ONLY:
+            return self._usable([owner])
+        if kind is NetworkKind.SECURITY_GROUPS and owner not in accounts.read:
+            # The owner of a shared VPC sees the groups of its participants, which saves opening their accounts.
+            vpc_owners = accounts.viewers_of(value) & accounts.read
+            if vpc_owners:
+                return set(vpc_owners)
+            if needed not in self.requested and not accounts.viewers_of(value):  # the VPC is read in this round
+                return {accounts.home}
+        chosen = self._usable([owner]) or self._usable(accounts.viewers_of(value))
+        if chosen:
+            return chosen
+        if self._is_missing_client(needed):
+            return {accounts.home, *self._searched_accounts}
+        return {accounts.home}
+
+    def _usable(self, candidates: Iterable[str]) -> set[str]:
+        return {account for account in candidates if self._can_read(account)}
+
+    def _can_read(self, account: str) -> bool:
+        accounts = self.snapshot.accounts
+        if account == accounts.home:
+            return True
+        return account not in accounts.failures and self.context.access_to(account) is not None
+
+    def _is_known(self, needed: NeededObject) -> bool:
+        """Whether it is an interface or a group that the owner of a shared VPC has shown already."""
+        kind, _, select_by, value = needed
+        if needed not in self.requested:
+            return False
+        if kind is NetworkKind.SECURITY_GROUPS:
+            return value in self.snapshot.groups
+        by_name = select_by in (SelectBy.BY_ID, SelectBy.BY_INSTANCE)
+        return kind is NetworkKind.INTERFACES and by_name and self.snapshot.interface_named(value) is not None
+
+    def _is_missing_client(self, needed: NeededObject) -> bool:
+        """Whether the context's own account was asked for a client, and does not have it."""
+        *_, value = needed
+        if value not in self.client_ids or needed not in self.requested:
+            return False
+        return not self.snapshot.accounts.owner_of(value) and self.snapshot.interface_named(value) is None
+
+    @cached_property
+    def _searched_accounts(self) -> list[str]:
+        """Those that the context lists, then the owners of the VPCs that the HSMs' routes lead to."""
+        candidates = dict.fromkeys((*self.context.accounts, *self.snapshot.accounts.neighbors))
+        with_access = [account for account in candidates if self.context.access_to(account)]
+        return [account for account in with_access[:MAX_SEARCHED_ACCOUNTS] if self._can_read(account)]
+
+    def _address_owners(self, address: str) -> list[str]:
+        parsed_address = Address.parse(address)
+        return [vpc.owner_id for vpc in self.snapshot.vpcs.values() if vpc.cidr_of(parsed_address)]
+
+    @cached_property
+    def _direct_connect_owners(self) -> set[str]:
+        """Direct Connect cannot filter its lists, so they are read wherever the path has a gateway or an interface."""
+        accounts = self.snapshot.accounts
+        gateway_kinds = (NetworkKind.DX_ASSOCIATIONS, NetworkKind.DX_GATEWAYS)
+        gateway_ids = {value for kind, _, _, value in self.requested if kind in gateway_kinds}
+        owners = {accounts.owner_of(gateway_id) or accounts.home for gateway_id in gateway_ids}
+        return owners | accounts.interface_owners

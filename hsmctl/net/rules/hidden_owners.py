@@ -1,0 +1,73 @@
+"""Findings about objects of accounts that were not read: they name the owner and the setting that gives access.
+
+The rules that follow a path only notice that something is missing in the snapshot. No policy of our own account would
+show another account's objects, so such a finding must not ask for a permission.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from hsmctl.base.settings_hints import access_hint
+from hsmctl.base.text_format import some
+from hsmctl.net.rules.accounts import Accounts
+from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, make_finding
+
+_UNREAD = (FindingCode.PERMISSION_GAP, FindingCode.CROSS_ACCOUNT_OPAQUE)
+
+
+def naming_owner(accounts: Accounts, finding: NetFinding, client_place: str = "") -> NetFinding:
+    """The finding with the account that hides what it is about; any other finding stays as it is.
+
+    `client_place` is the client's VPC, or the gateway behind which it is.
+    """
+    if finding.code is FindingCode.CLIENT_NOT_FOUND:
+        return _client_elsewhere(accounts, finding)
+    if finding.code not in _UNREAD or finding.action in accounts.denied_actions:
+        return finding
+    candidates = [*finding.evidence, *accounts.hidden_ids.get(finding.action, ())]
+    if finding.code is FindingCode.PERMISSION_GAP and not finding.action:  # the client's security groups are unknown
+        candidates.append(client_place)
+    for identifier in candidates:
+        owner = accounts.hidden_owner(identifier)
+        if owner in finding.evidence:  # it names the owner already
+            break
+        if owner:
+            opaque = in_other_account(accounts, identifier, "the path was not checked there", finding.direction)
+            return replace(opaque, severity=finding.severity)
+    return finding
+
+
+def in_other_account(accounts: Accounts, identifier: str, consequence: str, direction: Direction) -> NetFinding:
+    """Finding: an object belongs to an account that was not read."""
+    owner = accounts.hidden_owner(identifier)
+    return make_finding(
+        FindingCode.CROSS_ACCOUNT_OPAQUE,
+        direction,
+        f"{identifier} belongs to {unread_account(accounts, owner)}, so {consequence}.",
+        evidence=(identifier, owner),
+        fix=access_hint(owner),
+    )
+
+
+def unread_account(accounts: Accounts, account: str) -> str:
+    """`account 444455556666, which …`, with the reason why it was not read."""
+    if account in accounts.failures:
+        return f"account {account}, which could not be read ({accounts.failures[account]})"
+    return f"account {account}, which the context gives no access to"
+
+
+def _client_elsewhere(accounts: Accounts, not_found: NetFinding) -> NetFinding:
+    """The finding about a client that was not found, with the unread accounts that the HSMs' routes lead to."""
+    unread_accounts = accounts.unread_neighbors
+    if not unread_accounts:
+        return not_found
+    sentence = f"{not_found.sentence} It may be in {_listed(accounts, unread_accounts)}; its address would show where."
+    return replace(not_found, sentence=sentence, fix=access_hint(unread_accounts[0]), steps=())
+
+
+def _listed(accounts: Accounts, unread_accounts: Sequence[str]) -> str:
+    if len(unread_accounts) == 1:
+        return unread_account(accounts, unread_accounts[0])
+    return f"an account that was not read ({some(unread_accounts)})"

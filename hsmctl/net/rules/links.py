@@ -1,0 +1,184 @@
+"""The peerings, VPN tunnels and Direct Connect interfaces that a client depends on, and what replaces each of them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from enum import StrEnum
+
+from hsmctl.base.marks import Mark
+from hsmctl.base.scale import Level, Scale
+from hsmctl.net.rules.endpoint import Endpoint
+from hsmctl.net.rules.finding import Direction, Hop, HopKind, NetVerdict, PairResult
+from hsmctl.net.rules.hidden_owners import naming_owner
+from hsmctl.net.rules.on_premises import SiteLinks, links_of, site_gateways
+from hsmctl.net.rules.on_premises_link import SiteLink
+from hsmctl.net.rules.packet_path import PacketFlow
+from hsmctl.net.rules.snapshot import Snapshot
+from hsmctl.net.rules.transit_gateway import PEERINGS
+from hsmctl.net.rules.vpc_path import follow_from_subnet
+from hsmctl.net.rules.vpn import Tunnel
+
+
+class LinkKind(StrEnum):
+    """The type of a link."""
+
+    VPC_PEERING = "vpc-peering"
+    TRANSIT_PEERING = "transit-gateway-peering"
+    VPN_TUNNEL = "vpn-tunnel"
+    DIRECT_CONNECT = "direct-connect"
+
+
+class LinkState(Scale):
+    """Whether a link can carry the client's packets."""
+
+    UP = "up", Mark.REPORTED
+    UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN
+    DOWN = "down", Mark.BAD, Level.WARNING
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Link:
+    """One link as one client sees it."""
+
+    kind: LinkKind
+    id: str
+    state: LinkState
+    tunnel: str = ""
+    """The outside address of a VPN tunnel."""
+    why: str = ""
+    """Why it is not up."""
+    since: datetime | None = None
+    in_use: bool = True
+    """Whether AWS routes the client's packets over it; else it is a backup, or down."""
+    takes_over: tuple[str, ...] = ()
+    """The names of the links that carry the traffic without it."""
+    region: str = ""
+    connection_id: str = ""
+    """The Direct Connect connection of a virtual interface."""
+    family: int = 4
+
+    @property
+    def name(self) -> str:
+        """Its id, for a tunnel with the outside address."""
+        if self.tunnel:
+            return f"{self.id}/{self.tunnel}"
+        return self.id
+
+
+def usage(state: LinkState, *, in_use: bool) -> str:
+    """The state for people; a link that is up is in use or a backup."""
+    if state is not LinkState.UP:
+        return state.value
+    return "up, in use" if in_use else "up, backup"
+
+
+def links_verdict(links: Iterable[Link]) -> NetVerdict:
+    """What one client's links mean together: a link that is down blocks only if nothing can take its place."""
+    verdict = NetVerdict.REACHABLE
+    links = tuple(links)
+    any_unknown = any(link.state is LinkState.UNKNOWN for link in links)
+    for link in links:
+        if link.state is not LinkState.DOWN:
+            continue
+        if not link.takes_over and not any_unknown:
+            return NetVerdict.BLOCKED
+        verdict = NetVerdict.DEGRADED
+    if any_unknown and verdict is NetVerdict.REACHABLE:
+        return NetVerdict.UNKNOWN
+    return verdict
+
+
+def peering_links(snapshot: Snapshot, pairs: Iterable[PairResult]) -> Iterator[Link]:
+    """The peerings on these paths; nothing takes over from a peering, because its routes are static."""
+    hops = dict.fromkeys(hop for pair in pairs for hop in (*pair.forward.hops, *pair.reply.hops))
+    for hop in hops:
+        if hop.kind is HopKind.PEERING:
+            yield _vpc_peering(snapshot, hop.id)
+        elif hop.kind is HopKind.TRANSIT_GATEWAY_TABLE:
+            yield from _transit_peerings(snapshot, hop)
+
+
+def _vpc_peering(snapshot: Snapshot, peering_id: str) -> Link:
+    link = Link(kind=LinkKind.VPC_PEERING, id=peering_id, state=LinkState.UP)
+    peering = (snapshot.peerings or {}).get(peering_id)
+    if peering is None:
+        return replace(link, state=LinkState.UNKNOWN, why=f"{peering_id} is deleted or could not be read.")
+    if peering.status != "active":
+        return replace(link, state=LinkState.DOWN, why=f"{peering_id} is {peering.status}.", in_use=False)
+    return link
+
+
+def _transit_peerings(snapshot: Snapshot, table_hop: Hop) -> Iterator[Link]:
+    attachments = (snapshot.attachments or {}).values()
+    gateway_ids = {attachment.gateway_id for attachment in attachments if attachment.table_id == table_hop.id}
+    for attachment in attachments:
+        is_next_hop = attachment.gateway_id in gateway_ids and attachment.resource_id == table_hop.leads_to
+        if attachment.kind not in PEERINGS or not is_next_hop or attachment.is_removed:
+            continue
+        link = Link(kind=LinkKind.TRANSIT_PEERING, id=attachment.id, state=LinkState.UP)
+        if not attachment.is_usable:
+            link = replace(link, state=LinkState.DOWN, why=f"{attachment.id} is {attachment.state}.", in_use=False)
+        yield link
+
+
+def site_links(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> list[Link]:
+    """The links between an address outside AWS and an HSM, those in use first."""
+    links = _links_towards(snapshot, site, hsm)
+    routed = [link for site_link in links.serving(links.links) for link in _parts(snapshot, site_link, site)]
+    backups = [link for site_link in links.serving(links.backups) for link in _parts(snapshot, site_link, site)]
+    working = [link for link in routed if link.state is LinkState.UP]
+    # Of equal routes AWS prefers Direct Connect (VPN user guide, "Route tables and VPN route priority").
+    in_use = [link for link in working if link.kind is LinkKind.DIRECT_CONNECT] or working
+    others = [link for link in (*routed, *backups) if link not in in_use]
+    spares = [link for link in others if link.state is LinkState.UP and (links.fails_over or link in routed)]
+    return [
+        replace(link, in_use=link in in_use, takes_over=_successors(link, in_use, spares))
+        for link in (*in_use, *others)
+    ]
+
+
+def _successors(link: Link, in_use: Sequence[Link], spares: Sequence[Link]) -> tuple[str, ...]:
+    successors = [other for other in in_use if other != link] or [other for other in spares if other != link]
+    return tuple(other.name for other in successors)
+
+
+def _links_towards(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> SiteLinks:
+    """Those behind the reply's route; links that are all down leave no route, so then those of every gateway."""
+    reply = follow_from_subnet(snapshot, PacketFlow(direction=Direction.RETURN, source=hsm, destination=site))
+    if reply.site_gateway:
+        return links_of(snapshot, reply.site_gateway, site, hsm)
+    gateways = site_gateways(snapshot, hsm.vpc_id)
+    return SiteLinks(tuple(link for gateway in gateways for link in links_of(snapshot, gateway, site, hsm).links), ())
+
+
+def _parts(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -> list[Link]:
+    """A virtual interface, or the tunnels of a VPN connection."""
+    kind = LinkKind.VPN_TUNNEL if site_link.kind is HopKind.VPN else LinkKind.DIRECT_CONNECT
+    link = Link(kind=kind, id=site_link.id, state=LinkState.UP, family=site.address.family)
+    deciding = [finding for finding in site_link.findings if finding.decides]
+    blocking = [finding for finding in deciding if finding.blocks]
+    if blocking:
+        link = replace(link, state=LinkState.DOWN, why=blocking[0].sentence)
+    elif site_link.verdict is NetVerdict.UNKNOWN:
+        link = replace(link, state=LinkState.UNKNOWN, why=naming_owner(snapshot.accounts, deciding[0]).sentence)
+    vpn = (snapshot.vpns or {}).get(link.id)
+    if vpn is not None and vpn.tunnels:
+        return [_tunnel(replace(link, region=vpn.region), tunnel) for tunnel in vpn.tunnels]
+    for interface in snapshot.virtual_interfaces or ():
+        if interface.id == link.id:
+            return [replace(link, region=interface.region, connection_id=interface.connection_id)]
+    return [link]
+
+
+def _tunnel(connection: Link, tunnel: Tunnel) -> Link:
+    link = replace(connection, tunnel=tunnel.outside)
+    if tunnel.status == "DOWN":
+        why = f"AWS reports {tunnel.message or tunnel.status}."
+        return replace(link, state=LinkState.DOWN, why=why, since=tunnel.changed_at)
+    if tunnel.status != "UP":
+        return replace(link, state=LinkState.UNKNOWN, why=f"AWS reports {tunnel.status}.")
+    if connection.state is LinkState.UP:
+        return replace(link, since=tunnel.changed_at)
+    return link
