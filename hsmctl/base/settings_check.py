@@ -24,7 +24,7 @@ from hsmctl.base.text_format import shell_word
 
 _REGION = re.compile(r"[a-z]{2,4}(-[a-z]+)*-(central|(north|south)?(east|west)|north|south)-\d{1,2}")
 _CLUSTER = re.compile(r"cluster-[a-z0-9]+")
-_AWS_ID = re.compile(r"(eni|i)-[0-9a-f]{8,17}")
+_AWS_ID = re.compile(r"(eni|i|sg|subnet)-[0-9a-f]{8,17}")
 
 
 class SettingProblem(NamedTuple):
@@ -208,7 +208,7 @@ def _token(token: TokenEntry, hosts: Iterable[str]) -> Iterator[SettingProblem]:
 
 def _client(client: ClientEntry) -> Iterator[SettingProblem]:
     if client.source and not _is_source(client.source):
-        why = f"{client.source!r} is not an instance, network interface, address or prefix"
+        why = f"{client.source!r} is not an instance, network interface, security group, subnet, address or prefix"
         yield SettingProblem("source", why, 'for example source = "10.0.1.7"')
     if client.exec and shutil.which(client.exec[0]) is None:
         yield SettingProblem("exec", f"there is no program {client.exec[0]}", "correct the command")
@@ -220,7 +220,7 @@ def _client(client: ClientEntry) -> Iterator[SettingProblem]:
 
 
 def _is_source(text: str) -> bool:
-    if text.startswith(("eni-", "i-")):
+    if text.startswith(("eni-", "i-", "sg-", "subnet-")):
         return _AWS_ID.fullmatch(text) is not None
     try:
         return bool(ip_network(text, strict=False) if "/" in text else ip_address(text.partition("@")[0]))

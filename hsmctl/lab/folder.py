@@ -200,6 +200,11 @@ class LabFolder:
         return self.client / "ssh_config"
 
     @property
+    def network_changes(self) -> Path:
+        """The changes that users have made to routes, network ACLs and links."""
+        return self.aws / "network-changes.json"
+
+    @property
     def group_rules(self) -> Path:
         """The inbound rules of security groups, as users have changed them."""
         return self.aws / "group-rules.json"

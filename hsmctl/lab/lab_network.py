@@ -58,6 +58,8 @@ class LabNetwork:
         """The ids of the connected key stores, by the id of their cluster."""
         self.added_rules: Callable[[], Mapping[str, list[Row]]] = dict
         """The inbound rules that users have added, by the id of their security group."""
+        self.apply_changes: Callable[[Document], None] = lambda _: None
+        """Applies the other changes that users have made."""
 
     @property
     def plan(self) -> NetworkPlan:
@@ -90,6 +92,10 @@ class LabNetwork:
             for row in found
         }
 
+    def fault_ids(self) -> set[str]:
+        """The ids of the active network faults."""
+        return {fault.fault_id for fault in self._active.family(Family.NETWORK)}
+
     def prepare(self, fault: Fault) -> Fault:
         """Check that the fault is possible in this lab's network.
 
@@ -114,7 +120,9 @@ class LabNetwork:
 
     def _describe(self, plan: NetworkPlan) -> Document:
         faults = [fault for fault in self._active.family(Family.NETWORK) if fault.name != CERTIFICATE]
-        return with_faults(healthy_network(plan), plan, faults)
+        document = with_faults(healthy_network(plan), plan, faults)
+        self.apply_changes(document)
+        return document
 
     def _update_hsms(self, hsm_id: str | None) -> None:
         plan = self.plan

@@ -24,6 +24,7 @@ from hsmctl.lab.aws.kms import EmulatedKms
 from hsmctl.lab.aws.kms_session import ClusterSession
 from hsmctl.lab.aws.kms_state import KmsSurroundings
 from hsmctl.lab.aws.metric_sampler import MetricSampler
+from hsmctl.lab.aws.network_changes import NetworkChanges
 from hsmctl.lab.aws.network_operations import network_gaps
 from hsmctl.lab.aws.services import LabData, create_event_history, create_moto, create_router, import_moto_when_idle
 from hsmctl.lab.client.host import EmulatedHost, client_hosts, start_hosts
@@ -141,6 +142,10 @@ class _Parts:
         group_rules = GroupRules(lab.group_rules, REGION, self.rest)
         group_rules.on_change = self.network.update_hsms
         self.network.added_rules = group_rules.inbound
+        changes = NetworkChanges(lab.network_changes, REGION, self.rest, self.network.fault_ids)
+        changes.document = self.network.document
+        changes.on_change = self.network.update_hsms
+        self.network.apply_changes = changes.apply
         subnet = SubnetFaults(active, configuration.subnets[max(configuration.subnets)])
         router = create_router(
             TamperedService(self.service, active),
@@ -150,6 +155,7 @@ class _Parts:
             AwsFaults(active, REGION).before,
             {
                 **group_rules.gaps(),
+                **changes.gaps(),
                 **network_gaps(
                     lambda: subnet.shown_in(self.network.document()),
                     REGION,

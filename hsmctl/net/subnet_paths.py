@@ -14,9 +14,10 @@ from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.cidr import Cidr
-from hsmctl.net.rules.endpoint import Client, named_client
+from hsmctl.net.rules.endpoint import Client, ClientKind, named_client
 from hsmctl.net.rules.finding import FindingCode, NetFinding, NetSeverity
 from hsmctl.net.rules.locate import locate_client, planned_hsm
+from hsmctl.net.rules.members import as_range
 from hsmctl.net.rules.snapshot import Snapshot
 
 _NOT_ON_THE_WAY = (FindingCode.SG_INGRESS_NO_MATCH, FindingCode.SG_REF_NOT_PRESERVED, FindingCode.HSM_NOT_ACTIVE)
@@ -64,6 +65,9 @@ def _hsms(cluster: Cluster, new_zones: Collection[str]) -> tuple[Hsm, ...]:
 
 
 def _identity(snapshot: Snapshot, client: Client) -> SubnetPath:
+    if client.kind is ClientKind.GROUP:
+        return SubnetPath(names=(client.name,))
+    client = as_range(snapshot, client, 4)
     if client.cidr is not None:
         return SubnetPath(prefix=client.cidr)
     endpoint = locate_client(snapshot, client, (client.families or (4,))[0], None).endpoint

@@ -93,6 +93,9 @@ class DrillReader(Service):
 
     def _prefixes(self, source: str, host: str) -> tuple[str, ...]:
         client = named_client(source, host)
+        if source.startswith(("sg-", "subnet-")):
+            origins = self.use(AwsClusterGroups).origins(self.account.region, source)
+            return tuple(dict.fromkeys(origin.prefix for origin in origins))
         if not client.families:
             addresses = self.use(AwsClusterGroups).addresses(self.account.region, source)
             return tuple(f"{address}/32" for address in addresses)

@@ -1,6 +1,7 @@
 """Every network fault in every network of the lab: `net explain` names it, and `net probe` meets what it predicts.
 
 Only the HSMs that a fault concerns are affected. Before the fault and after it is cleared, every HSM is reachable.
+The printed fixes, run with the AWS CLI, repair every fault that a command can repair.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from dataclasses import dataclass
 
 import pytest
 from support.forked_runs import data, hsmctl, own_lab
+from support.lab.printed_fixes import run_printed_fixes
 
 from hsmctl.lab.faults.fault import KINDS
 from hsmctl.lab.faults.network import NET_FAULTS
@@ -28,6 +30,10 @@ class Expected:
 
 
 HEALTHY = Expected()
+NO_COMMAND_REPAIRS = ("net-tunnel", "net-tunnels", "net-bgp", "net-certificate")
+"""These are repaired on the customer's routers and proxies."""
+ROUNDS = {"net-peering-deleted": 2}
+"""The commands that accept a new peering and route to it need its id."""
 
 
 @pytest.fixture(params=list(Topology), ids=str)
@@ -44,6 +50,18 @@ def test_each_fault_is_explained_and_met(network: Topology) -> None:
         check(expected, hsm)
         hsmctl("lab fault clear --all")
         check(HEALTHY)
+
+
+def test_each_printed_fix_repairs_its_fault(network: Topology) -> None:
+    for name, _ in faults(network):
+        if name in NO_COMMAND_REPAIRS:
+            continue
+        hsm = data("hsm list", "[-1].hsm_id") if "hsm" in KINDS[name].takes and not KINDS[name].anywhere else ""
+        hsmctl(f"lab fault inject {name} {hsm and f'--hsm {hsm}'}")
+        for _ in range(ROUNDS.get(name, 1)):
+            run_printed_fixes()
+        check(HEALTHY)
+        hsmctl("lab fault clear --all")
 
 
 def faults(network: Topology) -> Iterator[tuple[str, Expected]]:

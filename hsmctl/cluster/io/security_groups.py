@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from ipaddress import ip_network
 from typing import Any
 
@@ -26,7 +27,9 @@ class AwsClusterGroups(Service):
         return tuple(row["PrivateIpAddress"] for row in interfaces if "PrivateIpAddress" in row)
 
     def prefixes(self, source: str, region: str) -> tuple[str, ...]:
-        """The prefixes of a client's source: an instance, an interface, an address or a prefix."""
+        """The peers for a client's source: the prefixes of an instance, interface or subnet, else the source itself."""
+        if source.startswith("subnet-"):
+            return tuple(self._subnet_prefixes(region, [source]).values())
         if source.startswith(("i-", "eni-")):
             return tuple(map(_peer, self.addresses(region, source)))
         return (_peer(source),)
@@ -71,12 +74,32 @@ class AwsClusterGroups(Service):
         return tuple(dict.fromkeys(members))
 
     def origins(self, region: str, source: str) -> tuple[Origin, ...]:
-        """The interfaces of an instance or interface, none if it is not in this region; or an address or prefix."""
+        """The interfaces of an instance, interface or group, or a prefix; none if the source is not in this region."""
+        if source.startswith("sg-"):
+            return self._origins_of_group(region, source)
         if not source.startswith(("i-", "eni-")):
-            return (Origin(prefix=_peer(source)),)
+            return tuple(Origin(prefix=prefix) for prefix in self.prefixes(source, region))
         filter_name = "attachment.instance-id" if source.startswith("i-") else "network-interface-id"
         interfaces = self._interfaces(region, filter_name, source)
         return tuple(_origin(interface) for interface in interfaces if "PrivateIpAddress" in interface)
+
+    def _origins_of_group(self, region: str, group_id: str) -> tuple[Origin, ...]:
+        """Members come and go: only the group and their subnets last."""
+        members = self._interfaces(region, "group-id", group_id)
+        if not members:
+            return ()
+        prefixes = self._subnet_prefixes(region, sorted({member["SubnetId"] for member in members}))
+        return tuple(
+            replace(_origin(member), prefix=prefixes[member["SubnetId"]], groups=(group_id,))
+            for member in members
+            if member["SubnetId"] in prefixes
+        )
+
+    def _subnet_prefixes(self, region: str, subnet_ids: list[str]) -> dict[str, str]:
+        describe = self.aws.client("ec2", region).describe_subnets
+        with translated("ec2:DescribeSubnets"):
+            subnets = rows(describe, "Subnets", Filters=[{"Name": "subnet-id", "Values": subnet_ids}])
+        return {subnet["SubnetId"]: subnet["CidrBlock"] for subnet in subnets if "CidrBlock" in subnet}
 
     def interface_ids(self, region: str, group_id: str) -> tuple[str, ...]:
         """The network interfaces in a security group."""

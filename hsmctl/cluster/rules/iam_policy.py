@@ -102,6 +102,7 @@ _NETWORK = (
     "ec2:DescribeTransitGatewayPeeringAttachments",
     "ec2:DescribeTransitGatewayVpcAttachments",
     "ec2:DescribeTransitGateways",
+    "ec2:DescribeVpcEndpoints",
     "ec2:DescribeVpcPeeringConnections",
     "ec2:DescribeVpcs",
     "ec2:DescribeVpnConnections",

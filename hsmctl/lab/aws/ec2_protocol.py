@@ -75,7 +75,10 @@ class Ec2Model:
         return document
 
     def _output(self, operation: str) -> Mapping[str, Any]:
-        return self._shape(self._document["operations"][operation]["output"])
+        output = self._document["operations"][operation].get("output")
+        if output is None:
+            return {"type": "structure", "members": {}}
+        return self._shape(output)
 
     def _shape(self, member: Mapping[str, Any]) -> Mapping[str, Any]:
         shape: Mapping[str, Any] = self._document["shapes"][member["shape"]]

@@ -58,7 +58,7 @@ class _Ec2:
         if not self._beside():
             return self._from_document(operation, asked, document)
         named = [name for names in asked.ids.values() for name in names]
-        ours = _ids(document)
+        ours = ids_in(document)
         if named and ours.isdisjoint(named):
             return self._rest.answer(call)
         if operation == "DescribeInstances":
@@ -73,7 +73,7 @@ class _Ec2:
 
     def associate_profile(self, call: Call) -> Answer:
         form = parse_form(call.body)
-        if call.region != self._region or form.get("InstanceId") not in _ids(self._document()):
+        if call.region != self._region or form.get("InstanceId") not in ids_in(self._document()):
             return self._rest.answer(call)
         return self._model.answer("AssociateIamInstanceProfile", associate(self._rest, call, form))
 
@@ -109,11 +109,11 @@ _ABOUT_ONE_OBJECT = frozenset(
 _NOTHING: Document = {str(kind): {} if kind in READ_ONE_BY_ONE else [] for kind in NetworkKind}
 
 
-def _ids(document: Document) -> set[str]:
+def ids_in(document: Document) -> set[str]:
     """The ids of all objects in the document."""
     rows = [row for kind, section in document.items() if kind not in READ_ONE_BY_ONE for row in section]
     own = {next(iter(row.values())) for row in rows}
-    return {name for name in own if isinstance(name, str)}
+    return {name for name in own if isinstance(name, str)} | set(document[NetworkKind.TRANSIT_ROUTES])
 
 
 def _merged(ours: Answer, others: Answer, own: set[str]) -> Answer:

@@ -57,7 +57,7 @@ client_option = click.option(
     type=Completed("client"),
     metavar="ID|IP|CIDR",
     multiple=True,
-    help="Client: registered name, instance, network interface or address. Default: all registered.",
+    help="Client: registered name, instance, interface, security group, subnet or address. Default: all registered.",
 )
 snapshot_option = click.option(
     "--from-snapshot",
@@ -219,7 +219,7 @@ def _client(word: str, entries: Sequence[ClientEntry]) -> Client:
     if entry is not None and not entry.source:
         raise UsageError(
             f"client {word}",
-            "it has no source in the context: an instance, interface or address",
+            "it has no source in the context: an instance, interface, security group, subnet or address",
             toml_hint("add it to the client's entry", "source", table="clients"),
         )
     if entry:

@@ -1,0 +1,84 @@
+"""The changes that users make to the lab's routes, ACLs and links, so that a printed fix can be rehearsed.
+
+The network document is created for each request, so changes are stored as requests and repeated on it. A change that
+was made during a network fault ends with that fault: otherwise the fault could not be injected a second time.
+"""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from hsmctl.lab.aws.ec2_protocol import Ec2Model, parse_form
+from hsmctl.lab.aws.json_model import JsonModel
+from hsmctl.lab.aws.network_edits import DIRECT_CONNECT_EDITS, EC2_EDITS, Edit, Parameters
+from hsmctl.lab.aws.network_operations import ids_in
+from hsmctl.lab.aws.protocol import Answer, AwsError, AwsService, Call
+from hsmctl.lab.aws.router import Gap
+from hsmctl.lab.folder import write_private
+from hsmctl.lab.network.vpc import Document, Row
+
+_EDITS: Mapping[str, Edit] = {**{name: edit for name, (_, edit) in EC2_EDITS.items()}, **DIRECT_CONNECT_EDITS}
+
+
+class NetworkChanges:
+    """Takes the changes to objects of the network document; `rest` (moto) takes those to other objects."""
+
+    def __init__(self, path: Path, region: str, rest: AwsService, fault_ids: Callable[[], set[str]]) -> None:
+        """`fault_ids` gives the active network faults."""
+        self._path = path
+        self._region = region
+        self._rest = rest
+        self._fault_ids = fault_ids
+        self._lock = threading.Lock()
+        self._ec2 = Ec2Model()
+        self._direct_connect = JsonModel("directconnect", "2012-10-25", "DirectConnectClientException")
+        self.document: Callable[[], Document] = dict
+        """The network as it is now, with the changes so far."""
+        self.on_change: Callable[[], None] = lambda: None
+        """Called before a change is answered."""
+
+    def gaps(self) -> Mapping[tuple[str, str], Gap]:
+        """The handlers by service and operation."""
+        return {
+            **{("ec2", name): partial(self._change_ec2, name) for name in EC2_EDITS},
+            **{("directconnect", name): partial(self._change_direct_connect, name) for name in DIRECT_CONNECT_EDITS},
+        }
+
+    def apply(self, document: Document) -> None:
+        """Repeat the changes on a document; one that a later fault has made impossible is left out."""
+        for change in self._in_force():
+            with suppress(AwsError):
+                _EDITS[change["operation"]](document, change["parameters"])
+
+    def _change_ec2(self, operation: str, call: Call) -> Answer:
+        form = parse_form(call.body)
+        id_parameters, _ = EC2_EDITS[operation]
+        named_ids = {form.get(name) for name in id_parameters.split()}
+        if call.region != self._region or not named_ids <= ids_in(self.document()):
+            return self._rest.answer(call)
+        if form.get("DryRun") == "true":
+            raise AwsError("DryRunOperation", "Request would have succeeded, but DryRun flag is set.", 412)
+        return self._ec2.answer(operation, self._change(operation, {**form, "Region": call.region}))
+
+    def _change_direct_connect(self, operation: str, call: Call) -> Answer:
+        given = self._direct_connect.request(operation, call.body)
+        return self._direct_connect.answer(operation, self._change(operation, given))
+
+    def _change(self, operation: str, parameters: Parameters) -> Row:
+        with self._lock:
+            result = _EDITS[operation](self.document(), parameters)
+            change = {"operation": operation, "parameters": parameters, "faults": sorted(self._fault_ids())}
+            write_private(self._path, json.dumps([*self._in_force(), change]).encode())
+        self.on_change()
+        return result
+
+    def _in_force(self) -> list[Row]:
+        if not self._path.exists():
+            return []
+        fault_ids = self._fault_ids()
+        return [change for change in json.loads(self._path.read_text()) if fault_ids.issuperset(change["faults"])]
