@@ -54,7 +54,7 @@ from hsmctl.initialization.rules.up_steps import (
     planned_cluster,
     up_steps,
 )
-from hsmctl.initialization.up_hosts import SWITCH_CLIENT, ChosenHosts, UpHost, UpHosts, change_checks
+from hsmctl.initialization.up_hosts import SWITCH_CLIENT, ChosenHosts, UpHost, UpHosts, ca_file_checks, change_checks
 
 _NETWORK_SECONDS = 60.0
 _CA_HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --trust-anchor FILE"
@@ -158,7 +158,7 @@ class ClusterUp(Service):
         if len(steps) == 1:  # only the sync check, so the cluster is complete
             steps = ()
         else:
-            proofs += self._host_proofs(cluster, hosts, target, steps)
+            proofs += self._host_proofs(cluster, hosts, target, steps, anchor)
             proofs += self._password_proofs(cluster, request)
             proofs += self._quota_proofs(added_hsms, request.hsms)
         plan = self.connection.plan(
@@ -233,21 +233,24 @@ class ClusterUp(Service):
             ),
         )
 
-    def _host_proofs(self, cluster: Cluster, hosts: ChosenHosts, target: UpTarget, steps: Sequence[Step]) -> Proofs:
+    def _host_proofs(
+        self, cluster: Cluster, hosts: ChosenHosts, target: UpTarget, steps: Sequence[Step], anchor: str | None
+    ) -> Proofs:
         """The main host must be fit for the work; what stands in the way of another is a warning."""
         host_proofs = self.use(HostProofs)
         zones = new_zones(steps)
         proofs = Proofs()
         # A plan that pauses for an offline CA sets the client up only when it is continued.
         if needs_signature(cluster) or any(step.action == UpAction.SET_UP_CLIENT for step in steps):
-            proofs += Proofs(tuple(change_checks(hosts.main)))
+            proofs += Proofs((*change_checks(hosts.main), *ca_file_checks(hosts.main, cluster, anchor)))
         if target.client.switch and hosts.main.use.cluster_ids:
             name = hosts.main.name
             warning = f"{name} is switched with configure --cluster-id, which needs cloudhsm:DescribeClusters there"
             proofs += Proofs(warnings=(warning,))
         proofs += host_proofs.cli(hosts.main.name, cluster)
         if zones or needs_activation(cluster):
-            proofs += host_proofs.network(hosts.main.name, cluster, zones, target.peers)
+            pauses = steps[-1].action == UpAction.EXPORT_CSR
+            proofs += host_proofs.network(hosts.main.name, cluster, zones, target.peers, pauses=pauses)
         other_names = [client.host for client in target.other_clients]
         read_network = partial(host_proofs.network, cluster=cluster, new_zones=zones, peers=target.peers)
         deadline = self.clock.monotonic() + _NETWORK_SECONDS

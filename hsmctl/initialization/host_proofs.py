@@ -75,8 +75,13 @@ class HostProofs(Service):
             return Proofs((check,), (f"cloudhsm-cli on {host}: {says}",))
         return Proofs((check,))
 
-    def network(self, host: str, cluster: Cluster, new_zones: Collection[str], peers: Sequence[str]) -> Proofs:
-        """Check routes, ACLs and security groups, once `peers` are admitted and `new_zones` have an HSM."""
+    def network(
+        self, host: str, cluster: Cluster, new_zones: Collection[str], peers: Sequence[str], *, pauses: bool = False
+    ) -> Proofs:
+        """Check routes, ACLs and security groups, once `peers` are admitted and `new_zones` have an HSM.
+
+        If the plan `pauses` for an offline CA, the host can still be admitted before it is needed, so that only warns.
+        """
         source = next((entry.source for entry in self.context.clients if entry.name == host), "")
         path = SubnetPath()
         unchecked = f"the network path of {host} was not checked"
@@ -88,7 +93,10 @@ class HostProofs(Service):
                 path_proofs = _path_proofs(host, path)
             except (Conflict, Denied, Unreachable) as error:
                 path_proofs = Proofs(warnings=(f"{unchecked}: {error}",))
-        return self._admission(host, cluster, peers, path) + path_proofs
+        admission = self._admission(host, cluster, peers, path)
+        if pauses:
+            admission = admission.as_warnings()
+        return admission + path_proofs
 
     def check_port(self, host: str, cluster: Cluster) -> Wait[None]:
         """Connect from the host to the cluster's first HSM.

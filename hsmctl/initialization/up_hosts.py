@@ -11,6 +11,7 @@ from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
 from hsmctl.base.text_format import shell_word
+from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.connection import Service
@@ -18,10 +19,12 @@ from hsmctl.host.rules.client_check import ClientState
 from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.rules.host_use import (
     OtherUse,
+    foreign_side_entries,
     former_addresses,
     is_only_one_it_can_mean,
     other_clusters,
     other_use,
+    sign_of_use,
 )
 from hsmctl.initialization.rules.up_steps import has_addresses, needs_signature
 
@@ -102,6 +105,8 @@ class UpHosts(Service):
             is_switched = name in switched_names and host.can_be_switched
             if host.use and not host.is_configured and not is_switched:
                 reasons_by_name[name] = f"it is configured for another cluster ({host.use})"
+            elif name not in (first_name, *switched_names) and (doubt := self._doubt(host, cluster)):
+                reasons_by_name[name] = doubt
             elif main is None and host.has_cli:
                 main = host
             elif host.state.locked and not host.is_configured:
@@ -129,7 +134,7 @@ class UpHosts(Service):
         use = other_use(state, cluster)
         if use.addresses:
             others = other_clusters(cluster, self.account.described())
-            use = other_use(state, cluster, former_addresses(self.connection.operations.all(), cluster, others))
+            use = other_use(state, cluster, former_addresses(self._own_operations(), cluster, others))
             if state.ca_files and trusts_cluster and is_only_one_it_can_mean(use, cluster, others):
                 use = OtherUse()
         return UpHost(state=state, use=use, is_configured=is_configured)
@@ -139,6 +144,22 @@ class UpHosts(Service):
         with suppress(Conflict):
             return bool(self.use(CustomerCas).ends(pem, cluster))
         return False
+
+    def _doubt(self, host: UpHost, cluster: Cluster) -> str:
+        """Why a host that seems free is not taken unasked; empty if it is."""
+        if host.is_configured:
+            return ""
+        if host.name not in self._listed_names(cluster):
+            for key, table in self.context.cluster.items():
+                if host.name in (table.clients or ()):
+                    return f"the context gives it to {key}"
+        has_other_ca = any(pem and not self.issued(pem, cluster) for pem in host.state.ca_files.values())
+        return sign_of_use(host.state, cluster, has_other_ca=has_other_ca)
+
+    def _own_operations(self) -> list[Operation]:
+        """All contexts share the journal, and the cluster of another account may be parked rather than gone."""
+        accounts = ("", self.account.caller().account)
+        return [operation for operation in self.connection.operations.all() if operation.plan.account in accounts]
 
     def _is_same_client(self, state: ClientState, other: ClientState) -> bool:
         """Whether two hosts are two ways to the same files."""
@@ -183,3 +204,19 @@ def change_checks(host: UpHost) -> Iterator[Precondition]:
         fix=fix,
         waiver=waiver,
     )
+
+
+def ca_file_checks(host: UpHost, cluster: Cluster, anchor: str | None) -> Iterator[Precondition]:
+    """Every CA file of the host gets `anchor`, which is None for a CA that is yet to be made."""
+    name = host.name
+    for entry in foreign_side_entries(host.state, cluster):
+        installed_pem = host.state.ca_files.get(entry.ca_file, "")
+        if installed_pem and installed_pem.split() != (anchor or "").split():
+            yield Precondition(
+                what=f"no other cluster needs {entry.ca_file} on {name}",
+                problem=f"another cluster needs {entry.ca_file} on {name}",
+                holds=False,
+                why="a further configuration file names it, and the plan would replace it",
+                fix=f"use another client host; if that file is no longer used: {SWITCH_CLIENT} REASON",
+                waiver=SWITCH_CLIENT,
+            )

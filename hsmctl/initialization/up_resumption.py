@@ -80,9 +80,9 @@ class UpResumption(Service):
         admissions = [Admission.of(step.inputs) for step in steps if step.action == UpAction.ADMIT_CLIENT]
         peers = [peer for admission in admissions for peer in admission.peers]
         host_proofs = self.use(HostProofs)
-        proofs = host_proofs.cli(ending.host, cluster) + host_proofs.network(
-            ending.host, cluster, new_zones(steps), peers
-        )
+        pauses = steps[-1].action == UpAction.EXPORT_CSR
+        proofs = host_proofs.cli(ending.host, cluster)
+        proofs += host_proofs.network(ending.host, cluster, new_zones(steps), peers, pauses=pauses)
         host = self.use(UpHosts).judged(self.connection.clients.look(ending.host), cluster)
         plan = replace(operation.plan, steps=(), preconditions=(*change_checks(host), *proofs.preconditions))
         reasons = {SWITCH_CLIENT: switch_reason(operation.plan), ALLOW_UNREACHABLE: ending.allow_unreachable or ""}

@@ -19,9 +19,9 @@ from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.cluster.rules.hsm_steps import HsmDeletion
-from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, ConfiguredCluster
+from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, Component, ConfiguredCluster
 from hsmctl.initialization.leftovers import GroupLeftovers
-from hsmctl.initialization.rules.host_use import OtherUse, is_only_one_it_can_mean
+from hsmctl.initialization.rules.host_use import OtherUse, is_only_one_it_can_mean, sign_of_use
 
 BACKUP = "backup-q2w3e4r5t6y"
 RESTORE = ("cluster", "up", "copy", "--from-backup", BACKUP)
@@ -60,6 +60,19 @@ class Region(EmptyRegion):
         steps = plan.document["data"]["steps"]
         return {step["says"].split()[-1] for step in steps if step["action"].startswith("set-up-")}
 
+    def add_file(self, host: str, configuration: ClientConfiguration | None, *, own_tool: bool = False) -> None:
+        """Give a host one more configuration file."""
+        look = self.clients.look
+        added = Component(name="pkcs11", path="/etc/second.cfg", configuration=configuration, own_tool=own_tool)
+
+        def look_with_file(name: str):
+            state = look(name)
+            if name != host:
+                return state
+            return replace(state, components=(*state.components, added))
+
+        self.clients.look = look_with_file
+
     def park(self) -> str:
         """Delete all HSMs as somebody else would, so that the journal knows nothing of it."""
         (cluster,) = self.plane.held.values()
@@ -88,6 +101,42 @@ def test_every_free_host_is_set_up_and_one_of_another_cluster_is_named(region: R
     assert (ran.code, "app3 is not set up: it is configured for another cluster" in ran.err) == (0, True)
     assert region.clients.hosts == {"app1": region.addresses(), "app2": region.addresses(), "app3": OTHER}
     assert "nothing to change" in region.run(*UP).out
+
+
+def second_file(cluster_id: str = "", addresses: tuple[str, ...] = ()) -> ClientConfiguration:
+    return ClientConfiguration(clusters=(ConfiguredCluster(cluster_id=cluster_id, addresses=addresses, ca_file="/ca"),))
+
+
+def test_a_further_host_that_may_be_in_use_is_left_alone(region: Region) -> None:
+    region.add_file("app2", None, own_tool=True)
+    region.add_file("app3", second_file(addresses=FREE))
+    assert region.planned_hosts(*UP) == {"app1", "app3"}
+    region.add_file("app3", second_file(addresses=OTHER))
+    assert region.planned_hosts(*UP) == {"app1"}
+
+
+def test_a_host_that_the_context_gives_to_another_cluster_is_left_alone(region: Region) -> None:
+    tables = {"billing": ClusterEntry(clients=("app2",))}
+    assert region.planned_hosts(*UP, context=replace(WITH_HOSTS, cluster=tables)) == {"app1", "app3"}
+    tables["orders"] = ClusterEntry(clients=("app1", "app2"))
+    assert region.planned_hosts(*UP, context=replace(WITH_HOSTS, cluster=tables)) == {"app1", "app2"}
+
+
+def test_the_same_address_with_another_ca_may_be_another_cluster(region: Region) -> None:
+    cluster = world.three_hsms()
+    assert sign_of_use(region.clients.look("app2"), cluster, has_other_ca=True) == ""
+    region.clients.hosts["app2"] = (cluster.hsms[0].address,)
+    assert sign_of_use(region.clients.look("app2"), cluster, has_other_ca=False) == ""
+    assert "another CA" in sign_of_use(region.clients.look("app2"), cluster, has_other_ca=True)
+
+
+def test_the_ca_file_of_a_second_configuration_is_not_replaced_unasked(region: Region) -> None:
+    region.add_file("app1", second_file("cluster-other"))
+    assert "app1" in region.planned_hosts(*UP)
+    region.clients.ca = "another CA"
+    assert "another cluster needs /ca on app1" in region.run(*UP).err
+    assert region.plane.held == {}
+    assert "app1" in region.planned_hosts(*UP, "--switch-client", "it is gone")
 
 
 def test_a_host_that_does_not_answer_is_set_up_by_the_next_run(region: Region) -> None:

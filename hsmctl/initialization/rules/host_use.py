@@ -9,7 +9,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.change.rules.operation import Operation
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import HsmDeletion
-from hsmctl.host.rules.client_check import UNCONFIGURED, ClientState
+from hsmctl.host.rules.client_check import UNCONFIGURED, ClientState, ConfiguredCluster
 from hsmctl.host.rules.serving import hsm_addresses
 
 
@@ -42,6 +42,40 @@ def other_use(state: ClientState, cluster: Cluster, unused_addresses: Collection
             elif not entry.cluster_id and own_addresses.isdisjoint(entry.addresses):
                 addresses |= set(entry.addresses) - {UNCONFIGURED, *unused_addresses}
     return OtherUse(tuple(sorted(ids)), tuple(sorted(addresses)))
+
+
+def foreign_side_entries(state: ClientState, cluster: Cluster) -> list[ConfiguredCluster]:
+    """The entries of other clusters in files that no configure tool writes, as for CLOUDHSM_CONFIG_FILENAME."""
+    entries: list[ConfiguredCluster] = []
+    for component in state.components:
+        if not component.own_tool and component.configuration:
+            entries += (entry for entry in component.configuration.clusters if _is_foreign(entry, cluster))
+    return entries
+
+
+def _is_foreign(entry: ConfiguredCluster, cluster: Cluster) -> bool:
+    if entry.cluster_id:
+        return entry.cluster_id != cluster.cluster_id
+    return _has_real_address(entry) and hsm_addresses(cluster).isdisjoint(entry.addresses)
+
+
+def _has_real_address(entry: ConfiguredCluster) -> bool:
+    return any(address != UNCONFIGURED for address in entry.addresses)
+
+
+def sign_of_use(state: ClientState, cluster: Cluster, *, has_other_ca: bool) -> str:
+    """Why a host without `other_use` may still serve another cluster; empty if nothing suggests that."""
+    entries: list[ConfiguredCluster] = []
+    for component in state.components:
+        if component.configuration is None:
+            return f"{component.path} cannot be read, so it may be in use"
+        entries += component.configuration.clusters
+    if foreign_side_entries(state, cluster):
+        return "a further configuration file there names another cluster"
+    # Two VPCs can have the same addresses.
+    if has_other_ca and any(_has_real_address(entry) and not entry.cluster_id for entry in entries):
+        return "it trusts another CA, so its addresses may be those of another cluster"
+    return ""
 
 
 def other_clusters(cluster: Cluster, clusters: Iterable[Cluster]) -> list[Cluster]:
