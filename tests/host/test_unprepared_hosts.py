@@ -99,6 +99,18 @@ def test_a_login_disturbs_nothing(server, script):
         check_everything_works(host)
 
 
+def test_a_login_that_records_every_command_in_a_terminal_runs_commands_but_no_token(server):
+    force(server, 'SHELL=sh exec script -qec "$SSH_ORIGINAL_COMMAND" /dev/null')
+    text = b"\0\x03\x04 planted\r\n" * 1000
+    with connected(server) as host:
+        result = host.run(("sh", "-c", "cat\necho 'a!' >&2; exit 3"), text, soon())
+        assert result == CommandResult(3, text, b"a!\n")
+        with pytest.raises(UsageError, match="allocates a terminal"):
+            host.open_process(("cat",), soon())
+        assert host.run(("echo", "again"), b"", soon()).stdout == b"again\n"
+        assert converse(host.open_terminal(ASKS, soon())) == [b"asks!", b"7"]
+
+
 @pytest.mark.parametrize("setting", ["PermitTTY no", "MaxSessions 1"])
 def test_limits_of_sshd_disturb_nothing(tmp_path, setting):
     with running(prepared(tmp_path, setting)) as server, connected(server) as host:

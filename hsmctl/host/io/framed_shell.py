@@ -48,6 +48,8 @@ _LIST_PROGRAMS = "$(for p in python3 script; do command -v $p >/dev/null && echo
 _KEPT_ERROR_BYTES = 64 * 1024
 _QUOTED_CHARACTERS = 400
 _SEND_SECONDS = 1.0
+_LINE_CHARACTERS = 1000
+"""A terminal cuts a line of input after 4,095."""
 
 
 class Session(ByteStream, Protocol):
@@ -125,16 +127,24 @@ class FramedShells:
     """The shells of one host, one for each program that runs at the same time. Several threads can use it."""
 
     def __init__(
-        self, host: str, start_shell: Callable[[float], Session], no_shell_fix: str, terminal_fix: str
+        self,
+        host: str,
+        start_shell: Callable[[float], Session],
+        no_shell_fix: str,
+        terminal_fix: str,
+        *,
+        runs_in_terminal: bool = False,
     ) -> None:
         """`start_shell` asks the host for `sh` before a deadline.
 
-        The fixes are the hints for a host that gives no shell, and for one that gives it in a terminal.
+        The fixes are the hints for a host that gives no shell, and for one that gives it in a terminal. With
+        `runs_in_terminal` such a shell still runs commands; `open_process` is always refused there.
         """
         self._host = host
         self._start_shell = start_shell
         self._no_shell_fix = no_shell_fix
         self._terminal_fix = terminal_fix
+        self._runs_in_terminal = runs_in_terminal
         self._marker = f"hsmctl-{secrets.token_hex(8)}"
         self._programs: list[str] = []
         self._started: list[FramedSession] = []
@@ -148,7 +158,7 @@ class FramedShells:
 
     def run(self, command: Sequence[str], stdin: bytes, deadline: float) -> CommandResult:
         """Run a command. printf is built into the shell, so the input is in no command line."""
-        text = _for_printf(stdin)
+        text = _in_short_lines(_for_printf(stdin))
         piped = f"printf '{text}' 2>/dev/null | {shlex.join(command)} 2>&1 >&3 3>&-; echo \" $?\""
         shell = self._shell(deadline)
         # The shell prints the marker, standard output, the marker, standard error with the status, and the marker.
@@ -164,6 +174,9 @@ class FramedShells:
     def open_process(self, command: Sequence[str], deadline: float) -> FramedSession:
         """Start a program in place of a shell."""
         shell = self._shell(deadline)
+        if "terminal" in self._programs:
+            self._idle.append(shell)
+            raise self._terminal_error()
         # A shell reads ahead, so the program's input is sent only after the marker.
         shell.send(f"{{ echo {self._marker}; exec {shlex.join(command)}; }}\n".encode(), deadline)
         self.read_until(shell, f"{self._marker}\n", command[0], deadline)
@@ -240,11 +253,19 @@ class FramedShells:
         shell.send(f"set +evx; echo {self._marker}'' sh {_LIST_PROGRAMS}\n".encode(), deadline)
         self._skip_greeting(shell, f"{self._marker} ", deadline)
         self._programs = self.read_until(shell, "\n", "sh", deadline).decode(errors="replace").split()
-        if "terminal" in self._programs:
+        if "terminal" not in self._programs:
+            return shell
+        if not self._runs_in_terminal:
             shell.close()
-            why = "a terminal echoes passwords, and may be recorded"
-            raise UsageError(f"client {self._host} allocates a terminal for every command", why, self._terminal_fix)
+            raise self._terminal_error()
+        # Behind cat, a shell prints no prompts and edits no lines.
+        shell.send(f"stty -echo -opost && echo {self._marker}'' && cat | sh; exit\n".encode(), deadline)
+        self._skip_greeting(shell, f"{self._marker}\n", deadline)
         return shell
+
+    def _terminal_error(self) -> UsageError:
+        why = "a terminal echoes passwords, and may be recorded"
+        return UsageError(f"client {self._host} allocates a terminal for every command", why, self._terminal_fix)
 
     def _skip_greeting(self, session: FramedSession, marker: str, deadline: float) -> None:
         """Skip what the host prints before the marker.
@@ -287,3 +308,9 @@ class FramedTerminal:
 def _for_printf(data: bytes) -> str:
     """The format with which printf prints the data. No shell changes it between single quotes."""
     return re.sub(rb"[^\w ./+=:,]", lambda byte: b"\\%03o" % byte[0][0], data).decode()
+
+
+def _in_short_lines(text: str) -> str:
+    """Text between single quotes, continued over lines that a shell joins again."""
+    lines = (text[start : start + _LINE_CHARACTERS] for start in range(0, len(text), _LINE_CHARACTERS))
+    return "'\\\n'".join(lines)

@@ -45,7 +45,7 @@ class SshHost:
         self._gives_terminals = True
         no_shell_fix = f"use a user and key that may run commands; this must print ok: echo echo ok | {ssh_command} sh"
         terminal_fix = "use a user and key whose commands run without a terminal"
-        self._shells = FramedShells(name, partial(self._start, "sh"), no_shell_fix, terminal_fix)
+        self._shells = FramedShells(name, partial(self._start, "sh"), no_shell_fix, terminal_fix, runs_in_terminal=True)
 
     def run(self, command: Sequence[str], stdin: bytes, deadline: float) -> CommandResult:
         """Run a command."""
