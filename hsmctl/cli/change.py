@@ -278,6 +278,8 @@ class _Narrator:
         """If the operation is still open, say how to resume it."""
         operations = self.session.connection.operations
         if self.operation_id and operations.find(self.operation_id).state is OperationState.OPEN:
+            self.note_risk()
+            self.session.out.say_risk()
             self._say(f"{why}; to continue: hsmctl operation resume {self.operation_id}")
 
     def _count(self, number: int) -> None:

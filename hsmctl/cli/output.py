@@ -71,6 +71,7 @@ class Output:
     """The name of the chosen context, for hints."""
     risk: str = ""
     """A danger that the command leaves behind; its answer or its error begins with this sentence."""
+    _has_said_risk: bool = False
 
     def check(self, *, may_check: bool) -> None:
         """Refuse a format or query that does not fit the command, before anything is done.
@@ -181,6 +182,12 @@ class Output:
             return ascii_only(text)
         return text
 
+    def say_risk(self) -> None:
+        """Write the danger to standard error, once, before the last words of a command that did not finish."""
+        if self.risk and not self._has_said_risk:
+            self._has_said_risk = True
+            self.say(f"hsmctl: {self.risk}")
+
     def error(self, error: HsmctlError, code: int, *, lab: bool = False) -> int:
         """Write the error in the chosen format; returns the exit code."""
         message = str(error)
@@ -195,8 +202,7 @@ class Output:
             fields = {"code": _code(error, code), "message": message, "hint": error.hint or None, "exit": int(code)}
             self.stderr.write(json.dumps({"error": fields}) + "\n")
             return code
-        if self.risk:
-            self.say(f"hsmctl: {self.risk}")
+        self.say_risk()
         self.say(clipped(f"hsmctl: {error}"))
         if error.hint:
             first, *toml = hint_lines(error.hint, self.context)

@@ -16,6 +16,7 @@ from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted
+from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 
 _FAILURES = {"sync": "not in sync", "net": "blocked"}
@@ -42,6 +43,8 @@ def cluster_verdict(cluster: Cluster, fleet: FleetState) -> Verdict:
     """Return the verdict; it is healthy only when every source has answered and the keys were checked."""
     problems = problems_of(cluster, fleet)
     mark = cluster_mark(cluster, fleet)
+    if risk := risk_of(cluster):
+        return Verdict(Mark.BAD, "unsafe", f"{risk}. Press I to activate it.")
     if cluster.state.awaits_activation:
         return Verdict(mark, "not ready", "The cluster cannot hold keys yet. Press I to finish setting it up.")
     if fleet.error:

@@ -35,6 +35,8 @@ class RunningChange:
     messages: tuple[tuple[datetime, str], ...] = ()
     ended: datetime | None = None
     error: HsmctlError | None = None
+    risk: str = ""
+    """A danger that it has left behind; its result begins with this sentence."""
 
     @property
     def running(self) -> bool:

@@ -46,6 +46,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import lasting
 from hsmctl.cluster.rules.initialization import InitializationStep
+from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.initialization.rules.up_steps import NOUN
 
 UP = form_command("up", "create a cluster that applications can use, or finish one", "cluster", "up")
@@ -330,12 +331,15 @@ class InitializationScreen(BaseScreen):
             return Mark.UNREADABLE, "unknown", error_text(self._error)
         if self._last_progress is None:
             return Mark.PENDING, "loading", "Reading how far the cluster is"
+        risk = risk_of(cluster) if cluster else ""
         if run and run.error:
-            return Mark.BAD, "stopped", error_text(run.error)
+            return Mark.BAD, "stopped", ". ".join(filter(None, (risk, error_text(run.error))))
         if unfinished and not progress.interrupted:
             return Mark.PENDING, "running", f"Another process is at step {progress.current}"
         if status and status.critical:
             return Mark.BAD, "unsafe", capital(status.critical)
+        if risk:
+            return Mark.BAD, "unsafe", risk
         if unfinished:
             return (
                 Mark.ATTENTION,

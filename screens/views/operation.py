@@ -36,6 +36,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted, instant, lasting
 from hsmctl.change.rules.operation import Operation, OperationState, StepState
 from hsmctl.change.rules.plan import Plan
+from hsmctl.cluster.rules.takeover import risk_after
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -144,6 +145,8 @@ class OperationEntry:
 def state_lines(entry: OperationEntry, width: int) -> Iterator[Spans]:
     """Show an error or an interruption, and how to continue. Nothing for running and successful operations."""
     reason = entry.journaled.reason if entry.journaled else ""
+    if entry.interrupted and entry.journaled and (risk := risk_after(entry.journaled)):
+        yield from note_lines(sign(Mark.BAD), risk, width)
     if entry.elsewhere:
         yield from note_lines(sign(Mark.PENDING), f"Running {entry.elsewhere}", width)
     elif entry.error:

@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.session_group import context_name
 
@@ -150,8 +151,13 @@ def _start(app: SessionApp, change: Coroutine[None, None, RunningChange]) -> Non
 
 async def _show_result(app: SessionApp, change: Coroutine[None, None, RunningChange]) -> None:
     run = await change
+    result = "done"
     if run.error is not None:
-        app.notify(error_text(run.error), title=run.plan.title, severity="error", markup=False, timeout=15)
+        result = error_text(run.error)
+    if run.risk:
+        result = f"{run.risk}. {capital(result)}"
+    if run.error is not None or run.risk:
+        app.notify(result, title=run.plan.title, severity="error", markup=False, timeout=15)
     else:
-        app.notify("done", title=run.plan.title, markup=False)
+        app.notify(result, title=run.plan.title, markup=False)
     app.look_anew()

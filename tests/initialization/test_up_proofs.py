@@ -19,6 +19,7 @@ from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.initialization import certificate_warnings
 from hsmctl.host.io.cli_version import read_version
 from hsmctl.host.rules.probe import ProbeAnswer
@@ -137,6 +138,13 @@ def test_the_host_must_be_one_that_the_group_will_allow(region: Region) -> None:
     assert (without_source.code, "will not allow app1" in without_source.out) == (5, True)
 
 
+def test_a_host_can_be_admitted_while_the_plan_pauses_for_an_offline_ca(region: Region) -> None:
+    in_aws = replace(CONTEXT, kind=ContextKind.AWS)
+    anchor = region.offline()[:2]
+    plan = region.run(*UP, *anchor, "--csr-out", f"{region.folder}/orders.csr", "--dry-run", context=in_aws)
+    assert (plan.code, "will not allow app1" in plan.out) == (0, True), plan.err
+
+
 @pytest.mark.parametrize(
     ("sources", "prefix", "names", "admitted"),
     [
@@ -210,6 +218,27 @@ def test_whatever_leaves_a_cluster_open_says_so_first(region: Region) -> None:
     region.plane.hsms.down.clear()
     finished = region.run(*UP)
     assert (finished.code, OPEN in finished.out) == (0, False)
+
+
+def test_ctrl_c_and_the_commands_that_only_look_name_an_open_cluster_first(region: Region) -> None:
+    append = region.journal.append
+
+    def interrupted(kind, fields):
+        if kind == "step-started" and fields["action"] == ClusterAction.ACTIVATE:
+            raise KeyboardInterrupt
+        append(kind, fields)
+
+    region.journal.append = interrupted
+    last_words = region.run(*UP).err.splitlines()[-3:]
+    assert [OPEN in line for line in last_words] == [True, False, False]
+    assert "operation resume" in last_words[1]
+    for words in (("status",), ("cluster", "show"), ("client", "check"), ("client", "configure", "app1")):
+        assert OPEN in region.run(*words).out.splitlines()[0]
+        assert OPEN in region.run(*words, "-o", "json").document["warnings"][0]
+    for state, code in (("initialized", 0), ("active", 3)):
+        waited = region.run("cluster", "wait", "--for", state, "--timeout", "1s")
+        last_words = waited.err[waited.err.index("hsmctl: ") :].splitlines()
+        assert (waited.code, OPEN in last_words[0]) == (code, True)
 
 
 def test_a_resumed_operation_does_not_create_a_second_cluster_of_its_name(region: Region) -> None:

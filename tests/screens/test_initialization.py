@@ -5,12 +5,15 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from hsmctl.screens.views.plan_change import plan_and_apply
+from hsmctl.screens.views.plan_change import _show_result, plan_and_apply
+from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 from support.screens.stage import Stage, opened, staged
 from support.world import CLUSTER, World, lab_context, three_hsms
 
 from hsmctl.aws.cluster import Certificates, ClusterState
+from hsmctl.base.errors import Unreachable
 from hsmctl.change.rules.plan import Step
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step
 from hsmctl.initialization.rules.up_steps import NOUN, UpAction
 from hsmctl.state.rules.initialization import Initialization
@@ -60,6 +63,28 @@ async def test_claimed_and_not_activated_is_critical() -> None:
         await stage.press("I")
         await stage.sees_line("× UNSAFE", "Not activated")
         await stage.sees("×  8 Activate", "Its security group allows 10.0.0.0/8")
+
+
+async def test_verdict_and_result_begin_with_the_takeover(tmp_path: Path) -> None:
+    region = EmptyRegion(tmp_path)
+    append = region.journal.append
+
+    def failing(kind, fields):
+        if kind == "step-started" and fields["action"] == ClusterAction.ACTIVATE:
+            raise Unreachable("app1", "lost")
+        append(kind, fields)
+
+    region.journal.append = failing
+    region.run(*UP)
+    async with staged(region.hsmctl(context=CONTEXT, folder=tmp_path), (160, 40)) as stage:
+        await stage.press("enter")
+        await stage.sees_line("UNSAFE", "is open to takeover")
+        await stage.press("x")
+        await stage.sees_line("×", "is open to takeover")
+        (operation,) = region.hsmctl().operations.all()
+        await _show_result(stage.app, stage.app.session.resume(operation))
+        await stage.settle()
+        assert "is open to takeover" in [*stage.app._notifications][-1].message.partition(":")[0]
 
 
 async def test_unverified_hardware_stays_unverified() -> None:

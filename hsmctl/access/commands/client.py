@@ -24,6 +24,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Case, Check, Level, Page, View, list_view
+from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.sync.commands.last_check import exchange_findings
 from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding
@@ -109,7 +110,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     """
     connection = session.connection
     session.check_account(cluster)
-    target = connection.account.only(cluster)
+    target = _selected(session, cluster)
     rows: list[FindingRow] = []
     problems_by_subject: dict[str, Sequence[CoverageFinding | str]] = {}
     names = hosts or connection.host_names(target, connection.clients.names())
@@ -172,9 +173,7 @@ def add(
     connection = session.connection
     pair = _pair(client_cert, client_key)
     admissions = connection.use(ClientAdmissions)
-    return run_change(
-        session, options, lambda: admissions.plan_add(connection.account.only(cluster), host, peers, ca, pair)
-    )
+    return run_change(session, options, lambda: admissions.plan_add(_selected(session, cluster), host, peers, ca, pair))
 
 
 @verb("remove", "hsmctl -c prod client remove app2 --dry-run", "hsmctl -c prod client remove app2 --cluster orders")
@@ -191,7 +190,7 @@ def remove(session: Session, host: str, cluster: str | None, options: ChangeOpti
 
     connection = session.connection
     admissions = connection.use(ClientAdmissions)
-    return run_change(session, options, lambda: admissions.plan_remove(connection.account.only(cluster), host))
+    return run_change(session, options, lambda: admissions.plan_remove(_selected(session, cluster), host))
 
 
 @verb(
@@ -266,11 +265,18 @@ def install_ca(session: Session, host: str, ca: str, cluster: str | None, option
     return run_change(
         session,
         options,
-        lambda: connection.use(ClientSetups).plan_install_ca(connection.account.only(cluster), host, ca),
+        lambda: connection.use(ClientSetups).plan_install_ca(_selected(session, cluster), host, ca),
     )
 
 
 noun = Noun("client", "Check and configure client hosts.", list_clients, check, add, remove, configure, install_ca, fix)
+
+
+def _selected(session: Session, name: str | None) -> Cluster:
+    """The cluster that is meant. Hosts are often set up between its initialization and its activation."""
+    cluster = session.connection.account.only(name)
+    session.out.risk = risk_of(cluster)
+    return cluster
 
 
 def _check_selection(verb_name: str, hosts: Sequence[str], *, all_hosts: bool) -> None:
@@ -286,7 +292,7 @@ def _plan_for_hosts(
     plan_one: Callable[[Cluster, str], Plan],
 ) -> Plan:
     """The plan for one host, for several, or without names for all."""
-    target = session.connection.account.only(cluster)
+    target = _selected(session, cluster)
     if len(hosts) == 1:
         return plan_one(target, hosts[0])
     title = f"{verb_name} the CloudHSM client of {some(hosts) or 'all hosts'} for {target.cluster_id}"

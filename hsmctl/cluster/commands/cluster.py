@@ -25,6 +25,7 @@ from hsmctl.cluster.commands import hsm_output
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.region_listing import RegionListing, clusters_by_region, region_sources
 from hsmctl.cluster.rules.safety_checks import newest_ready
+from hsmctl.cluster.rules.takeover import risk_of
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -252,6 +253,7 @@ def list_clusters(session: Session, regions: str | None, contexts: str | None, d
 def show_cluster(session: Session, cluster: str | None) -> int:
     """Show a cluster with its HSMs, certificates and backups."""
     selected = session.connection.account.only(cluster)
+    session.out.risk = risk_of(selected)
     document, warnings = cluster_details(session, selected)
     return session.show(SHOW, document, region=selected.region, warnings=warnings)
 

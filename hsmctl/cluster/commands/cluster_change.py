@@ -125,14 +125,16 @@ def delete(session: Session, cluster: str | None, waivers: Waivers, options: Cha
 def wait(session: Session, cluster: str | None, state: str, deadline: float) -> int:
     """Wait until a cluster reaches a state. Also waits until no HSM is being added or removed."""
     selected = session.connection.account.only(cluster)
+    session.out.risk = risk_of(selected)
 
     def done(current: Cluster) -> bool:
+        session.out.risk = risk_of(current)  # for a time-out and Ctrl-C too
         hsms_are_changing = any(hsm.state.endswith("in_progress") for hsm in current.hsms)
         return current.state == state and not hsms_are_changing
 
     cluster_wait = session.connection.use(Clusters).wait(selected.cluster_id, done, deadline - session.age())
-    if risk := risk_of(waited(session, cluster_wait)):
-        session.out.say(risk)
+    waited(session, cluster_wait)
+    session.out.say_risk()
     session.out.say(f"{selected.cluster_id} is {state}")
     return ExitCode.OK
 

@@ -22,6 +22,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.connection import Connection
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, exit_code
@@ -509,8 +510,18 @@ def noun(
     readers = [replace(reader, flags=reader.flags or session.context_options()) for reader in readers]
     results = read_regions(readers, session.without_context.clock, seconds_left + GRACE_SECONDS)
     shown = document(results, host=host)
+    session.out.risk = _risks(results)
     names = dict.fromkeys(result.region.name for result in results)
     return session.show(VIEW, shown, region=",".join(names), code=shown.exit)
+
+
+def _risks(results: Sequence[RegionStatus]) -> str:
+    """The sentences about the clusters that are open to takeover."""
+    risks: list[str] = []
+    for result in results:
+        if isinstance(result.outcome, Ok):
+            risks += (risk_of(status.cluster) for status in result.outcome.value)
+    return ". ".join(dict.fromkeys(filter(None, risks)))
 
 
 def _say_unfinished(session: Session, seconds: float) -> None:
