@@ -8,7 +8,7 @@ from hsmctl.base.text_format import shell_word
 from hsmctl.cluster.approvals import fingerprint, registered_keys
 from hsmctl.cluster.io.approval_bundle import FileBundles
 from hsmctl.connection import Service
-from hsmctl.host.rules.quorum import KEY_MANAGEMENT, ApprovalBundle
+from hsmctl.host.rules.quorum import KEY_MANAGEMENT, KEY_USAGE, ApprovalBundle
 from hsmctl.host.rules.user import Role, check_name
 
 
@@ -39,7 +39,7 @@ class ApprovalSigner(Service):
         name = check_name(user)
         if not replaced:
             self._check_key(bundle, name, fingerprint(factor.public_key))
-        role = Role.CRYPTO_USER if bundle.service == KEY_MANAGEMENT else Role.ADMIN
+        role = Role.CRYPTO_USER if bundle.service in (KEY_MANAGEMENT, KEY_USAGE) else Role.ADMIN
         signed_bundle = bundle.signed(name, role, factor.sign(bundle.digest))
         FileBundles().write(path, signed_bundle)
         return signed_bundle

@@ -93,6 +93,7 @@ class _Rules:
             KmsAction.CREATE_STORE: self._key_store,
             KmsAction.CREATE_KMS_KEY: self._kms_key,
             KeyAction.MAKE_KEY: self._new_key,
+            KeyAction.MAKE_QUORUM_KEY: self._new_key,
             KeyAction.COPY_KEY: self._copied_key,
             AccessAction.CREATE_USER: self._user,
             ClusterAction.CREATE_ADMIN: self._user,

@@ -109,7 +109,10 @@ class ClusterKeys(Service):
                 f"{key.identity} needs a quorum ({report.use_quorum} approvals to use it, {report.manage_quorum} to "
                 f"wrap or change it), and PKCS#11 cannot pass approvals ({error.ckr})"
             )
-            fix = f"use cloudhsm-cli with --approval FILE on a client host; its key-reference is {report.reference}"
+            fix = (
+                "key sign takes --bundle FILE; for anything else use cloudhsm-cli with --approval FILE on a client "
+                f"host (key-reference {report.reference})"
+            )
             raise DeviceError(error.what, why, fix, ckr=error.ckr) from error
 
 

@@ -12,8 +12,10 @@ from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.key_pairs import shown_public_key
+from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.new_keys import check_name_is_free, narrowed
 from hsmctl.key.refusals import explain_unsupported_type, explained_storage
+from hsmctl.key.rules.cli_key_words import unwrap_words
 from hsmctl.key.rules.import_templates import (
     KINDS,
     ImportOptions,
@@ -21,11 +23,13 @@ from hsmctl.key.rules.import_templates import (
     import_template,
     public_template,
 )
+from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.cloudhsm import CloudHsm
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported, Value
+from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import oaep_hash
 
@@ -42,6 +46,7 @@ _NO_PLAINTEXT = frozenset(
 )
 """Return values of tokens that accept no unencrypted secret keys."""
 
+_KEY_WRAP = Mechanism(name="AES_KEY_WRAP_PAD")
 _KIND = ("class", "key_type")
 _EDWARDS = 0x40
 _MONTGOMERY = 0x41
@@ -63,6 +68,8 @@ class KeyImportExport(Service):
             DeviceError: The token refused.
         """
         template = import_template(imported, wanted)
+        if wanted.access.has_quorum:
+            unwrap_words(_KEY_WRAP, template, wanted.access)  # refuses a type or label before anything is created
         limits = self.use(CloudHsmLimits)
         limits.check(replicas, f"import {imported.says}", lambda hsm: hsm.storing(template))
         with _key_alone_advised():
@@ -81,7 +88,10 @@ class KeyImportExport(Service):
                 explained_storage(replica, token, imported.object_class),
                 self._public_half(replica, token, imported, wanted),
             ):
-                key = self._created(replica, token, imported, template)
+                if wanted.access.has_quorum:
+                    key = self._unsealed(replica, token, imported, template, wanted.access)
+                else:
+                    key = self._created(replica, token, imported, template)
             self.journal.append("key-imported", {"on": replica.name, "label": wanted.label, "id": wanted.key_id})
             return key, *certificates
 
@@ -115,9 +125,11 @@ class KeyImportExport(Service):
                 why = f"it rejects plaintext keys ({error.why}) and has no unwrap mechanism"
                 fix = "import it with the token's own tool, or create a new key: hsmctl key generate"
                 raise DeviceError(f"{replica.name} cannot import the key", why, fix, ckr=error.ckr) from error
-        return self._unsealed(replica, token, imported, template)
+        return self._unsealed(replica, token, imported, template, OWNER_ONLY)
 
-    def _unsealed(self, replica: Replica, token: Token, imported: Imported, template: Mapping[str, Value]) -> Key:
+    def _unsealed(
+        self, replica: Replica, token: Token, imported: Imported, template: Mapping[str, Value], access: KeyAccess
+    ) -> Key:
         """Wrap the key here with a temporary key pair of the token, and unwrap it there."""
         facts = token.objects.describe()
         transport = self.use(TransportKeys)
@@ -130,7 +142,11 @@ class KeyImportExport(Service):
                 values["modulus"], values["public_exponent"], hash_name, imported.wrapped_form
             )
             aes_key = transport.unwrap_aes_key(token, sealed, hash_name, name)
-            return narrowed(token, token.uses.unwrap(aes_key, data, wrap, attributes), attributes)
+            if access.has_quorum:
+                key = self.use(NewKeyAccess).unwrap(replica, token, aes_key, data, _KEY_WRAP, attributes, access)
+            else:
+                key = token.uses.unwrap(aes_key, data, wrap, attributes)
+            return narrowed(token, key, attributes)
 
 
 @contextmanager

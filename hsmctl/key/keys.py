@@ -10,6 +10,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.connection import Service
 from hsmctl.key.new_keys import narrowed_to_spec
 from hsmctl.key.refusals import generate_or_explain
+from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.sync.key_coverage import Coverage, KeyCoverage
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, check_spec, text
@@ -80,9 +81,17 @@ class Keys(Service):
         raise error
 
     def generate(
-        self, replicas: Sequence[Replica], spec: KeySpec, *, seconds: float, allow_duplicate: bool = False
+        self,
+        replicas: Sequence[Replica],
+        spec: KeySpec,
+        *,
+        seconds: float,
+        allow_duplicate: bool = False,
+        access: KeyAccess = OWNER_ONLY,
     ) -> CreatedKeys:
         """Create a key on the first replica, and check for up to `seconds` that all replicas list it.
+
+        It gets the quorum of `access`; sharing it is left to `NewKeyAccess.share`.
 
         Raises:
             UsageError: CloudHSM does not support such a key.
@@ -100,7 +109,7 @@ class Keys(Service):
                 _check_name_is_free(spec, reading.outcome.value, reading.replica)
         where = {"on": replicas[0].name, "cluster_id": replicas[0].cluster_id or None}
         self.journal.append("key-generate", {"spec": spec, **where, "break_glass": break_glass})
-        keys = self._make(replicas[0], login, spec, deadline)
+        keys = self._make(replicas[0], login, spec, access, deadline)
         created = self.seen(keys, replicas, seconds=deadline - self.clock.monotonic())
         self.journal.append("key-generated", {"label": spec.label, "seen_on": created.seen_on})
         return created
@@ -110,12 +119,18 @@ class Keys(Service):
 
         return self.use(ReplicaChecks).readings(replicas, seconds=seconds)
 
-    def _make(self, replica: Replica, login: Login, spec: KeySpec, deadline: float) -> tuple[Key, ...]:
+    def _make(
+        self, replica: Replica, login: Login, spec: KeySpec, access: KeyAccess, deadline: float
+    ) -> tuple[Key, ...]:
         """Create the objects, and record in the journal whether they exist or whether that is unknown."""
         request_sent = False
         try:
             with self.connection.tokens.open(replica, login, deadline) as token:
                 request_sent = True
+                if access.has_quorum:
+                    from hsmctl.key.new_key_access import NewKeyAccess  # slow to import, and rarely needed
+
+                    return narrowed_to_spec(token, self.use(NewKeyAccess).generate(replica, token, spec, access), spec)
                 return narrowed_to_spec(token, generate_or_explain(replica, token, spec), spec)
         except HsmctlError as error:
             unknown = request_sent and isinstance(error, Unreachable)

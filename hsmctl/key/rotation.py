@@ -1,4 +1,4 @@
-"""Rotates keys: creates a key with the old one's type, size, uses and users, and can disable the old key.
+"""Rotates keys: creates a key with the old one's type, size, uses, users and quorum, and can disable the old key.
 
 The id is chosen when the plan is made, so that a resumed operation finds the key instead of creating a second one.
 """
@@ -21,15 +21,18 @@ from hsmctl.host.rules.user import find
 from hsmctl.key.change import ChangeScope, KeyChange
 from hsmctl.key.cluster_keys import ClusterKeys
 from hsmctl.key.keys import Keys
+from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.new_keys import narrowed_to_spec
 from hsmctl.key.planned_tokens import PlannedTokens, step_seconds, token_uses
 from hsmctl.key.replication_check import replication_check
-from hsmctl.key.rules.change_steps import KeyAction, create_step, new_identities, spec_of_inputs
+from hsmctl.key.rules.change_steps import KeyAction, access_of_step, create_step, new_identities, spec_of_inputs
+from hsmctl.key.rules.cli_key_words import generate_words
+from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.key.rules.rotation_checks import (
     SAME_USERS,
     SameUsersInputs,
-    other_users,
+    access_like,
     still_same_users,
     unmet_for_rotation,
 )
@@ -62,7 +65,7 @@ class _Access:
 
     reference: str = ""
     """The old key's key-reference; empty if cloudhsm-cli was not asked."""
-    users: tuple[str, ...] = ()
+    wanted: KeyAccess = OWNER_ONLY
     preconditions: tuple[Precondition, ...] = ()
     warnings: tuple[str, ...] = ()
 
@@ -84,10 +87,12 @@ class KeyRotation(Service):
             return replica, self.use(PlannedTokens).inputs(replica, token), key, spec, with_label
 
         replica, token_inputs, old, spec, with_label = self.connection.token_opener.look(scope.replicas, seconds, look)
-        create = create_step(spec, old, token_inputs)
         identities = new_identities(spec)
         access = self._access(replica, old, seconds)
-        sharing = [_share_step(identity, user, token_inputs) for user in access.users for identity in identities]
+        if access.wanted.has_quorum:
+            generate_words(spec, access.wanted)  # refuses a type or label that cloudhsm-cli is not given
+        create = create_step(spec, old, token_inputs, access.wanted)
+        sharing = [_share_step(identity, user, token_inputs) for user in access.wanted.users for identity in identities]
         needed_for = None
         if disable:
             needed_for = "disable the old key"
@@ -141,22 +146,23 @@ class KeyRotation(Service):
             unread = Precondition(what=what, holds=False, unknown=True, why=str(error), fix=error.hint)
             return _Access(preconditions=(unread,))
         owner = self.connection.login(replica).user.lower()
-        users = other_users(report, owner)
+        wanted = access_like(report, owner)
         preconditions = list(unmet_for_rotation(report))
-        if users:
+        if wanted.users:
             preconditions.append(self.use(KeyShare).reaches_all(replica.cluster_id, console.host, connected))
-            preconditions += (user_check(find(hsm_users, user), owner, shared=True) for user in users)
+            preconditions += (user_check(find(hsm_users, user), owner, shared=True) for user in wanted.users)
         warnings = []
         if report.owners and owner not in report.owners:
             warnings.append(f"{old.identity} belongs to {', '.join(report.owners)}; the new key will belong to {owner}")
         return _Access(
-            reference=report.reference, users=tuple(users), preconditions=tuple(preconditions), warnings=tuple(warnings)
+            reference=report.reference, wanted=wanted, preconditions=tuple(preconditions), warnings=tuple(warnings)
         )
 
     @property
     def runners(self) -> Mapping[str, Runner]:
         """How to run the steps of these plans."""
-        return {KeyAction.MAKE_KEY: Runner(run=self._make, look=self._look, uses=token_uses)}
+        runner = Runner(run=self._make, look=self._look, uses=token_uses)
+        return {KeyAction.MAKE_KEY: runner, KeyAction.MAKE_QUORUM_KEY: runner}
 
     @property
     def readers(self) -> Mapping[str, Reader]:
@@ -178,7 +184,10 @@ class KeyRotation(Service):
         yield f"creating {text(spec.label)}"
         with self.use(PlannedTokens).opened_for(step, results) as (replica, _):
             replicas = [replica]
-        self.use(Keys).generate(replicas, spec, seconds=step_seconds(self.connection))
+        access = access_of_step(step)
+        created = self.use(Keys).generate(replicas, spec, seconds=step_seconds(self.connection), access=access)
+        if access.has_quorum:
+            self.use(NewKeyAccess).share(replicas[0], created.keys[0], access)
         return {"made": uri_of(new_identities(spec)[0])}
 
     def _look(self, step: Step, results: StepResults) -> StepResults | None:

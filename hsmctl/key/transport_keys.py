@@ -23,14 +23,12 @@ from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import GCM_IV_BYTES
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.key_data import Value
-from hsmctl.token.rules.mechanism import KeyOutput, Mechanism, TokenFacts
+from hsmctl.token.rules.mechanism import KEY_WRAPS, KeyOutput, Mechanism, TokenFacts
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import TransportName
 from hsmctl.token.token_opener import exact_identity, permanent_identity
 
 _RSA_BITS = "3072"
-_KEY_WRAPS = ("CLOUDHSM_AES_KEY_WRAP_ZERO_PAD", "AES_KEY_WRAP_KWP", "AES_KEY_WRAP_PAD")
-"""The names of AES key wrap with padding (RFC 5649). CloudHSM's is first: it lists standard ones and refuses them."""
 _GONE = frozenset(f"CKR_{kind}_HANDLE_INVALID" for kind in ("OBJECT", "KEY", "WRAPPING_KEY", "UNWRAPPING_KEY"))
 
 
@@ -160,7 +158,7 @@ def aes_key_wrap(facts: TokenFacts) -> Mechanism:
     Raises:
         Conflict: The token does not support it.
     """
-    for name in _KEY_WRAPS:
+    for name in KEY_WRAPS:
         if facts.offers(name):
             return Mechanism(name=name)
     raise Conflict(
@@ -192,7 +190,7 @@ def by_token_name(facts: TokenFacts, mechanism: Mechanism) -> Mechanism:
         else:
             why = "it does not support the mechanism AES_GCM"
 
-        fix = "--algorithm aes-kwp" if any(map(facts.offers, _KEY_WRAPS)) else "hsmctl token show"
+        fix = "--algorithm aes-kwp" if any(map(facts.offers, KEY_WRAPS)) else "hsmctl token show"
         raise Conflict(f"{facts.label} cannot wrap keys with AES-GCM", why, fix)
     return mechanism
 

@@ -11,6 +11,7 @@ from hsmctl.base.errors import DeviceError
 from hsmctl.base.pem import binary_of
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
+from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.new_keys import check_name_is_free, narrowed
 from hsmctl.key.refusals import explained_use, missing_attributes_error
 from hsmctl.key.rules.algorithm_options import check_key_type
@@ -161,6 +162,10 @@ class KeyWrapping(Service):
             check_key_type(unwrapping, mechanism.name.removeprefix("CLOUDHSM_"))
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(unwrapping.identity)}
             self.journal.append("key-unwrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
+            if wanted.access.has_quorum:
+                access = self.use(NewKeyAccess)
+                key = access.unwrap(replica, token, unwrapping, content, mechanism, template, wanted.access)
+                return narrowed(token, key, template), algorithm
             token_mechanism, wrapped = parse_wrapped_file(by_token_name(token.objects.describe(), mechanism), content)
             try:
                 with explained_use(token, "unwrap", unwrapping, token_mechanism):

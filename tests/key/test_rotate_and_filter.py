@@ -74,8 +74,9 @@ def test_the_owner_keeps_access_if_another_user_rotates():
 @pytest.mark.parametrize(
     ("changes", "why"),
     [
-        ({"use_quorum": 2}, "--use-key-quorum-value 2"),
-        ({"manage_quorum": 2}, "--manage-key-quorum-value 2"),
+        ({"use_quorum": 2, "shared": {"bob": "full"}}, "use 2, manage 0"),
+        ({"use_quorum": 2, "manage_quorum": 2}, "use 2, manage 2, 1 user"),
+        ({"manage_quorum": 2, "shared": {"bob": "full"}}, "use 0, manage 2"),
         ({"manage_quorum": None}, "disagree"),
         ({"shared": {"bob": "inconsistent"}}, "only some HSMs"),
         ({"shared": {"admin": "full"}}, "its role is admin"),

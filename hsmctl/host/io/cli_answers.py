@@ -11,6 +11,7 @@ answer.
 
 from __future__ import annotations
 
+import base64
 import json
 import logging
 import re
@@ -243,6 +244,14 @@ def token_path(answer: CliAnswer) -> str:
     if not isinstance(path, str) or not path:
         raise _unreadable("path")
     return path
+
+
+def signature(answer: CliAnswer) -> bytes:
+    """The result of `crypto sign`."""
+    try:
+        return base64.b64decode(_required(answer.members, "signature", "crypto sign"), validate=True)
+    except ValueError as error:
+        raise _unreadable("signature") from error
 
 
 def reported_key(entry: Mapping[str, Any]) -> ReportedKey:

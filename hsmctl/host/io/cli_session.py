@@ -30,6 +30,7 @@ _PAGE = 1000
 """Keys on one page. The maximum of cloudhsm-cli is not documented (UNCONFIRMED; others use 1000)."""
 
 _PLAIN = re.compile(r"[A-Za-z0-9_.:@+][A-Za-z0-9_.:/@+=-]*")
+_OPTION = re.compile(r"--[a-z-]+")
 _QUOTABLE = re.compile(r'[^-"\\\x00-\x1f\x7f-\x9f][^"\\\x00-\x1f\x7f-\x9f]*')
 _BY_HAND = "run cloudhsm-cli yourself on a client host"
 
@@ -164,6 +165,21 @@ class CliSession:
         self._conversation.ask(f"key generate-file --encoding {encoding} --path {path} {_key_option(reference)}")
         return self._files.read(path)
 
+    def generate_key(self, words: Sequence[str]) -> None:
+        """Generate a key or pair; `words` are those after `key`."""
+        self._conversation.ask(f"key {_arguments(words)}")
+
+    def unwrap_key(self, words: Sequence[str], reference: str, wrapped: bytes) -> None:
+        """Unwrap a key with the key of this reference; `words` are those after `key unwrap`."""
+        path = self._files.put(wrapped)
+        self._conversation.ask(f"key unwrap {_arguments(words)} --data-path {path} {_key_option(reference)}")
+
+    def sign(self, words: Sequence[str], reference: str, data: bytes, approval: Approval | None) -> bytes:
+        """Sign data; `words` are those after `crypto sign`. An ECDSA signature is raw."""
+        command = f"crypto sign {_arguments(words)} --data-path {self._files.put(data)}"
+        command += f" --key-filter key-reference={_word(reference)}{self._approval_option(approval)}"
+        return read.signature(self._conversation.ask(command))
+
     def set_attribute(self, reference: str, name: str, value: str, approval: Approval | None = None) -> None:
         """Set an attribute on every connected HSM, with name and value as cloudhsm-cli writes them: `true`, `0x0a`."""
         words = f"key set-attribute {_key_option(reference)} --name {_word(name)} --value {_word(value)}"
@@ -234,6 +250,11 @@ def _key_option(reference: str) -> str:
 
 def _cluster_options(source: str, clone: str) -> str:
     return f"--source-cluster-id {_word(source)} --destination-cluster-id {_word(clone)}"
+
+
+def _arguments(words: Sequence[str]) -> str:
+    """Options and their values as part of a command."""
+    return " ".join(word if _OPTION.fullmatch(word) else _word(word) for word in words)
 
 
 def _word(text: str) -> str:

@@ -47,19 +47,20 @@ class HostFiles:
             raise _unreadable(self._host.name, path, run.stderr.decode(errors="replace"))
         return run.stdout.decode(errors="replace")
 
-    def put(self, text: str) -> str:
+    def put(self, content: str | bytes) -> str:
         """Write a new temporary file, readable only by this user, and return its path."""
         path = self.fresh()
-        self.write(path, text)
+        self.write(path, content)
         return path
 
-    def write(self, path: str, text: str) -> None:
+    def write(self, path: str, content: str | bytes) -> None:
         """Write a file.
 
         Raises:
             Unreachable: it cannot be written.
         """
-        run = self.run(_WRITE, f"{path}\n{text}".encode())
+        data = content.encode() if isinstance(content, str) else content
+        run = self.run(_WRITE, f"{path}\n".encode() + data)
         if run.status:
             raise Unreachable(f"{self._host.name}: {path}", _complaint(run), _FULL_OR_READ_ONLY)
 

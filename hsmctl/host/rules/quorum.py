@@ -30,6 +30,8 @@ TOKEN_LIFE = timedelta(minutes=10)
 BUNDLE_VERSION = 1
 KEY_MANAGEMENT = "key-management"
 """The service that guards sharing, wrapping and changing one key; its value is set when the key is created."""
+KEY_USAGE = "key-usage"
+"""The service that guards signing with one key."""
 
 
 class QuorumTopic(StrEnum):

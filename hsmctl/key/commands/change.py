@@ -300,7 +300,7 @@ def rotate_key(
 ) -> int:
     """Create a new key to replace an old one. It has the same type, size and uses, and is checked on every HSM.
 
-    On a cluster it is shared with the users of the old key; a key that has a quorum is refused.
+    On a cluster it gets the users and the quorum of the old key.
 
     The old key is kept for data that it still has to decrypt. If you disable it, `key enable` restores its uses.
     """

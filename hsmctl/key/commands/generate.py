@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import click
 
@@ -14,12 +14,14 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
+from hsmctl.key.commands.access_options import check_access, grant_access, sharing_lines, with_access_options
 from hsmctl.key.commands.file_output import parse_hex
-from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
+from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option
 from hsmctl.key.keys import CreatedKeys, Keys
+from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.sync.key_coverage import Coverage
-from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec, check_spec
+from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec, ObjectClass, check_spec
 from hsmctl.token.rules.key_purpose import (
     Purpose,
     attribute_warnings,
@@ -42,6 +44,8 @@ class KeyMade:
     """Replicas that did not list them in time, or could not be read."""
     coverage: Coverage | None
     """For a cluster that PKCS#11 shows as one token: whether every HSM has it."""
+    sharing: KeySharing | None = None
+    """Null without --share-with."""
 
 
 @verb(
@@ -50,6 +54,7 @@ class KeyMade:
     "hsmctl key generate EC --size P-384 --label tls-2027 --for tls --id 0a01",
     "hsmctl key generate RSA --size 3072 --label code-sign --on hsm-aaaaaaaaaaa",
     "hsmctl key generate GENERIC --size 512 --label webhook --for hmac",
+    "hsmctl key generate EC --label root-2027 --for ca --share-with alice --share-with bob --use-quorum 2",
 )
 @click.argument(
     "kind", type=click.Choice([kind.value for kind in KeyKind], case_sensitive=False), metavar="AES|RSA|EC|GENERIC|…"
@@ -86,6 +91,7 @@ class KeyMade:
 )
 @timeout_option("30s", "Time limit for the key to appear on every HSM.")
 @break_glass_option
+@with_access_options
 def generate_key(
     session: Session,
     kind: str,
@@ -98,6 +104,7 @@ def generate_key(
     replica: str | None,
     deadline: float,
     break_glass: str,
+    access: KeyAccess,
     *,
     extractable: bool,
     allow_duplicate: bool,
@@ -113,11 +120,14 @@ def generate_key(
     choice = TokenChoice(session=session, cluster=cluster, name=replica, time_limit=deadline)
     replicas = choice.whole_cluster()
     session.connection.use(CloudHsmLimits).check(replicas, f"create {label}", lambda hsm: hsm.generating(spec))
+    check_access(choice, access, allow_duplicate=allow_duplicate)
     created = session.connection.use(Keys).generate(
-        replicas, spec, seconds=choice.seconds, allow_duplicate=allow_duplicate
+        replicas, spec, seconds=choice.seconds, allow_duplicate=allow_duplicate, access=access
     )
+    key = min(created.keys, key=lambda half: half.identity.object_class is ObjectClass.PUBLIC)
+    document = replace(created_document(created), sharing=grant_access(choice, key, access))
     warnings = attribute_warnings(with_secret_defaults(requested, extractable=extractable), created.keys)
-    code = session.show(MADE, created_document(created), warnings=tuple(warnings), code=creation_exit_code(created))
+    code = session.show(MADE, document, warnings=tuple(warnings), code=creation_exit_code(created))
     suggest_after_creation(choice, replicas[0], created)
     return code
 
@@ -193,7 +203,8 @@ def created_document(created: CreatedKeys) -> KeyMade:
 def created_lines(document: KeyMade, page: Page) -> list[str]:
     """New objects as text."""
     present = f"{Mark.REPORTED.glyph} Present on {', '.join(document.seen_on)}"
-    return [*key_table(document.keys, page), "", present, *coverage_lines(document.missing_on, document.coverage)]
+    coverage = coverage_lines(document.missing_on, document.coverage)
+    return [*key_table(document.keys, page), "", present, *coverage, *sharing_lines(document.sharing)]
 
 
 def coverage_lines(missing_on: tuple[str, ...], coverage: Coverage | None) -> list[str]:

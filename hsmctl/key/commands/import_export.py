@@ -18,6 +18,7 @@ from hsmctl.cli.secret_prompt import ask
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.key.commands.access_options import check_access, grant_access, sharing_lines, with_access_options
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_file, write_or_return, written_view
 from hsmctl.key.commands.generate import (
@@ -27,13 +28,14 @@ from hsmctl.key.commands.generate import (
     parse_purpose,
     suggest_after_creation,
 )
-from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
+from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.exporting import KeyExport
 from hsmctl.key.import_export import KeyImportExport
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.import_templates import ImportOptions
+from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.sync.key_coverage import Coverage
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported
@@ -65,6 +67,8 @@ class ImportedKey:
     """HSMs of the cluster that did not list it in time, or could not be read."""
     coverage: Coverage | None
     """For a cluster that PKCS#11 shows as one token: whether every HSM has it."""
+    sharing: KeySharing | None = None
+    """Null without --share-with."""
 
 
 def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
@@ -80,6 +84,7 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
         attribute_settings: tuple[str, ...],
         extractable: bool,
         allow_duplicate: bool,
+        access: KeyAccess,
         **typed: object,
     ) -> int:
         wanted = ImportOptions(
@@ -89,6 +94,7 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
             attributes=parse_attributes(attribute_settings),
             extractable=extractable,
             allow_duplicate=allow_duplicate,
+            access=access,
         )
         return function(session, wanted=wanted, **typed)
 
@@ -117,7 +123,7 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
         click.option("--label", required=True, help="Label of the new key (CKA_LABEL)."),
     ):
         option(call)
-    return call
+    return with_access_options(call)
 
 
 @verb(
@@ -170,6 +176,7 @@ def import_key(
     if imported.purpose and not wanted.purpose and not wanted.attributes:
         wanted = replace(wanted, purpose=imported.purpose)
     check_change_allowed(session, choice, break_glass)
+    check_access(choice, wanted.access, allow_duplicate=wanted.allow_duplicate)
     key, *certificates = session.connection.use(KeyImportExport).import_object(
         choice.single_token(), imported, wanted, seconds=choice.seconds
     )
@@ -275,6 +282,7 @@ def show_imported(
     )
     requested = {}
     if wanted:
+        document = replace(document, sharing=grant_access(choice, key, wanted.access))
         requested = with_secret_defaults(wanted.attributes or {}, extractable=wanted.extractable)
     warnings = tuple(attribute_warnings(requested, [key]))
     code = session.show(view, document, warnings=warnings, code=creation_exit_code(created))
@@ -304,6 +312,7 @@ def _imported_lines(imported: ImportedKey, page: Page) -> list[str]:
         "",
         present,
         *coverage_lines(imported.missing_on, imported.coverage),
+        *sharing_lines(imported.sharing),
     ]
 
 

@@ -13,12 +13,14 @@ import click
 
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.output_files import NEW_FILE, write_output
+from hsmctl.base.output_files import NEW_FILE, check_outputs, write_output
 from hsmctl.base.text_format import clipped
+from hsmctl.cli.change import waited
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.host.bundle_file import BUNDLE
 from hsmctl.key.commands.encrypt import mgf_option
 from hsmctl.key.commands.file_input import read_all, read_parts, time_for
 from hsmctl.key.commands.file_output import NEW_PATH
@@ -95,19 +97,25 @@ def _signing_options(function: Callable[..., int]) -> Callable[..., int]:
     "hsmctl key sign code-sign release.tar.gz --out release.sig",
     "hsmctl key sign tls-2027 --hash sha384 --der --out sig.der -",
     "hsmctl key sign 'pkcs11:object=root;type=private' digest.bin --prehashed --algorithm rsa-pss",
+    "hsmctl key sign root-2027 firmware.bin --bundle approve.json --out firmware.sig",
 )
 @click.argument("key", type=Completed("key"))
 @click.argument("file", type=_FILE, default="-")
 @click.option("--out", type=NEW_PATH, help="Write the signature to this file.")
+@click.option("--bundle", metavar="FILE", default="", help="File for requesting approvals, if the key has a quorum.")
 @_signing_options
 @with_token_options
 def sign_file(
-    session: Session, choice: TokenChoice, key: str, file: str, out: Path | None, options: SignatureOptions
+    session: Session, choice: TokenChoice, key: str, file: str, out: Path | None, bundle: str, options: SignatureOptions
 ) -> int:
     """Sign a file of any size. RSA and ECDSA hash the file on this machine and send only the digest to the token."""
     if options.salt == "auto":
         raise UsageError("--salt-length auto", "it applies only to verification", "give a number, digest or max")
-    return _sign(session, choice, key, file, out, options)
+    if bundle:
+        check_outputs((Path(bundle), BUNDLE))
+        if out and out.resolve() == Path(bundle).resolve():
+            raise UsageError("--bundle", "it names the same file as --out", "choose another file")
+    return _sign(session, choice, key, file, out, options, bundle)
 
 
 @verb(
@@ -164,14 +172,25 @@ def verify_file(
 
 
 def _sign(
-    session: Session, choice: TokenChoice, key: str, file: str, out: Path | None, options: SignatureOptions
+    session: Session,
+    choice: TokenChoice,
+    key: str,
+    file: str,
+    out: Path | None,
+    options: SignatureOptions,
+    bundle: str = "",
 ) -> int:
     name = choice.key_name(key)
     replicas = choice.single_token(name.uri)
     seconds = time_for(file, choice.seconds)
-    signed = session.connection.use(KeySignatures).sign(
-        replicas, name, read_parts(file, seconds), options, seconds=seconds
-    )
+    parts = read_parts(file, seconds)
+    if bundle:
+        from hsmctl.key.approved_signatures import ApprovedSignatures  # slow to import, and rarely needed
+
+        signatures = session.connection.use(ApprovedSignatures)
+        signed = waited(session, signatures.sign(replicas, name, parts, options, bundle, seconds=seconds))
+    else:
+        signed = session.connection.use(KeySignatures).sign(replicas, name, parts, options, seconds=seconds)
     if out is not None:
         write_output(out, NEW_FILE, signed.signature)
     document = SignatureMade(

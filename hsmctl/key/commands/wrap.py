@@ -15,6 +15,7 @@ from hsmctl.base.text_format import shell_word
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import typed, verb
+from hsmctl.key.commands.access_options import check_access
 from hsmctl.key.commands.encrypt import aad_option, mgf_option, oaep_label_option, tag_bits_option
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import NEW_PATH, parse_hex, write_file, written_view
@@ -178,6 +179,7 @@ def unwrap_key(
     data = read_all(file, "wrapped key", choice.seconds)
     unwrapping = choice.key_name(by)
     choice = choice.of(unwrapping.uri)
+    check_access(choice, wanted.access, allow_duplicate=wanted.allow_duplicate)
     key, algorithm = session.connection.use(KeyWrapping).unwrap(
         choice.single_token(), data, unwrapping, options, KeyKind(kind), wanted, seconds=choice.seconds
     )

@@ -16,6 +16,7 @@ from typing import Any, Self
 
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
+from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.token.rules.key import PAIRED, Identity, Key, KeyKind, KeySpec, Material, MaterialKind, ObjectClass, text
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, USES
 from hsmctl.token.rules.pkcs11_uri import exact_uris
@@ -25,6 +26,8 @@ class KeyAction(StrEnum):
     """The steps that change keys; the journal stores these words."""
 
     MAKE_KEY = "make-key"
+    MAKE_QUORUM_KEY = "make-quorum-key"
+    """An action of its own, so that an older version cannot resume it and create the key without its quorum."""
     DELETE_KEY = "delete-key"
     CHANGE_KEY = "change-key"
     COPY_KEY = "copy-key"
@@ -107,6 +110,15 @@ class _NewKeyInputs(Inputs):
     id: str
     extractable: str
     attributes: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class _QuorumInputs(Inputs):
+    """The `KeyAccess` of a new key that has a quorum."""
+
+    shared_with: tuple[str, ...]
+    use_quorum: str
+    manage_quorum: str
 
 
 def key_inputs(key: Key) -> dict[str, str]:
@@ -257,7 +269,7 @@ def is_only_unwrapper(key: Key, keys: Sequence[Key]) -> bool:
     return key in unwrappers and len(unwrappers) == 1
 
 
-def create_step(spec: KeySpec, old: Key, token: Mapping[str, str]) -> Step:
+def create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyAccess) -> Step:
     """A step that creates the replacement of a key; `token` are the inputs that identify its token."""
     says = f"create {old.algorithm} {text(spec.label)}, with the uses of {old.identity}"
     new = _NewKeyInputs(
@@ -268,7 +280,23 @@ def create_step(spec: KeySpec, old: Key, token: Mapping[str, str]) -> Step:
         extractable=str(spec.extractable),
         attributes=json.dumps(spec.attributes),
     )
-    return Step(action=KeyAction.MAKE_KEY, says=says, inputs={**new.stored(), **token})
+    if not access.has_quorum:
+        return Step(action=KeyAction.MAKE_KEY, says=says, inputs={**new.stored(), **token})
+    says += f" and its quorum (use {access.use_quorum}, manage {access.manage_quorum})"
+    quorum = _QuorumInputs(
+        shared_with=access.users, use_quorum=str(access.use_quorum), manage_quorum=str(access.manage_quorum)
+    )
+    return Step(action=KeyAction.MAKE_QUORUM_KEY, says=says, inputs={**new.stored(), **quorum.stored(), **token})
+
+
+def access_of_step(step: Step) -> KeyAccess:
+    """The quorum with which a step creates its key."""
+    if step.action != KeyAction.MAKE_QUORUM_KEY:
+        return OWNER_ONLY
+    quorum = _QuorumInputs.of(step.inputs)
+    return KeyAccess(
+        users=quorum.shared_with, use_quorum=int(quorum.use_quorum), manage_quorum=int(quorum.manage_quorum)
+    )
 
 
 def spec_of_inputs(inputs: Mapping[str, str]) -> KeySpec:

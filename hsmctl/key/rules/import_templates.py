@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from hsmctl.base.errors import UsageError
+from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.token.rules.key import KeyKind, ObjectClass
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_purpose import (
@@ -39,6 +40,7 @@ class ImportOptions:
     attributes: Mapping[str, bool] | None = None
     extractable: bool = False
     allow_duplicate: bool = False
+    access: KeyAccess = OWNER_ONLY
 
 
 def import_attributes(kind: KeyKind, object_class: ObjectClass, wanted: ImportOptions) -> dict[str, bool | int | bytes]:
@@ -68,6 +70,8 @@ def public_template(public: Imported, wanted: ImportOptions) -> dict[str, bool |
 
 def import_template(imported: Imported, wanted: ImportOptions) -> dict[str, bool | int | bytes]:
     """All attributes of the new object; raises UsageError as `import_attributes` does."""
+    if wanted.access.users and imported.object_class not in (ObjectClass.SECRET, ObjectClass.PRIVATE):
+        raise UsageError("--share-with", "every crypto user can use public keys and certificates", "omit it")
     if imported.object_class is ObjectClass.CERTIFICATE:
         if wanted.purpose or wanted.attributes or wanted.extractable:
             raise UsageError(

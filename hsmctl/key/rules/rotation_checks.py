@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from hsmctl.base.text_format import printable, shell_word
+from hsmctl.base.text_format import counted, printable, shell_word
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
+from hsmctl.key.rules.key_access import KeyAccess
 
 SAME_USERS = "rotated-key-users"
 """The key of the precondition before the old key is disabled."""
@@ -26,9 +26,12 @@ class SameUsersInputs(Inputs):
     """In hex."""
 
 
-def other_users(old: ReportedKey, new_owner: str) -> list[str]:
-    """The users of a key beside the one who rotates it; that can be a user it is only shared with."""
-    return sorted({*old.owners, *old.shared} - {new_owner})
+def access_like(old: ReportedKey, new_owner: str) -> KeyAccess:
+    """The users and the quorum of a key's replacement; who rotates it can be a user it is only shared with."""
+    users = tuple(sorted({*old.owners, *old.shared} - {new_owner}))
+    return KeyAccess(
+        users=users, use_quorum=approvals(old.use_quorum or 0), manage_quorum=approvals(old.manage_quorum or 0)
+    )
 
 
 def unmet_for_rotation(old: ReportedKey) -> Iterator[Precondition]:
@@ -36,14 +39,14 @@ def unmet_for_rotation(old: ReportedKey) -> Iterator[Precondition]:
     name = printable(old.label) or old.reference
     if old.manage_quorum is None:
         yield Precondition(
-            what=f"{name} has no quorum",
+            what=f"the new key gets the quorum of {name}",
             holds=False,
             unknown=True,
             why="the HSMs disagree about its quorum values",
             fix="hsmctl sync check --via login",
         )
-    elif approvals(old.manage_quorum) or approvals(old.use_quorum or 0):
-        yield _quorum_lost(old, name)
+    else:
+        yield from _unmet_for_quorum(old, name)
     if partly_shared := sorted(user for user, coverage in old.shared.items() if coverage != FULL):
         yield Precondition(
             what=f"every HSM shares {name} with the same users",
@@ -67,21 +70,15 @@ def still_same_users(planned: Precondition, old: ReportedKey, new: ReportedKey) 
     )
 
 
-def _quorum_lost(old: ReportedKey, name: str) -> Precondition:
-    """Quorum values are set when a key is generated, and only by cloudhsm-cli (key-quorum-auth-chsm-cli)."""
-    if old.object_class == "secret-key":
-        command = "generate-symmetric"
-        kind = "key"
-    else:
-        command = "generate-asymmetric-pair"
-        kind = "private-key"
-    options = f"--manage-{kind}-quorum-value {old.manage_quorum} --use-{kind}-quorum-value {old.use_quorum or 0}"
-    if old.shared:
-        options += f" --share-crypto-users {shlex.join(sorted(old.shared))}"
-    return Precondition(
-        what=f"{name} has no quorum",
-        problem=f"{name} has a quorum, which the new key would lack",
-        holds=False,
-        why=f"use {old.use_quorum or 0}, manage {old.manage_quorum}; PKCS#11 cannot create a key with a quorum",
-        fix=f"create the new key on a client host with cloudhsm-cli key {command}, and add {options}",
-    )
+def _unmet_for_quorum(old: ReportedKey, name: str) -> Iterator[Precondition]:
+    """A new key has both quorum values or none, and at least as many users."""
+    values = (approvals(old.use_quorum or 0), approvals(old.manage_quorum or 0))
+    users = len({*old.owners, *old.shared})
+    if any(values) and not (all(values) and max(values) <= users):
+        yield Precondition(
+            what=f"a new key can have the quorum of {name}",
+            problem=f"a new key cannot have the quorum of {name}",
+            holds=False,
+            why=f"use {values[0]}, manage {values[1]}, {counted(users, 'user')}; each must be 2 to that number",
+            fix="create the new key with hsmctl key generate, and add --share-with USER and --use-quorum N",
+        )

@@ -20,7 +20,7 @@ _APPROVALS = 2
 _NOT_LISTED = Doubt("cloudhsm-cli does not list it", "hsmctl sync check --via login")
 _SHARED = Doubt("cloudhsm-cli lists several keys with the same class, id and label", "hsmctl key rename KEY NEW")
 _NO_VALUES = Doubt("cloudhsm-cli does not report its quorum values", "update cloudhsm-cli on the client host")
-_QUORUM_STEP = "create a new key with cloudhsm-cli and --manage-key-quorum-value 2"
+_QUORUM_STEP = "create a new key with hsmctl key generate, and add --share-with USER --use-quorum 2"
 
 
 def reports_of(keys: Iterable[ReportedKey]) -> Reports:

@@ -55,35 +55,40 @@ def unwrap(session: ToolSession, asked: ParsedCommand) -> Data:
     """Unwrap a key and store it as a new key."""
     cluster = session.connect_logged_in(asked)
     kind = asked.text("key-type-class")
-    if kind not in ("aes", "generic-secret"):
+    if kind not in ("aes", "generic-secret", "rsa-private", "ec-private"):
         raise CommandError(f"Unwrapping {kind} is not emulated")
     reference = key_commands.select_key(session, cluster, asked.many("filter"))
     what = {"algorithm": asked.command.path[-1], "data": _given(session, asked, "data"), **session.approval(asked)}
     value = key_commands.ask_one(cluster, "key use", action="unwrap", reference=reference, **what)["result"]
     given = key_generate_commands.attributes(asked.many("attributes"))
+    object_class = "private-key" if kind.endswith("-private") else "secret-key"
+    full = {**key_generate_commands.UNWRAPPED, **key_generate_commands.changeable(given)}
     wanted = {
-        "kind": kind,
-        "size": str(8 * len(base64.b64decode(value))) if kind == "aes" else "256",
-        "value": value,
+        **_unwrapped_key(kind, value),
         **key_generate_commands.quorum_values(asked),
         **key_generate_commands.description(asked.text("label"), given),
-        "attributes": {"secret-key": {"local": "false", **key_generate_commands.changeable(given)}},
+        "attributes": {object_class: full},
     }
-    return {
-        "key": key_generate_commands.create_keys(session, cluster, wanted, asked.many("share-crypto-users"))[
-            "secret-key"
-        ]
-    }
+    created = key_generate_commands.create_keys(session, cluster, wanted, asked.many("share-crypto-users"))
+    return {"key": created[object_class]}
+
+
+def _unwrapped_key(kind: str, value: str) -> dict[str, object]:
+    """The request for a key with this value: a secret, or PKCS#8, in base64."""
+    if kind.endswith("-private"):
+        return key_generate_commands.existing_private_key(base64.b64decode(value), kind)
+    size = 8 * len(base64.b64decode(value)) if kind == "aes" else 256
+    return {"kind": kind, "size": str(size), "value": value}
 
 
 def _what(session: ToolSession, asked: ParsedCommand) -> dict[str, object]:
     """The arguments of a signature: algorithm, hash and data."""
-    if asked.text("data-type") == "digest":
-        raise CommandError("Signing digests is not emulated")
     return {
         "algorithm": asked.command.path[-1],
         "hash": asked.text("hash-function"),
         "data": _given(session, asked, "data"),
+        "is_digest": asked.text("data-type") == "digest",
+        "salt": asked.text("salt-length"),
     }
 
 

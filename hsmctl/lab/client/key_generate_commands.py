@@ -28,6 +28,8 @@ _AES = {"sign": "true", "verify": "true"}
 _SENSITIVE = {"sensitive": "true", "always-sensitive": "true"}
 """Attributes of every secret and private key, extractable or not (cloudhsm_cli-key-attributes)."""
 _USES = ("encrypt", "decrypt", "sign", "verify", "wrap", "unwrap", "derive")
+UNWRAPPED = {**dict.fromkeys(_USES, "false"), "sensitive": "true", "local": "false", "never-extractable": "false"}
+"""The attributes of an unwrapped key, unless others are given."""
 
 
 def generate_aes(session: ToolSession, asked: ParsedCommand) -> Data:
@@ -106,6 +108,8 @@ def attributes(pairs: Iterable[str]) -> dict[str, str]:
             raise CommandError(f"Attribute {pair} must be given as name=value")
         if name == "token":
             raise CommandError("Token key attribute cannot be supplied via optional attributes")
+        if pair == "extractable=true":
+            raise CommandError("Attribute extractable cannot be set to the value true by the user for this operation")
         given[name] = value
     return given
 
@@ -173,6 +177,22 @@ def _connect(session: ToolSession, asked: ParsedCommand) -> ClusterConnections:
     if asked.typed("session"):
         raise CommandError("Session keys are not emulated")
     return session.connect_logged_in(asked)
+
+
+def existing_private_key(pkcs8: bytes, kind: str) -> dict[str, object]:
+    """The request for an existing private key."""
+    from cryptography.hazmat.primitives.asymmetric import ec, rsa
+    from cryptography.hazmat.primitives.serialization import load_der_private_key
+
+    try:
+        key = load_der_private_key(pkcs8, None)
+    except ValueError as error:
+        raise CommandError("Unwrapping failed") from error
+    if isinstance(key, rsa.RSAPrivateKey) and kind == "rsa-private":
+        return {"kind": "rsa", "size": str(key.key_size), "private": pkcs8.hex()}
+    if isinstance(key, ec.EllipticCurvePrivateKey) and kind == "ec-private" and key.curve.name in _CURVES:
+        return {"kind": "ec", "size": _CURVES[key.curve.name], "private": pkcs8.hex()}
+    raise CommandError("Unwrapping failed")
 
 
 def _public_key(pem: bytes, kind: str) -> dict[str, object]:

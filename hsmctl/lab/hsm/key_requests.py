@@ -21,6 +21,7 @@ from hsmctl.lab.hsm.user import UserRole
 from hsmctl.lab.hsm.user_requests import USERS, Answer, Arguments, Operation
 
 BATCH = 500
+_MOST_SHARERS = 7
 _CRYPTO_USERS = frozenset({UserRole.CRYPTO_USER})
 _ONE_WAY = {"extractable": "true", "modifiable": "true", "wrap-with-trusted": "false"}
 """Attributes that cannot be changed to this value."""
@@ -106,6 +107,11 @@ def _generate(hsm: Administration, client: ClientLogin, args: Arguments) -> Answ
             if args.get("public") and not key.public:
                 keyring.destroy(key)  # an imported public key has no private key
                 continue
+            if args.get("private") and key.public:
+                keyring.destroy(key)  # an unwrapped private key has no public key
+                continue
+            if args.get("private"):
+                keyring.import_private(key, bytes.fromhex(args["private"]))
             if args.get("public"):
                 keyring.import_public(key, {part: bytes.fromhex(value) for part, value in args["public"].items()})
             keyring.set_attributes(key, wanted.get(key.kind) or {})
@@ -154,6 +160,8 @@ def _share(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     user = _sharer(hsm, args["username"])
     with hsm.node.lock:
         key = hsm.node.keyring.owned(str(args["reference"]), client.user)
+        if len({*key.sharers, user}) > _MOST_SHARERS:
+            raise Refused("", "The key is shared with the maximum number of users")  # UNCONFIRMED wording
         if not args.get("is_new"):
             _approve(hsm, client, key, MANAGEMENT, args)
         hsm.node.keyring.share(key, user)

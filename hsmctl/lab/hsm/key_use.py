@@ -18,6 +18,7 @@ from hsmctl.lab.hsm.object_file import CKA_CLASS, CKA_VALUE, CKO_SECRET_KEY, Sto
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric import padding as paddings
+    from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
     from cryptography.hazmat.primitives.hashes import HashAlgorithm
 
 Arguments = Mapping[str, Any]
@@ -45,10 +46,10 @@ def _sign(key: StoredObject, _: StoredObject | None, args: Arguments, token_key:
         if digest.name == "sha1":  # since SDK 5.16, in FIPS mode
             raise Refused("", "Digest security strength (80) is weaker than the key security strength (128)")
         half = (signer.curve.key_size + 7) // 8
-        r, s = decode_dss_signature(signer.sign(data, ec.ECDSA(digest)))
+        r, s = decode_dss_signature(signer.sign(data, ec.ECDSA(_hashing(args))))
         return r.to_bytes(half) + s.to_bytes(half)
     if algorithm.startswith("rsa-pkcs") and isinstance(signer, rsa.RSAPrivateKey):
-        return signer.sign(data, _padding(algorithm, digest), digest)
+        return signer.sign(data, _padding(args), _hashing(args))
     raise Refused("", f"{algorithm} is not for keys of this type, or not emulated")
 
 
@@ -59,16 +60,15 @@ def _verify(key: StoredObject, _: StoredObject | None, args: Arguments, token_ke
     from cryptography.hazmat.primitives.asymmetric.utils import encode_dss_signature
 
     algorithm = str(args["algorithm"])
-    digest = _digest(args)
     verifier = public_key(key, token_key)
     data, signature = (base64.b64decode(args[name]) for name in ("data", "signature"))
     half = len(signature) // 2
     try:
         if algorithm == "ecdsa" and isinstance(verifier, ec.EllipticCurvePublicKey):
             numbers = int.from_bytes(signature[:half]), int.from_bytes(signature[half:])
-            verifier.verify(encode_dss_signature(*numbers), data, ec.ECDSA(digest))
+            verifier.verify(encode_dss_signature(*numbers), data, ec.ECDSA(_hashing(args)))
         elif algorithm.startswith("rsa-pkcs") and isinstance(verifier, rsa.RSAPublicKey):
-            verifier.verify(signature, data, _padding(algorithm, digest), digest)
+            verifier.verify(signature, data, _padding(args), _hashing(args))
         else:
             raise Refused("", f"{algorithm} is not for keys of this type, or not emulated")
     except InvalidSignature as error:
@@ -121,12 +121,25 @@ def _digest(args: Arguments) -> HashAlgorithm:
     return digest
 
 
-def _padding(algorithm: str, digest: HashAlgorithm) -> paddings.AsymmetricPadding:
+def _hashing(args: Arguments) -> HashAlgorithm | Prehashed:
+    """How the data is hashed: not at all if it is the digest."""
+    from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
+
+    digest = _digest(args)
+    if not args.get("is_digest"):
+        return digest
+    if len(base64.b64decode(args["data"])) != digest.digest_size:
+        raise Refused("", f"The data is no {digest.name} digest")  # UNCONFIRMED wording
+    return Prehashed(digest)
+
+
+def _padding(args: Arguments) -> paddings.AsymmetricPadding:
     from cryptography.hazmat.primitives.asymmetric import padding
 
-    if algorithm == "rsa-pkcs":
+    if args["algorithm"] == "rsa-pkcs":
         return padding.PKCS1v15()
-    return padding.PSS(mgf=padding.MGF1(digest), salt_length=digest.digest_size)
+    digest = _digest(args)
+    return padding.PSS(mgf=padding.MGF1(digest), salt_length=int(args.get("salt") or digest.digest_size))
 
 
 _ACTIONS: Mapping[str, Callable[[StoredObject, StoredObject | None, Arguments, bytes], bytes]] = {

@@ -235,7 +235,23 @@ def new_rsa_pair(bits: int) -> tuple[Values, Values]:
     """The public and private values of a new RSA key pair."""
     from cryptography.hazmat.primitives.asymmetric import rsa
 
-    key = rsa.generate_private_key(_PUBLIC_EXPONENT, bits).private_numbers()
+    return _rsa_pair(rsa.generate_private_key(_PUBLIC_EXPONENT, bits).private_numbers())
+
+
+def private_values(pkcs8: bytes) -> Values:
+    """The values of an RSA or EC private key."""
+    from cryptography.hazmat.primitives.asymmetric import ec, rsa
+    from cryptography.hazmat.primitives.serialization import load_der_private_key
+
+    key = load_der_private_key(pkcs8, None)
+    if isinstance(key, rsa.RSAPrivateKey):
+        return _rsa_pair(key.private_numbers())[1]
+    if isinstance(key, ec.EllipticCurvePrivateKey):
+        return {CKA_VALUE: _number(key.private_numbers().private_value)}
+    raise Conflict("key type not supported", "the lab supports AES, RSA and EC keys", "choose another key")
+
+
+def _rsa_pair(key: rsa.RSAPrivateNumbers) -> tuple[Values, Values]:
     public = {CKA_MODULUS: _number(key.public_numbers.n), CKA_PUBLIC_EXPONENT: _number(key.public_numbers.e)}
     primes = (key.p, key.q, key.dmp1, key.dmq1, key.iqmp)
     private = {number: _number(value) for number, value in zip(_CKA_PRIMES, primes, strict=True)}

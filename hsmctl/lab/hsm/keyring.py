@@ -15,7 +15,7 @@ from typing import NamedTuple
 from hsmctl.agent.inventory import Refused
 from hsmctl.lab.hsm import key_attributes
 from hsmctl.lab.hsm.key_quorum import CKA_QUORUM, KeyQuorum
-from hsmctl.lab.hsm.key_value import octet_string, secret_check_value, stored_values
+from hsmctl.lab.hsm.key_value import octet_string, private_values, secret_check_value, stored_values
 from hsmctl.lab.hsm.object_file import (
     CKA_CHECK_VALUE,
     CKA_CLASS,
@@ -141,6 +141,12 @@ class Keyring:
             CKA_KEY_TYPE: number_attribute(key_attributes.NUMBERS[kind]),
             CKA_VALUE_LEN: number_attribute(len(value)),
         }
+        stored = StoredObject(key.stored.generation, {**key.stored.attributes, **edit})
+        write_object(self._tokens / key.owner, key.name, stored)
+
+    def import_private(self, key: HsmKey, pkcs8: bytes) -> None:
+        """Replace the value of a new private key with one of the same type and size."""
+        edit = stored_values(key.stored, private_values(pkcs8), self.token_key)
         stored = StoredObject(key.stored.generation, {**key.stored.attributes, **edit})
         write_object(self._tokens / key.owner, key.name, stored)
 

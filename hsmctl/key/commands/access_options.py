@@ -1,0 +1,82 @@
+"""The options that share a new key and give it a quorum."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+
+import click
+
+from hsmctl.base.marks import Mark
+from hsmctl.cli.parameters import Rare
+from hsmctl.cli.session import Session
+from hsmctl.host.rules.quorum import MAX_VALUE
+from hsmctl.key.commands.key_table import KeySharing
+from hsmctl.key.commands.token_options import TokenChoice
+from hsmctl.key.rules.key_access import KeyAccess, parse_access
+from hsmctl.token.rules.key import Key
+
+
+def with_access_options(function: Callable[..., int]) -> Callable[..., int]:
+    """Add the options; the command gets them as `access`."""
+
+    @functools.wraps(function)
+    def call(
+        session: Session,
+        *,
+        share_with: tuple[str, ...],
+        use_quorum: int | None,
+        manage_quorum: int | None,
+        **typed: object,
+    ) -> int:
+        return function(session, access=parse_access(share_with, use_quorum, manage_quorum), **typed)
+
+    approvals = click.IntRange(2, MAX_VALUE)
+    for option in (
+        click.option(
+            "--manage-quorum",
+            cls=Rare,
+            type=approvals,
+            metavar="N",
+            help="Approvals needed to share, change or wrap the key. Default: as --use-quorum.",
+        ),
+        click.option(
+            "--use-quorum",
+            cls=Rare,
+            type=approvals,
+            metavar="N",
+            help="Approvals needed to use the key. Default: as --manage-quorum, else none.",
+        ),
+        click.option(
+            "--share-with", metavar="USER", multiple=True, help="Crypto user who can use the key too; up to 7 times."
+        ),
+    ):
+        option(call)
+    return call
+
+
+def check_access(choice: TokenChoice, access: KeyAccess, *, allow_duplicate: bool) -> None:
+    """Refuse access that the new key could not get, and warn about approvers who are not registered."""
+    if not access.users:
+        return
+    from hsmctl.key.new_key_access import NewKeyAccess  # slow to import, and rarely needed
+
+    service = choice.session.connection.use(NewKeyAccess)
+    for warning in service.check(choice.single_token()[0], access, allow_duplicate=allow_duplicate):
+        choice.session.out.say(f"warning: {warning}")
+
+
+def grant_access(choice: TokenChoice, key: Key, access: KeyAccess) -> KeySharing | None:
+    """Share a new key or pair, and return what the cluster then reports; None if no sharing was asked for."""
+    if not access.users:
+        return None
+    from hsmctl.key.new_key_access import NewKeyAccess  # slow to import, and rarely needed
+
+    return KeySharing.of(choice.session.connection.use(NewKeyAccess).share(choice.single_token()[0], key, access))
+
+
+def sharing_lines(sharing: KeySharing | None) -> list[str]:
+    """The users and the quorum of a new key as text."""
+    if sharing is None:
+        return []
+    return [f"{Mark.REPORTED.glyph} Shared with {sharing.cells['shared with']}; quorum: {sharing.cells['quorum']}"]

@@ -1,0 +1,130 @@
+"""Gives a new key of a cluster its users and its quorum, with cloudhsm-cli: PKCS#11 can set neither."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from hsmctl.base.errors import Conflict, HsmctlError, Partial, Unreachable, UsageError
+from hsmctl.base.text_format import shell_word
+from hsmctl.connection import Service
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import ENABLED, find
+from hsmctl.key.cluster_keys import ClusterKeys
+from hsmctl.key.planned_tokens import step_seconds
+from hsmctl.key.rules.change_steps import new_identities
+from hsmctl.key.rules.cli_key_words import generate_words, unwrap_words
+from hsmctl.key.rules.key_access import KeyAccess
+from hsmctl.key.rules.share_checks import is_as_wanted, user_check
+from hsmctl.key.share import KeyShare, by_reference, only_report
+from hsmctl.sync.key_coverage import reported_keys
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.rules.key import CLASSES, Identity, Key, KeySpec, ObjectClass
+from hsmctl.token.rules.key_data import Value
+from hsmctl.token.rules.mechanism import Mechanism
+from hsmctl.token.rules.pkcs11_uri import uri_of
+from hsmctl.token.rules.replica import Replica
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_session import CliSession
+
+_LISTED_WITHIN_SECONDS = 10.0
+
+
+class NewKeyAccess(Service):
+    """Creates keys that have a quorum, and shares new keys."""
+
+    def check(self, replica: Replica, access: KeyAccess, *, allow_duplicate: bool) -> tuple[str, ...]:
+        """Refuse before the key is created what would fail afterwards; returns warnings.
+
+        Raises:
+            UsageError: The token is not a cluster, or the key's name may be in use.
+            Conflict: A user cannot get the key, or the client host does not reach every HSM.
+        """
+        if not replica.cluster_id:
+            why = f"only CloudHSM shares keys between users, and {replica.name} names no cluster"
+            raise UsageError("cannot share the key", why, "hsmctl token list")
+        if allow_duplicate:
+            raise UsageError("--allow-duplicate", "a key that is shared when it is created needs a new name", "omit it")
+        owner = self.connection.login(replica).user.lower()
+        with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (console, _session):
+            users = console.users()
+            connected = len(console.hsms())
+        for name in access.users:
+            user_check(find(users, name), owner, shared=True).check()
+        self.use(KeyShare).reaches_all(replica.cluster_id, console.host, connected).check()
+        if not access.has_quorum:
+            return ()
+        return tuple(
+            f"{name} cannot approve yet: hsmctl quorum register {name} --key FILE"
+            for name in (owner, *access.users)
+            if find(users, name).quorum != ENABLED
+        )
+
+    def generate(self, replica: Replica, token: Token, spec: KeySpec, access: KeyAccess) -> tuple[Key, ...]:
+        """Generate a key with a quorum, and return its objects as the token lists them."""
+        words = generate_words(spec, access)
+        with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_console, session):
+            session.generate_key(words)
+        return tuple(self._listed(token, identity) for identity in new_identities(spec))
+
+    def unwrap(
+        self,
+        replica: Replica,
+        token: Token,
+        unwrapping: Key,
+        wrapped: bytes,
+        mechanism: Mechanism,
+        template: Mapping[str, Value],
+        access: KeyAccess,
+    ) -> Key:
+        """Unwrap a key with a quorum, and return it as the token lists it."""
+        words = unwrap_words(mechanism, template, access)
+        with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_console, session):
+            session.unwrap_key(words, only_report(session, unwrapping).reference, wrapped)
+        identity = Identity(CLASSES[int(template["class"])], bytes(template["id"]), bytes(template["label"]))
+        return self._listed(token, identity)
+
+    def share(self, replica: Replica, key: Key, access: KeyAccess) -> ReportedKey:
+        """Share a new key and its public key where they are not yet, and return its checked report.
+
+        Raises:
+            Partial: The key exists, but not with these users or this quorum.
+        """
+        try:
+            with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_console, session):
+                report = _shared(session, only_report(session, key), access.users)
+                if key.identity.object_class is ObjectClass.PRIVATE:
+                    for public in reported_keys(session, key.identity._replace(object_class=ObjectClass.PUBLIC)):
+                        if public.owners.keys() == report.owners.keys():
+                            _shared(session, public, access.users)
+        except HsmctlError as error:
+            users = " ".join(f"--with {user}" for user in access.users)
+            fix = f"hsmctl key share {shell_word(uri_of(key.identity))} {users}"
+            raise Partial(f"{key.identity} was created, but is not shared", str(error), fix) from error
+        if access.has_quorum and (report.use_quorum, report.manage_quorum) != (access.use_quorum, access.manage_quorum):
+            why = "cloudhsm-cli reports other values, or none"
+            fix = f"do not use it; see: hsmctl key show {report.reference}"
+            raise Partial(f"{key.identity} was created, but its quorum is not confirmed", why, fix)
+        return report
+
+    def _listed(self, token: Token, identity: Identity) -> Key:
+        """The object that cloudhsm-cli has created; the library may ask an HSM that gets it a moment later."""
+        deadline = self.clock.monotonic() + _LISTED_WITHIN_SECONDS
+        while self.clock.monotonic() < deadline:
+            for key in token.objects.find({"label": identity.label, "id": identity.key_id}):
+                if key.identity == identity:
+                    return key
+            self.clock.sleep(0.2)
+        raise Unreachable(f"cannot check {identity}", "PKCS#11 does not list the new key", "hsmctl key list")
+
+
+def _shared(session: CliSession, key: ReportedKey, users: Sequence[str]) -> ReportedKey:
+    """Share a key with those who lack it, and return its new report."""
+    for user in users:
+        if not is_as_wanted(key, user, shared=True):
+            session.share_key(key.reference, user)
+    key = by_reference(session, key.reference)
+    if not all(is_as_wanted(key, user, shared=True) for user in users):
+        raise Conflict(f"sharing {key.reference}", "the change is not on every HSM")
+    return key

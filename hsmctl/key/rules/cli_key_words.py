@@ -1,0 +1,140 @@
+"""The arguments with which cloudhsm-cli creates a key that has a quorum, or signs with one.
+
+User guide: cloudhsm_cli-key-generate, cloudhsm_cli-key-unwrap and cloudhsm_cli-crypto-sign, with their pages.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from hsmctl.base.errors import UsageError
+from hsmctl.key.rules.import_templates import KINDS
+from hsmctl.key.rules.key_access import KeyAccess
+from hsmctl.key.rules.rights import rights_of_spec
+from hsmctl.token.rules.algorithms import Signing
+from hsmctl.token.rules.key import KeyKind, KeySpec, ObjectClass, text
+from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.mechanism import Mechanism
+
+_TYPE_CLASSES = {
+    KeyKind.AES: "aes",
+    KeyKind.GENERIC: "generic-secret",
+    KeyKind.RSA: "rsa-private",
+    KeyKind.EC: "ec-private",
+}
+_CURVES = {"P-224": "secp224r1", "P-256": "secp256r1", "P-384": "secp384r1", "P-521": "secp521r1"}
+_UNWRAPS = {
+    "AES_KEY_WRAP_PAD": ("aes-zero-pad",),
+    "AES_KEY_WRAP": ("aes-no-pad",),
+    "CLOUDHSM_AES_KEY_WRAP_PKCS5_PAD": ("aes-pkcs5-pad",),
+    "AES_GCM": ("cloudhsm-aes-gcm", "--tag-length-bits", "128"),
+    "CLOUDHSM_AES_GCM": ("cloudhsm-aes-gcm", "--tag-length-bits", "128"),
+    "RSA_PKCS_OAEP": ("rsa-oaep",),
+    "RSA_AES_KEY_WRAP": ("rsa-aes",),
+}
+_SIGNATURES = {"rsa-pkcs": "rsa-pkcs", "rsa-pss": "rsa-pkcs-pss", "ecdsa": "ecdsa"}
+_DEFAULTS = {
+    **dict.fromkeys((*USES, "wrap_with_trusted"), False),
+    **dict.fromkeys(("extractable", "modifiable", "destroyable"), True),
+}
+"""Only other values are passed: cloudhsm-cli refuses extractable=true, and uses that a key type cannot have."""
+_SECRET_DEFAULTS: Mapping[str, bool | None] = {**_DEFAULTS, "sign": None, "verify": None}
+"""Whether a secret key signs by default depends on how it is created."""
+
+
+def check_kind_takes_quorum(kind: KeyKind) -> None:
+    """Raise UsageError for a type that hsmctl could not use with approvals."""
+    if kind not in _TYPE_CLASSES:
+        why = "hsmctl sets quorum values for AES, GENERIC, RSA and EC keys"
+        raise UsageError(f"cannot create an {kind} key with a quorum", why, "choose one of these types")
+
+
+def generate_words(spec: KeySpec, access: KeyAccess) -> list[str]:
+    """The words after `key` that generate a key or pair.
+
+    Raises:
+        UsageError: The key cannot be created in this way.
+    """
+    check_kind_takes_quorum(spec.kind)
+    label = _label(spec.label)
+
+    def attributes(object_class: ObjectClass) -> list[str]:
+        return _attributes(rights_of_spec(spec, object_class), spec.key_id, secret=object_class is ObjectClass.SECRET)
+
+    if spec.kind in (KeyKind.AES, KeyKind.GENERIC):
+        return [
+            *("generate-symmetric", _TYPE_CLASSES[spec.kind], "--key-length-bytes", str(int(spec.size) // 8)),
+            *("--label", label, "--attributes", *attributes(ObjectClass.SECRET)),
+            *_access(access, "key"),
+        ]
+    size = ["ec", "--curve", _CURVES.get(spec.size, spec.size)]
+    if spec.kind is KeyKind.RSA:
+        size = ["rsa", "--modulus-size-bits", spec.size, "--public-exponent", "65537"]
+    return [
+        *("generate-asymmetric-pair", *size),
+        *("--public-label", label, "--public-attributes", *attributes(ObjectClass.PUBLIC)),
+        *("--private-label", label, "--private-attributes", *attributes(ObjectClass.PRIVATE)),
+        *_access(access, "private-key"),
+    ]
+
+
+def unwrap_words(mechanism: Mechanism, template: Mapping[str, bool | int | bytes], access: KeyAccess) -> list[str]:
+    """The words after `key unwrap`, without the unwrapping key and the data.
+
+    Raises:
+        UsageError: The key cannot be created in this way.
+    """
+    kind = KINDS[int(template["key_type"])]
+    check_kind_takes_quorum(kind)
+    if mechanism.label:
+        raise UsageError("--oaep-label", "cloudhsm-cli, which sets quorum values, has no such option", "omit it")
+    algorithm = list(_UNWRAPS[mechanism.name])
+    if mechanism.name.startswith("RSA"):
+        algorithm += ["--hash-function", mechanism.hash, "--mgf", f"mgf1-{mechanism.mgf or mechanism.hash}"]
+    secret = kind in (KeyKind.AES, KeyKind.GENERIC)
+    return [
+        *algorithm,
+        *("--key-type-class", _TYPE_CLASSES[kind], "--label", _label(bytes(template["label"]))),
+        *("--attributes", *_attributes(template, bytes(template["id"]), secret=secret)),
+        *_access(access, "key"),
+    ]
+
+
+def sign_words(signing: Signing) -> list[str]:
+    """The words after `crypto sign` for a digest, without the key and the data.
+
+    Raises:
+        UsageError: hsmctl cannot pass approvals for this algorithm.
+    """
+    if signing.algorithm not in _SIGNATURES:
+        why = f"approvals can be passed only for {', '.join(_SIGNATURES)}"
+        raise UsageError(f"cannot use {signing.algorithm} with a key that has a quorum", why, "use an RSA or EC key")
+    words = [_SIGNATURES[signing.algorithm], "--hash-function", signing.hash, "--data-type", "digest"]
+    if signing.algorithm == "rsa-pss":
+        mask = signing.mechanism.mgf or signing.hash
+        words += ["--mgf", f"mgf1-{mask}", "--salt-length", str(signing.mechanism.salt)]
+    return words
+
+
+def _attributes(wanted: Mapping[str, object], key_id: bytes, *, secret: bool) -> list[str]:
+    defaults = _SECRET_DEFAULTS if secret else _DEFAULTS
+    words = [f"id=0x{key_id.hex()}"]
+    for name, default in defaults.items():
+        if name in wanted and wanted[name] is not default:
+            words.append(f"{name.replace('_', '-')}={str(wanted[name]).lower()}")
+    return words
+
+
+def _access(access: KeyAccess, half: str) -> list[str]:
+    return [
+        *("--share-crypto-users", *access.users),
+        *(f"--manage-{half}-quorum-value", str(access.manage_quorum)),
+        *(f"--use-{half}-quorum-value", str(access.use_quorum)),
+    ]
+
+
+def _label(label: bytes) -> str:
+    if text(label).encode() != label or label.startswith(b"-"):
+        why = "cloudhsm-cli, which sets quorum values, takes only printable UTF-8 without a leading hyphen"
+        raise UsageError(f"invalid label {text(label)}", why, "choose another label")
+    return label.decode()
