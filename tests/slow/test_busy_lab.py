@@ -3,7 +3,9 @@
 import logging
 import time
 from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
 
+import boto3
 import pytest
 from support.forked_runs import Operator, data, hsmctl
 from support.lab.rehearsal import rehearsal
@@ -83,3 +85,25 @@ def test_the_loss_of_another_users_key_is_reported_within_30_minutes():
                 log.info("reported after %.0f s", passed)
                 break
         assert [(finding["cause"], finding["hsms"]) for finding in findings] == [("lasting gap", [faulty])]
+
+
+def test_cloudwatch_counts_the_sessions_and_session_keys_of_both_applications():
+    with rehearsal("--hsms 2 --seed-keys 0 --workload --key-changes 3600"):
+        cluster = data("lab status", "clusters[0]")
+        cloudwatch = boto3.Session().client("cloudwatch")
+
+        def most(metric: str) -> float:
+            now = datetime.now(UTC)
+            points = cloudwatch.get_metric_statistics(
+                Namespace="AWS/CloudHSM",
+                MetricName=metric,
+                Dimensions=[{"Name": "ClusterId", "Value": cluster}],
+                Statistics=["Maximum"],
+                Period=60,
+                StartTime=now - timedelta(minutes=5),
+                EndTime=now,
+            )["Datapoints"]
+            return max((point["Maximum"] for point in points), default=0)
+
+        assert any(most("HsmKeysSessionOccupied") == 2 for _ in rounds(150, pause=10))
+        assert most("HsmSessionCount") >= 2

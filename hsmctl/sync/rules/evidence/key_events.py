@@ -45,14 +45,15 @@ def logged_keys(
     events_by_handle = _events(logs)
     logged = {}
     for key in keys:
-        events = events_by_handle.get(_handle(key), ())
+        events = events_by_handle.get(handle_of(key), ())
         if earliest := made_after.get(key.reference):
             events = [(hsm_id, entry) for hsm_id, entry in events if entry.at >= earliest - CLOCK_DIFFERENCE]
         logged[key.reference] = _replayed(events)
     return logged
 
 
-def _handle(key: ReportedKey) -> int:
+def handle_of(key: ReportedKey) -> int:
+    """The number by which audit logs name a key; 0 if its reference is not one."""
     try:
         return int(key.reference, 16)
     except ValueError:

@@ -18,7 +18,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.sync.rules.evidence.cluster_evidence import Certainty, Clue, ClusterEvidence, KeyAge, minute
 from hsmctl.sync.rules.evidence.count_gaps import SETTLED, CountGaps, odd_ones
 from hsmctl.sync.rules.evidence.count_history import CountHistory
-from hsmctl.sync.rules.evidence.key_events import LoggedKey, logged_keys
+from hsmctl.sync.rules.evidence.key_events import LoggedKey, handle_of, logged_keys
 from hsmctl.sync.rules.evidence.lasting_gaps import LastingGap
 
 MISSING = "missing"
@@ -164,9 +164,9 @@ class KeyLocator:
 
     def _other_keys_changed(self, since: datetime) -> bool:
         """Whether the logs have recent entries about keys that are not missing."""
-        references = {key.reference for key in self._evidence.missing_keys}
+        missing_handles = set(map(handle_of, self._evidence.missing_keys))
         return any(
-            entry.at >= since and references.isdisjoint(f"0x{handle:016x}" for handle in entry.handles)
+            entry.at >= since and missing_handles.isdisjoint(entry.handles)
             for log in self._evidence.logs.values()
             for entry in log
             if entry.handles
