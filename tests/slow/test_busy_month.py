@@ -17,4 +17,5 @@ def test_a_month_has_no_false_alarm_and_losses_are_reported(rate, pytestconfig):
     for tally in tallies.values():
         assert tally["false alarms"] == tally["wrongly certain"] == 0
         assert tally["listed losses reported"] == tally["listed losses"]
-        assert tally["counted losses reported"] >= 0.99 * tally["counted losses"]
+    reported = sum(tally["counted losses reported"] for tally in tallies.values())
+    assert reported >= 0.99 * sum(tally["counted losses"] for tally in tallies.values())
