@@ -9,7 +9,7 @@ from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.cloudhsm import PKCS1_IN_FIPS
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
-from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.key_purpose import USES, attributes_for, purposes_of
 from hsmctl.token.rules.mechanism import GENERATES, MAKES, Mechanism, TokenFacts, explain_missing
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import explain_unsupported
@@ -75,7 +75,7 @@ def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> 
             )
         return (
             f"the key has no permission to {use}, only to {uses}",
-            "use a key for this purpose: hsmctl key generate --for",
+            _other_key(key, use),
         )
     if ckr == "CKR_KEY_TYPE_INCONSISTENT" and not token.objects.describe().offers(mechanism.name):
         ckr = "CKR_MECHANISM_INVALID"  # NSS's return value for wrapping with a mechanism that it does not have
@@ -94,6 +94,17 @@ def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> 
             "use a key as long as the digest of --hash",
         )
     return None
+
+
+def _other_key(key: Key, use: str) -> str:
+    """How to get a key of this type that has the use."""
+    for kind in KeyKind:
+        if kind.upper() != key.key_type:
+            continue
+        for purpose in purposes_of(kind):
+            if any(use in uses for uses in attributes_for(kind, purpose).values()):
+                return f"use a key for this purpose: hsmctl key generate {key.key_type} --for {purpose} --label NAME"
+    return "use a key for this purpose: hsmctl key list"
 
 
 def _refused_parameters(facts: TokenFacts, use: str, mechanism: Mechanism) -> _Cause | None:
@@ -170,7 +181,7 @@ def explain_unsupported_type(replica: Replica, token: Token, kind: KeyKind | Non
     facts = token.objects.describe()
     if kind is KeyKind.ED25519 and facts.is_cloudhsm:
         why = f"CloudHSM cannot import Ed25519 keys ({error.ckr})"
-        hint = "create one there: hsmctl key generate ED25519"
+        hint = "create one there: hsmctl key generate ED25519 --label NAME"
         raise DeviceError(f"{replica.name} does not accept {kind} keys", why, hint, ckr=error.ckr) from error
     if kind is KeyKind.EC and error.ckr in _NO_CURVE:
         why = f"it does not support the key's curve ({error.ckr})"
@@ -205,5 +216,5 @@ def missing_attributes_error(replica: Replica, kind: KeyKind, error: DeviceError
     """The error of a token that needs more attributes than class and key type, which PKCS#11 3.1 requires (5.18.4)."""
     why = f"it needs attributes that PKCS#11 does not require, such as CKA_NSS_DB of NSS ({error.ckr})"
     return DeviceError(
-        f"{replica.name} cannot unwrap {kind} keys", why, "use hsmctl key copy or hsmctl key import", ckr=error.ckr
+        f"{replica.name} cannot unwrap {kind} keys", why, "use key copy or key import instead", ckr=error.ckr
     )

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import functools
+import re
+import shlex
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
 import click
 
-from hsmctl.base.errors import Conflict, DeviceError, UsageError
+from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
@@ -18,6 +20,10 @@ from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 from hsmctl.token.rules.replica import Replica
 
+_ADVISED_COMMAND = re.compile(
+    r"\bhsmctl (?P<verb>key (?!copy)(?:cert |data-key )?[a-z]+|token (?:show|doctor))(?P<key> KEY\b)?"
+)
+"""A command in a hint that takes these options, and the placeholder for its key."""
 break_glass_option = click.option(
     "--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged)."
 )
@@ -62,6 +68,24 @@ class TokenChoice:
                 for name in self.names:
                     keys.explain_quorum(self.replicas(name.uri), name, error, self.seconds)
             raise
+
+    @contextmanager
+    def hints_completed(self) -> Iterator[None]:
+        """Make the commands that an error advises run in the same context, on the same token and with the same key."""
+        try:
+            yield
+        except HsmctlError as error:
+            error.hint = _ADVISED_COMMAND.sub(self._completed, error.hint)
+            raise
+
+    def _completed(self, command: re.Match[str]) -> str:
+        words = command["verb"].split()
+        if command["key"]:
+            words.append(self.names[0].text if len(self.names) == 1 else "KEY")
+        for option, value in (("--cluster", self.cluster), ("--on", self.name)):
+            if value and option not in command.string:
+                words += [option, value]
+        return " ".join(filter(None, ("hsmctl", self.session.context_options(), shlex.join(words))))
 
     def of(self, uri: Uri) -> TokenChoice:
         """The choice with the token that a URI names, if it names one.
@@ -198,7 +222,7 @@ def with_token_options(function: Callable[..., int]) -> Callable[..., int]:
     @functools.wraps(function)
     def call(session: Session, *, cluster: str | None, on: str | None, deadline: float, **typed: object) -> int:
         choice = TokenChoice(session=session, cluster=cluster, name=on, time_limit=deadline)
-        with choice.quorum_explained():
+        with choice.hints_completed(), choice.quorum_explained():
             return function(session, choice=choice, **typed)
 
     for option in (

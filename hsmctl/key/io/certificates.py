@@ -106,7 +106,7 @@ def certificate_facts(der: bytes) -> CertificateFacts:
         subject = certificate.subject.rfc4514_string()
         issuer = certificate.issuer.rfc4514_string()
     except (KeyError, TypeError, ValueError, x509.InvalidVersion) as error:
-        raise UsageError("cannot read the certificate", str(error), "hsmctl key show") from error
+        raise UsageError("cannot read the certificate", str(error), "hsmctl key cert list") from error
     return CertificateFacts(
         subject=subject,
         issuer=issuer,

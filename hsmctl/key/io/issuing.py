@@ -135,7 +135,11 @@ def _read_request(data: bytes) -> x509.CertificateSigningRequest:
     parts = file_parts(data)
     requests = [part for part in parts if part.content is Content.REQUEST]
     if len(requests) != 1:
-        raise wrong_content("cannot read a single certificate signing request", parts, "create one: hsmctl key csr")
+        raise wrong_content(
+            "cannot read a single certificate signing request",
+            parts,
+            "create one: hsmctl key csr REQUESTING_KEY --subject NAME",
+        )
     try:
         return x509.load_der_x509_csr(requests[0].data)
     except (ValueError, x509.InvalidVersion) as error:
@@ -180,7 +184,7 @@ def _check_issuer(issuer: x509.Certificate, order: CertificateOrder, now: dateti
     constraints = extension(issuer, x509.BasicConstraints)
     usage = extension(issuer, x509.KeyUsage)
     if constraints is None or not constraints.ca or (usage and not usage.key_cert_sign):
-        raise Conflict(what, "it is not a CA certificate", "for a root CA: hsmctl key selfsign --ca")
+        raise Conflict(what, "it is not a CA certificate", "for a root CA: hsmctl key selfsign KEY --subject NAME --ca")
     if not issuer.not_valid_before_utc <= now < issuer.not_valid_after_utc:
         why = f"it is valid from {issuer.not_valid_before_utc:%Y-%m-%d} to {issuer.not_valid_after_utc:%Y-%m-%d}"
         raise Conflict(what, why, "give a valid one with --ca-cert FILE")

@@ -101,7 +101,9 @@ def refuse_pss_only(der: bytes) -> None:
 def pss_only_error() -> UsageError:
     """The error for a key that may only make PSS signatures."""
     why = "tokens cannot keep its restriction to PSS signatures"
-    return UsageError("cannot import this RSA-PSS key", why, "create a key without it: hsmctl key generate RSA")
+    return UsageError(
+        "cannot import this RSA-PSS key", why, "create a key without it: hsmctl key generate RSA --label NAME"
+    )
 
 
 def public_values(public: PublicKey) -> tuple[Values, str]:

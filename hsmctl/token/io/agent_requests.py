@@ -162,7 +162,7 @@ def key_reference(key: Key) -> dict[str, object]:
         Conflict: hsmctl does not support this object class.
     """
     if key.identity.object_class is ObjectClass.OTHER:
-        raise Conflict(f"{key.identity}", "hsmctl does not support this object class", "hsmctl key show")
+        raise Conflict(f"{key.identity}", "hsmctl does not support this object class", "hsmctl key show KEY")
     material = key.material and {"kind": key.material.kind.value, "digest": key.material.digest.hex()}
     return {
         "class": CLASS_NUMBERS[key.identity.object_class],

@@ -193,7 +193,7 @@ def _unpadded(data: bytes) -> bytes:
         raise Conflict(
             "cannot decrypt",
             "invalid padding: wrong key or IV, or the data was modified",
-            "check the key: hsmctl key show",
+            "check the key: hsmctl key show KEY",
         )
     return data[:-fill]
 
