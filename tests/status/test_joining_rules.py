@@ -95,7 +95,7 @@ def test_a_rare_state_skips_no_check_and_is_not_healthy(state, severity):
     assert {each.topic: each.severity for each in problems(cluster=cluster)} == {"state": severity, "hsm": "warning"}
 
 
-@pytest.mark.parametrize("state", [*(set(HsmState) - {HsmState.ACTIVE}), HsmState("resting")])
+@pytest.mark.parametrize("state", [*sorted(set(HsmState) - {HsmState.ACTIVE}), HsmState("resting")])
 def test_an_hsm_has_the_sign_of_its_state(state):
     first, *others = three_hsms().hsms
     status = cluster_status(facts(cluster=replace(three_hsms(), hsms=(replace(first, state=state), *others))))
