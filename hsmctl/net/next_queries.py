@@ -254,6 +254,8 @@ class _Round:
         if self._needed.add(NetworkKind.PEERINGS, self._region(subnet.vpc_id), SelectBy.BY_ID, target):
             return True
         peering = (self._snapshot.peerings or {}).get(target)
+        if peering is not None and destination.vpc_id and not peering.joins(subnet.vpc_id, destination.vpc_id):
+            self._query_connections(subnet.vpc_id, destination.vpc_id)
         if peering is None or destination.subnet:
             return False
         far_side = peering.far_side(subnet.vpc_id)
@@ -264,7 +266,9 @@ class _Round:
     def _over_vpn_gateway(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
         region = self._region(subnet.vpc_id)
         self._needed.add(NetworkKind.VPN_GATEWAYS, region, SelectBy.BY_ID, target)
-        if not destination.vpc_id:
+        if destination.vpc_id:
+            self._query_connections(subnet.vpc_id, destination.vpc_id)
+        else:
             self._needed.vpn_gateway_links(target, region)
         return True
 

@@ -384,7 +384,7 @@ def merge_directions(forward: Sequence[NetFinding], reply: Sequence[NetFinding])
     """Findings of both directions; one that is the same in both appears once."""
     merged: dict[tuple[object, ...], NetFinding] = {}
     for finding in (*forward, *reply):
-        key = (finding.code, finding.severity, finding.evidence, finding.sentence)
+        key = (finding.code, finding.severity, finding.evidence, finding.sentence, finding.fix)
         earlier = merged.setdefault(key, finding)
         if earlier is not finding:
             direction = earlier.direction if earlier.direction is finding.direction else Direction.BOTH

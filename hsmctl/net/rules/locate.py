@@ -69,7 +69,7 @@ def locate_client(snapshot: Snapshot, client: Client, family: int, hsm: Endpoint
     if client.kind is ClientKind.INSTANCE:
         interface, findings = _choose_interface(snapshot, client, hsm)
     if interface is None:
-        return Located(None, (_not_found(client.name),))
+        return Located(None, (_not_found(client),))
     address = interface.address(family)
     if not interface.addresses:
         return Located(None, (*findings, _unread("NetworkInterfaces", f"the addresses of {interface.id}")))
@@ -118,7 +118,7 @@ def _locate_address(snapshot: Snapshot, client: Client, address: Address, family
         return Located(endpoint)
     hidden_vpc = _hidden_vpc_of(snapshot, client, address)
     if owners or subnets or (client.vpc_id and not hidden_vpc):
-        return Located(None, (_not_found(client.name),))
+        return Located(None, (_not_found(client),))
     hidden_vpc = hidden_vpc or snapshot.hidden_vpc_at(address)
     return Located(Endpoint(name=client.name, address=address, hidden_vpc=hidden_vpc))
 
@@ -242,15 +242,22 @@ def _check_group(hsm: Hsm, interface: Interface, group_id: str) -> tuple[NetFind
     )
 
 
-def _not_found(name: str) -> NetFinding:
+_FILTERS = {
+    ClientKind.ENI: "network-interface-id",
+    ClientKind.INSTANCE: "attachment.instance-id",
+    ClientKind.SUBNET: "subnet-id",
+}
+
+
+def _not_found(client: Client) -> NetFinding:
+    name = client.name
+    selection = f"Name={_FILTERS.get(client.kind, 'addresses.private-ip-address')},Values={client.address or name}"
     return make_finding(
         FindingCode.CLIENT_NOT_FOUND,
         Direction.BOTH,
         f"client {name} was not found: it does not exist, or it is in another account or region.",
         evidence=(name,),
-        fix=aws_command(
-            "ec2", "describe-network-interfaces", "--filters", f"Name=addresses.private-ip-address,Values={name}"
-        ),
+        fix=aws_command("ec2", "describe-network-interfaces", "--filters", selection),
     )
 
 

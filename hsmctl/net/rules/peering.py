@@ -135,9 +135,7 @@ def check_far_end(peering: Peering, near_vpc: str, destination: Endpoint, direct
             f"{peering.id} ends in {far_vpc}, but {destination.name} is in {destination.vpc_id}:"
             " peering is not transitive.",
             evidence=(peering.id, far_vpc, destination.vpc_id),
-            fix=aws_command(
-                "ec2", "create-vpc-peering-connection", "--vpc-id", near_vpc, "--peer-vpc-id", destination.vpc_id
-            ),
+            fix=aws_command("ec2", "describe-vpc-peering-connections", "--vpc-peering-connection-ids", peering.id),
         )
     return None
 

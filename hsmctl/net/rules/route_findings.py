@@ -106,16 +106,14 @@ def vgw_not_attached(vgw_id: str, vpc_id: str, direction: Direction) -> NetFindi
     return make_finding(FindingCode.VGW_NOT_ATTACHED, direction, sentence, evidence=(vgw_id, vpc_id), fix=fix)
 
 
-def vgw_not_a_transit(vgw_id: str, near_vpc: str, destination: Endpoint, direction: Direction) -> NetFinding:
+def vgw_not_a_transit(vgw_id: str, destination: Endpoint, direction: Direction) -> NetFinding:
     """A virtual private gateway connects its VPC to on-premises networks, not to other VPCs."""
     return make_finding(
         FindingCode.VGW_NOT_A_TRANSIT,
         direction,
         f"{vgw_id} leads only to networks outside AWS, but {destination.name} is in {destination.vpc_id}.",
         evidence=(vgw_id, destination.vpc_id),
-        fix=aws_command(
-            "ec2", "create-vpc-peering-connection", "--vpc-id", near_vpc, "--peer-vpc-id", destination.vpc_id
-        ),
+        fix=aws_command("ec2", "describe-vpn-gateways", "--vpn-gateway-ids", vgw_id),
     )
 
 
@@ -223,6 +221,21 @@ def unsuitable_target(path: PacketPath, table: RouteTable, route: Route) -> Iter
         fix=_add_route(path, table, cidr),
     )
     return _with_causes(path, table, finding)
+
+
+def rerouted(path: PacketPath, subnet: Subnet, finding: NetFinding | None) -> NetFinding | None:
+    """A finding about a link that leads elsewhere, with a fix: a route over the right link, or else a new link."""
+    table = path.snapshot.table_of(subnet)
+    if finding is None or table is None or not path.destination.vpc_id:
+        return finding
+    if missing_route_target(path, table.vpc_id) is None:
+        return finding.with_fix_of(no_candidate_path(path.snapshot, table.vpc_id, path.destination.vpc_id))
+    peering = peering_to_destination(path, table.vpc_id)
+    not_active = check_state(peering, path.direction) if peering else None
+    if not_active is not None:
+        return finding.with_fix_of(not_active)
+    fix = _add_route(path, table, path.destination.prefixes[0])
+    return finding.with_fix_of(make_finding(finding.code, finding.direction, "", evidence=(table.id,), fix=fix))
 
 
 def _add_route(path: PacketPath, table: RouteTable, cidr: Cidr) -> str | list[FixStep]:

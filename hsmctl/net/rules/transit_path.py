@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from hsmctl.net.rules.endpoint import Subnet
-from hsmctl.net.rules.finding import Direction, HopKind, NetFinding
+from hsmctl.net.rules.finding import Direction, FindingCode, HopKind, NetFinding
 from hsmctl.net.rules.missing_data import not_read, of_other_account
 from hsmctl.net.rules.on_premises import SITE_KINDS, SiteGateway, backup_attachments
 from hsmctl.net.rules.packet_path import PacketPath
@@ -149,13 +149,21 @@ def _look_up(path: PacketPath, gateway_id: str, attachment_id: str) -> TransitRo
     elif route is None:
         path.add_findings(*_why_no_route(path, gateway_id, attachment.table_id))
     elif route.state == "blackhole":
-        narrower_routes = new_routes(path, gateway_id, attachment.table_id)
-        path.add_findings(blackhole_route(attachment.table_id, route, narrower_routes, path.direction))
+        path.add_findings(*_into_blackhole(path, gateway_id, attachment.table_id, route))
     elif not route.attachments:
         path.add_findings(not_read("TgwRoutes", f"the target of route {route.cidr}", path.direction))
     else:
         return route
     return None
+
+
+def _into_blackhole(path: PacketPath, gateway_id: str, table_id: str, route: TransitRoute) -> Iterator[NetFinding]:
+    """The narrower route to a site may be missing because its link is down or does not propagate."""
+    narrower_routes = new_routes(path, gateway_id, table_id)
+    if not narrower_routes and not path.destination.vpc_id:
+        findings = _why_no_route(path, gateway_id, table_id)
+        yield from (finding for finding in findings if finding.code is not FindingCode.TGW_NO_ROUTE)
+    yield blackhole_route(table_id, route, narrower_routes, path.direction)
 
 
 def _table_to_associate(path: PacketPath, gateway_id: str) -> str:

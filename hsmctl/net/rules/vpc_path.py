@@ -25,6 +25,7 @@ from hsmctl.net.rules.route_findings import (
     middlebox,
     missing_route,
     peering_to_destination,
+    rerouted,
     routing_loop,
     shadowed,
     source_dest_check,
@@ -212,7 +213,9 @@ def _over_peering(path: PacketPath, subnet: Subnet, route: Route) -> None:
         if peering.has_ended:
             peering = peering_to_destination(path, subnet.vpc_id) or peering
         path.add_findings(check_state(peering, path.direction))
-        path.add_findings(check_far_end(peering, subnet.vpc_id, path.destination, path.direction))
+        path.add_findings(
+            rerouted(path, subnet, check_far_end(peering, subnet.vpc_id, path.destination, path.direction))
+        )
         path.add_findings(*_check_encryption(path, subnet.vpc_id, "VpcPeering"))
         path.limit_references(references_across(peering))
     elif route.state != "blackhole":
@@ -237,7 +240,7 @@ def _over_vpn_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
     elif gateway is None or gateway.vpc_id != subnet.vpc_id:
         path.add_findings(vgw_not_attached(route.target, subnet.vpc_id, path.direction))
     if path.destination.vpc_id:
-        path.add_findings(vgw_not_a_transit(route.target, subnet.vpc_id, path.destination, path.direction))
+        path.add_findings(rerouted(path, subnet, vgw_not_a_transit(route.target, path.destination, path.direction)))
         _arrive(path)
     else:
         path.add_findings(*_check_encryption(path, subnet.vpc_id, "VirtualPrivateGateway"))
