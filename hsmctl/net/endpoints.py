@@ -64,10 +64,11 @@ def is_interface_of(client: Client, interface: Interface) -> bool:
 def split_client(client: Client, family: int, snapshot: Snapshot) -> Iterator[Client]:
     """The client, if it can have an address of the family; a prefix is split where routes differ.
 
-    A security group is given as its members.
+    A security group is given as its members, once they are found.
     """
-    if client.kind is ClientKind.GROUP:
-        yield from (Client(kind=ClientKind.ENI, name=member.id) for member in snapshot.members_of(client.name))
+    members = snapshot.members_of(client.name)
+    if members:
+        yield from (Client(kind=ClientKind.ENI, name=member.id) for member in members)
         return
     client = as_range(snapshot, client, family)
     address_or_range = client.address or client.cidr

@@ -91,7 +91,7 @@ def load(document: object) -> Inquiry:
         group_id=row.row("cluster").text("SecurityGroup"),
         subnet_ids=tuple(sorted({*subnet_ids, *row.row("cluster").texts("SubnetIds")})),
         hsm_interfaces=frozenset(hsm.eni_id for hsm in hsms),
-        region=row.row("snapshot").row("_collection").text("region"),
+        region=row.row("snapshot").row("_collection").text("region") or _region_of(snapshot, subnet_ids),
     )
 
 
@@ -122,6 +122,11 @@ def _read_snapshot(row: Row, hsms: tuple[Hsm, ...]) -> Snapshot:
     interfaces = snapshot.interfaces or {}
     owners = (interfaces[hsm.eni_id].owner_id for hsm in hsms if hsm.eni_id in interfaces)
     return replace(snapshot, accounts=Accounts(row, next(owners, "")))
+
+
+def _region_of(snapshot: Snapshot, subnet_ids: list[str]) -> str:
+    vpc_ids = (snapshot.subnets[subnet_id].vpc_id for subnet_id in subnet_ids if subnet_id in snapshot.subnets)
+    return next((snapshot.vpcs[vpc_id].region for vpc_id in vpc_ids if vpc_id in snapshot.vpcs), "")
 
 
 def _explain_hsm(

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from support.net.connectivity import NAMES, Document, ask, codes, finding, row, scenario
 from support.net.network_rows import (
     ANYWHERE,
+    acl,
     allowed,
     attachment,
     denied,
@@ -271,3 +272,12 @@ def test_a_dead_link_is_named_where_a_blackhole_route_takes_its_packets() -> Non
         tunnel["Status"] = "DOWN"
     assert {FindingCode.TGW_BLACKHOLE, FindingCode.VPN_TUNNELS_ALL_DOWN} <= codes(ask(document))
     assert not any("create-" in fix for fix in fixes(document))
+
+
+def test_every_subnet_that_the_transit_gateway_may_use_is_opened() -> None:
+    document = scenario("transit-vpn")
+    row(document, "NetworkAcls", "acl-ht")["Associations"] = [{"SubnetId": "sn-ht1"}]
+    closed = [entry(100, "allow", ANYWHERE)]
+    document["snapshot"]["NetworkAcls"] += [acl(f"acl-t{zone}", "vpc-h", [f"sn-ht{zone}"], closed) for zone in (2, 3)]
+    assert not any("acl-ht" in command for command in run_fixes(document))
+    assert verdicts(document) == {"reachable"}

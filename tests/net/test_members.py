@@ -135,3 +135,13 @@ def test_a_pod_in_the_clusters_vpc_keeps_its_address() -> None:
     document = scenario("same-vpc")
     row(document, "NetworkInterfaces", "eni-app")["Description"] = "aws-K8S-i-node"
     assert not codes(check(document, "10.0.11.5"))
+
+
+@pytest.mark.parametrize("source", ["sg-task", "subnet-tasks"])
+def test_members_are_found_in_a_peered_region(source: str) -> None:
+    document = with_tasks("peering-regions")
+    admit_only(document, cidrs=["10.1.12.0/24"])
+    row(document, "Vpcs", "vpc-c")["_region"] = "eu-west-1"
+    row(document, "VpcPeeringConnections", "pcx-1")["RequesterVpcInfo"]["Region"] = "eu-west-1"
+    row(document, "VpcPeeringConnections", "pcx-1")["AccepterVpcInfo"]["Region"] = "us-east-1"
+    assert check(document, source).verdict == "reachable"

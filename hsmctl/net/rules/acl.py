@@ -237,7 +237,7 @@ def _denied(crossing: Crossing, ports: AllowedPorts, span: PortRange, direction:
         direction,
         f"{opening}rule {_rule_name(ports.denied_by)} of {acl.id} denies tcp/{port_text((span,))} {route}.",
         evidence=(acl.id, f"{acl.id}#{_rule_name(ports.denied_by)}", *(subnet for subnet, _ in crossing.subnets)),
-        fix=_allow_steps(acl, crossing, span),
+        fix=_allow_steps(crossing, span),
     )
 
 
@@ -252,7 +252,7 @@ def _partly_denied(
         f"only {share:.0f}% of the reply ports {port_text((span,))} pass {acl.id} at {subnet_id}"
         f" ({port_text(ports.allowed)}): some connections hang, others work.",
         evidence=(acl.id, f"{acl.id}#{_rule_name(ports.denied_by)}", subnet_id),
-        fix=_allow_steps(acl, crossing, span),
+        fix=_allow_steps(crossing, span),
     )
 
 
@@ -260,18 +260,27 @@ def _some_subnets_deny(
     crossing: Crossing, allowed_counts: Sequence[int], span: PortRange, direction: Direction
 ) -> NetFinding:
     denying_subnets = [subnet for subnet, count in zip(crossing.subnets, allowed_counts, strict=True) if not count]
-    acl = denying_subnets[0][1]
     return make_finding(
         FindingCode.NACL_SOME_TGW_SUBNETS_DENY,
         direction,
         f"{len(denying_subnets)} of {len(crossing.subnets)} subnets the transit gateway may use"
         f" deny tcp/{port_text((span,))}: {', '.join(subnet_id for subnet_id, _ in denying_subnets)}.",
         evidence=(*(subnet_id for subnet_id, _ in denying_subnets), *sorted({acl.id for _, acl in denying_subnets})),
-        fix=_allow_steps(acl, crossing, span),
+        fix=_allow_steps(crossing, span),
     )
 
 
-def _allow_steps(acl: Acl, crossing: Crossing, span: PortRange) -> list[FixStep]:
+def _allow_steps(crossing: Crossing, span: PortRange) -> list[FixStep]:
+    """New rules in every ACL of the crossing that denies any of the ports."""
+    steps = []
+    for acl in dict.fromkeys(acl for _, acl in crossing.subnets):
+        passing = allowed_ports(acl, egress=crossing.egress, remote=crossing.remote, span=span)
+        if passing.allowed != (span,):
+            steps += _allow_steps_in(acl, crossing, span)
+    return steps
+
+
+def _allow_steps_in(acl: Acl, crossing: Crossing, span: PortRange) -> list[FixStep]:
     """A new rule for the other end, and one for each further prefix of it that the ACL denies too."""
     ports = ports_to_open(span)
     own_prefix, *other_prefixes = crossing.prefixes or (crossing.remote.host,)
