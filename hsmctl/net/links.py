@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
+from itertools import chain
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.evidence import Failed
@@ -79,10 +80,10 @@ class Histories:
 class LinkHistories(Service):
     """Reads CloudWatch with one request for each account and region, all at once."""
 
-    def read(self, links: Sequence[Link], accounts: Accounts) -> Histories:
+    def read(self, links_by_client: Mapping[str, Sequence[Link]], accounts: Accounts) -> Histories:
         """The histories of the tunnels and interfaces among the links; AWS keeps none for peerings."""
         links_by_place: dict[tuple[str, str], dict[str, Link]] = {}
-        for link in links:
+        for link in chain.from_iterable(links_by_client.values()):
             if link.tunnel or link.connection_id:
                 place = (_reading_account(link, accounts), link.region)
                 links_by_place.setdefault(place, {})[link.name] = link

@@ -10,6 +10,7 @@ from hsmctl.connection import Connection
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.explain import explain, load
+from hsmctl.net.links import client_links
 from hsmctl.net.rules.endpoint import named_client
 from hsmctl.net.rules.finding import NetFinding, NetVerdict, PairResult
 from hsmctl.status.rules.facts import ClientReach
@@ -31,6 +32,7 @@ def reach(connection: Connection, cluster: Cluster) -> ClientReach:
     ends = Endpoints(cluster=checked, clients=tuple(clients.values()), families=tuple(families) or (4,))
     inquiry = load(connection.use(NetCollector).collect(ends).document)
     pairs = explain(replace(inquiry, families=ends.families, asked=None)).pairs
+    links = client_links(inquiry, pairs)
     worst_pairs = {}
     reached = {}
     blocked = {}
@@ -46,6 +48,7 @@ def reach(connection: Connection, cluster: Cluster) -> ClientReach:
         reached=reached,
         blocked=blocked,
         links={name: pair.link for name, pair in worst_pairs.items()},
+        link_states={name: links[client.name] for name, client in clients.items()},
     )
 
 

@@ -11,7 +11,9 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.host.rules.probe import ProbeResult
+from hsmctl.net.links import Histories
 from hsmctl.net.rules.finding import NetVerdict, PairResult
+from hsmctl.net.rules.links import Link, LinkState
 from hsmctl.net.rules.probe_verdict import Agreement, Combined, combine
 
 Answer = ProbeResult | HsmctlError
@@ -48,6 +50,9 @@ class Reachability:
     """Probe results by client name and HSM."""
     failed_requests: int = 0
     """Number of AWS requests that failed."""
+    links: Mapping[str, Sequence[Link]] = field(default_factory=dict)
+    """The links of each client, by its id or address."""
+    histories: Histories = field(default_factory=Histories)
 
     def client_name(self, pair: PairResult) -> str:
         """Return the configured name of the pair's client."""
@@ -154,7 +159,7 @@ class Reachability:
 
     def summary(self, test_age: str) -> str:
         """Count the open paths, the test results and the failed requests. `tested` is the age of the test."""
-        open_count = sum(self.mark(pair) not in _WORDS for pair in self.pairs)
+        open_count = sum(self.mark(pair) not in (Mark.BAD, Mark.UNREADABLE) for pair in self.pairs)
         tested = [combined for pair in self.pairs if (combined := self.together(pair))]
         agreeing = sum(combined.agreement is Agreement.AGREES for combined in tested)
         text = f"{open_count} of {counted(len(self.pairs), 'path')}"
@@ -162,6 +167,9 @@ class Reachability:
             text += f" open. A test {test_age} ago agrees with the configuration on {agreeing} of {len(tested)}."
         else:
             text += " allowed by the AWS configuration; not tested."
+        down_links = {link.name for links in self.links.values() for link in links if link.state is LinkState.DOWN}
+        if down_links:
+            text += f" {counted(len(down_links), 'link')} down; d has details."
         if self.failed_requests:
             text += f" {counted(self.failed_requests, 'request')} to AWS failed."
         return text

@@ -15,6 +15,7 @@ from hsmctl.connection import Connection
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.explain import explain, load
+from hsmctl.net.links import LinkHistories, client_links
 from hsmctl.net.rules.endpoint import Client, parse_client
 
 COLLECT_SECONDS = 90.0
@@ -38,8 +39,16 @@ def _read(connection: Connection, cluster: Cluster, more: Sequence[str]) -> Reac
     collected = connection.use(NetCollector).collect(
         Endpoints(cluster=cluster, clients=clients, families=families), fresh=True
     )
-    report = explain(replace(load(collected.document), families=families, asked=None))
-    return Reachability(pairs=report.pairs, names=names, failed_requests=len(collected.holes))
+    inquiry = replace(load(collected.document), families=families, asked=None)
+    pairs = explain(inquiry).pairs
+    links = client_links(inquiry, pairs)
+    return Reachability(
+        pairs=pairs,
+        names=names,
+        failed_requests=sum(not hole.account for hole in collected.holes),
+        links=links,
+        histories=connection.use(LinkHistories).read(links, inquiry.snapshot.accounts),
+    )
 
 
 def checked_client(word: str) -> Client:

@@ -17,6 +17,7 @@ from hsmctl.screens.state.reachability import ClientPaths, Reachability
 from hsmctl.screens.state.read_network import checked_client, read_paths
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.data_screen import Description
+from hsmctl.screens.views.net_links import link_lines
 from hsmctl.screens.views.net_path import cause_lines, hop_lines, path_lines, probe_words
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, fit_spans, wrap_spans
@@ -45,6 +46,8 @@ _NAMED = 12
 """From this width on, a column has the HSM's id and a word beside each sign."""
 _LINK = 16
 _PORT = 9
+_MAX_LINKS = 6
+"""Most links in their panel; the window with all details has the others."""
 
 
 def client_columns(
@@ -161,6 +164,7 @@ PROBE_SECONDS = 20.0
 """Time limit for the client hosts to try all HSMs."""
 
 _NO_HSM: tuple[Spans, ...] = ((("This cluster has no active HSM.", TextRole.STRONG),),)
+_NO_LINK: tuple[Spans, ...] = (((" No peering, VPN or Direct Connect on its known path.", TextRole.MUTED),),)
 _NO_CLIENT: tuple[Spans, ...] = (
     (("This context has no clients.", TextRole.STRONG),),
     (
@@ -201,6 +205,9 @@ class NetScreen(ClusterBaseScreen):
         self._targets = Detail()
         self.detail = TintedDetail(id="detail")
         self._path_panel = Panel("Path", self._path, note="from the AWS configuration", id="path")
+        self._links = Detail()
+        self._links_panel = Panel("Links", self._links, id="links")
+        self._links_panel.display = False
         self._cause_panel = Panel("Notes", self.detail, id="cause")
         self._targets_panel = Panel("HSMs", self._targets, id="targets")
         self._explained = Area(self._cause_panel, self._targets_panel, id="explained", classes="row rest")
@@ -237,9 +244,9 @@ class NetScreen(ClusterBaseScreen):
         return *commands, DESCRIBE
 
     def body(self) -> ComposeResult:
-        """The verdict, clients by HSMs, one path, and its cause and fix beside the client's other paths."""
+        """The verdict, clients by HSMs, a client's links, one path, and its cause and fix beside the other paths."""
         self.list_panel.entitle("Clients and HSMs")
-        yield from (self.verdict, self.list_panel, self._path_panel, self._explained)
+        yield from (self.verdict, self.list_panel, self._links_panel, self._path_panel, self._explained)
 
     def list_note(self, shown: int, total: int) -> str:
         """Count the rows only if they are filtered, or too many to be seen at once."""
@@ -254,7 +261,7 @@ class NetScreen(ClusterBaseScreen):
         self.read()
 
     def describe(self, width: int) -> Description | None:
-        """The whole path with its cause and fix, or the error."""
+        """The whole path with its links, its cause and its fix, or the error."""
         pair = self.pair
         room = Size(width, 100)
         if pair is None:
@@ -262,7 +269,10 @@ class NetScreen(ClusterBaseScreen):
                 return error_details(self._error)
             return None
         title = f"Path {self._reachability.client_name(pair)} → {pair.hsm}"
-        return title, [*path_lines(self._reachability, pair, room), (), *self._detail(room)]
+        lines = [*path_lines(self._reachability, pair, room), ()]
+        if links := self._link_lines(room):
+            lines += [*links, ()]
+        return title, [*lines, *self._detail(room)]
 
     def action_refresh(self) -> None:
         """Read the network again."""
@@ -377,7 +387,12 @@ class NetScreen(ClusterBaseScreen):
         tall = size.height >= 36
         self.set_class(quiet, "-quiet")
         hops = max((len(hop_lines(pair.forward, pair.reply)) for pair in reachability.pairs), default=0)
-        if tall:
+        link_count = min(_MAX_LINKS, max(map(len, reachability.links.values()), default=0))
+        self._links_panel.display = bool(link_count) and tall
+        self._links_panel.styles.height = link_count + 3
+        if self._links_panel.display:
+            max_height = (size.height - link_count - 3) // 2 - 3
+        elif tall:
             max_height = size.height // 2 - 2
         else:
             max_height = size.height // 4 - 1
@@ -417,7 +432,9 @@ class NetScreen(ClusterBaseScreen):
         else:
             self._path_panel.entitle("Path")
             self._path.draw(lambda _: ())
+        self._links.draw(lambda room: self._link_lines(room) or _NO_LINK)
         if paths:
+            self._links_panel.entitle(f"Links of {paths.name}")
             self._targets_panel.entitle(f"From {paths.name}")
             self._targets.draw(lambda room: target_lines(reachability, paths, self.cluster, room))
         else:
@@ -429,6 +446,13 @@ class NetScreen(ClusterBaseScreen):
         else:
             self._cause_panel.entitle("Notes")
             self._cause_panel.note("")
+
+    def _link_lines(self, room: Size) -> list[Spans]:
+        paths = self.matrix.current
+        if paths is None:
+            return []
+        links = self._reachability.links.get(paths.client, ())
+        return link_lines(links, self._reachability.histories, self.session.connection.clock.now(), room.width)
 
     def _detail(self, room: Size) -> list[Spans]:
         paths = self.matrix.current

@@ -64,6 +64,7 @@ from hsmctl.kms.io.network import AwsStoreNetwork
 from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.net.io.answer_cache import network_cache
 from hsmctl.net.io.aws_network import AwsNetwork
+from hsmctl.net.io.link_metrics import LinkMetrics
 from hsmctl.net.io.probe import TlsProber
 from hsmctl.net.rules.aws_query import NetworkAnswer, NetworkFailure, NetworkQuery
 from hsmctl.posture.io.iam import AwsAccountAccess, iam_trail
@@ -158,6 +159,21 @@ class SilentNetwork:
         return NetworkFailure(action="ec2:Describe", why="not authorized", denied=True)
 
 
+class FakeLinkMetrics:
+    """Stands in for LinkMetrics, with samples by the names of links."""
+
+    def __init__(self) -> None:
+        self.held: dict[str, list] = {}
+        self.asked: list[tuple[str, str]] = []
+        self.error: Exception | None = None
+
+    def samples(self, account: str, region: str, links: Sequence) -> dict[str, list]:
+        self.asked.append((account, region))
+        if self.error:
+            raise self.error
+        return {link.name: self.held.get(link.name, []) for link in links}
+
+
 class NoCache:
     """Stands in for NetworkCache and stores nothing."""
 
@@ -225,6 +241,7 @@ class World:
         self.recovery = MemoryRecovery()
         self.ceremonies = MemoryInitializations()
         self.network: AwsNetwork = SilentNetwork()
+        self.link_metrics = FakeLinkMetrics()
         self.port_answer = ProbeAnswer.OPEN
         self.prober = None
         """Client hosts that also answer probes, if set."""
@@ -267,6 +284,7 @@ class World:
             **dict.fromkeys((AwsAccountAccess, AwsAccountRecords, AwsVpcSettings), self.account),
             **dict.fromkeys((AwsRecoveryAccount, AwsClusterGroups, HostDrillFiles), self.recovery),
             AwsNetwork: self.network,
+            LinkMetrics: self.link_metrics,
             GroupLeftovers: SimpleNamespace(naming=lambda _: []),
             PortProbe: SimpleNamespace(probe=lambda _, target: ProbeResult(target=target, answer=self.port_answer)),
             network_cache: NoCache(),

@@ -107,8 +107,7 @@ def links(
     accounts = loaded.inquiry.snapshot.accounts
     histories = Histories()
     if not from_snapshot:
-        all_links = [link for own_links in links_by_client.values() for link in own_links]
-        histories = session.connection.use(LinkHistories).read(all_links, accounts)
+        histories = session.connection.use(LinkHistories).read(links_by_client, accounts)
     rows = _rows(links_by_client, histories, accounts)
     document = _document(links_by_client, rows, unknown)
     warnings = (*loaded.warnings, *(f"could not read the last day: {why}" for why in histories.failures))

@@ -66,6 +66,7 @@ _PARENT_FIELDS = (
     ("VpnConnections", "VpnConnectionId", "TransitGatewayId"),
     ("VpnConnections", "VpnConnectionId", "VpnGatewayId"),
     ("VirtualInterfaces", "virtualInterfaceId", "virtualGatewayId"),
+    ("VirtualInterfaces", "virtualInterfaceId", "directConnectGatewayId"),
     ("DxAssociations", "associationId", "directConnectGatewayId"),
 )
 """Rows, the ids in them, and the field with an object whose owner can see those ids."""

@@ -10,7 +10,7 @@ from enum import StrEnum
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Level, Scale
 from hsmctl.net.rules.endpoint import Endpoint
-from hsmctl.net.rules.finding import Direction, Hop, HopKind, NetVerdict, PairResult
+from hsmctl.net.rules.finding import Direction, FindingCode, Hop, HopKind, NetVerdict, PairResult
 from hsmctl.net.rules.hidden_owners import naming_owner
 from hsmctl.net.rules.on_premises import SiteLinks, links_of, site_gateways
 from hsmctl.net.rules.on_premises_link import SiteLink
@@ -19,6 +19,9 @@ from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_gateway import PEERINGS
 from hsmctl.net.rules.vpc_path import follow_from_subnet
 from hsmctl.net.rules.vpn import Tunnel
+
+LINK_FAULTS = frozenset(code for code in FindingCode if code.name.startswith(("VPN_", "DX_")))
+"""The codes of the findings about VPN connections and Direct Connect."""
 
 
 class LinkKind(StrEnum):

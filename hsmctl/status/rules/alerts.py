@@ -12,8 +12,11 @@ OWN_RUNBOOK = "http://{{ or $labels.exporter $labels.instance `127.0.0.1:9555` }
 """The page that every exporter serves."""
 _CLUSTER = "{{ $labels.cluster }} {{ $labels.name }} in {{ $labels.region }}: {{ $labels.topic }} {{ $labels.about }}"
 _NAMED_CLUSTER = "{{ $labels.cluster }} {{ $labels.name }} in {{ $labels.region }}"
-_KEY_CAUSES = (Cause.MISSING, Cause.LASTING_GAP)
-"""The causes of problems with keys that have an alert of their own."""
+_OWN_ALERTS = {
+    (StatusTopic.KEYS, StatusSeverity.CRITICAL): (Cause.MISSING, Cause.LASTING_GAP),
+    (StatusTopic.REACH, StatusSeverity.WARNING): (Cause.LINK_DOWN,),
+}
+"""By topic and severity, the causes that have an alert of their own."""
 _TARGET = "{{ or $labels.instance $labels.exporter $labels.job }} {{ $labels.region }}"
 
 
@@ -27,37 +30,34 @@ class FindingAlert:
     after: str
     """How long a finding must last."""
     severities: tuple[StatusSeverity, ...] = (StatusSeverity.CRITICAL, StatusSeverity.WARNING)
-    key_cause: Cause | None = None
-    """The one cause of a problem with keys that it is for."""
+    cause: Cause | None = None
+    """The one cause that it is for."""
 
     def matches(self, finding: Problem) -> bool:
         """Whether a finding meets its condition."""
         if finding.topic not in self.topics or finding.severity not in self.severities:
             return False
-        if self.key_cause:
-            return finding.cause is self.key_cause
-        return not (
-            finding.topic is StatusTopic.KEYS
-            and finding.severity is StatusSeverity.CRITICAL
-            and finding.cause in _KEY_CAUSES
-        )
+        if self.cause:
+            return finding.cause is self.cause
+        return finding.cause not in _OWN_ALERTS.get((finding.topic, finding.severity), ())
 
     def expression(self, severity: StatusSeverity) -> str:
         """Its condition for one severity; a change of the grade does not start it anew."""
-        if self.key_cause:
-            return f"max without (cause, hsm) ({_key_problems((self.key_cause,))} == {severity.level:d})"
+        if self.cause:
+            return f"max without (cause, hsm) ({_problems(self.topics[0], (self.cause,))} == {severity.level:d})"
         selector = ""
         if len(self.topics) < len(StatusTopic):
             pattern = "|".join(self.topics)
             selector = f'{{topic=~"{pattern}"}}'
         expression = f"max without (grade) (hsmctl_finding_level{selector} == {severity.level:d})"
-        if StatusTopic.KEYS in self.topics and severity is StatusSeverity.CRITICAL:
-            expression += f" unless ignoring (cause, hsm) {_key_problems(_KEY_CAUSES)}"
+        for topic in self.topics:
+            if causes := _OWN_ALERTS.get((topic, severity)):
+                expression += f" unless ignoring (cause, hsm) {_problems(topic, causes)}"
         return expression
 
 
-def _key_problems(causes: tuple[Cause, ...]) -> str:
-    return f'hsmctl_problem_level{{topic="{StatusTopic.KEYS}",cause=~"{"|".join(causes)}"}}'
+def _problems(topic: StatusTopic, causes: tuple[Cause, ...]) -> str:
+    return f'hsmctl_problem_level{{topic="{topic}",cause=~"{"|".join(causes)}"}}'
 
 
 _T = StatusTopic
@@ -73,6 +73,7 @@ FINDING_ALERTS = (
     FindingAlert("CloudHsmNotInSync", "Keys or users differ between HSMs", (_T.KEYS, _T.USERS), "15m"),
     FindingAlert("CloudHsmKeyStore", "A KMS key store has a problem", (_T.KMS,), "5m"),
     FindingAlert("CloudHsmClientBlocked", "A client cannot reach all HSMs", (_T.REACH,), "5m"),
+    FindingAlert("CloudHsmLinkDown", "A link of a client is down", (_T.REACH,), "15m", (_S.WARNING,), Cause.LINK_DOWN),
     FindingAlert("CloudHsmBackupOld", "The newest backup is old or missing, or a drill failed", (_T.BACKUP,), "30m"),
     FindingAlert("CloudHsmCertificateExpiry", "A certificate expires or has expired", (_T.CERTIFICATE,), "1h"),
     FindingAlert("CloudHsmCapacity", "A limit of a cluster is almost reached", (_T.CAPACITY,), "15m"),

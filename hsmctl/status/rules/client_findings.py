@@ -8,9 +8,11 @@ from datetime import datetime
 
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.fix import Fix
+from hsmctl.base.text_format import some
 from hsmctl.cluster.rules.client_ownership import STRANDED
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.links import LINK_FAULTS, LinkState, links_verdict
 from hsmctl.net.rules.past_probe import PastProbe, past_probes
 from hsmctl.state.rules.past_check import ADDRESSES
 from hsmctl.status.rules.facts import ClientReach, Facts
@@ -37,9 +39,31 @@ def of_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
         if cause := reach.causes.get(client):
             says += f": {cause.sentence.removesuffix('.')} ({cause.code})"
             finding = replace(finding, says=says, code=cause.code)
+        show_links = Fix.run("net", "links", cluster_id, "--client", client)
+        if verdict is NetVerdict.DEGRADED and finding.code in LINK_FAULTS:
+            yield replace(finding, cause=Cause.LINK_DOWN, fix=show_links)
+            continue
         if verdict is not NetVerdict.REACHABLE:
             finding = replace(finding, cause=Cause.PATH, fix=Fix.run("net", "explain", cluster_id, "--client", client))
         yield finding
+        yield from _lost_links(reach, client, show_links)
+
+
+def _lost_links(reach: ClientReach, client: str, fix: Fix) -> Iterator[Problem]:
+    """Lost redundancy on a path whose verdict has another cause, such as a firewall."""
+    links = reach.link_states.get(client, ())
+    if links_verdict(links) is NetVerdict.DEGRADED:
+        names = [link.name for link in links if link.state is LinkState.DOWN]
+        yield Problem(
+            topic=StatusTopic.REACH,
+            severity=StatusSeverity.WARNING,
+            cause=Cause.LINK_DOWN,
+            brief="link down",
+            says=f"{len(names)} of the {len(links)} links of {client} down: {some(names)}",
+            about=f"links {client}",
+            client=client,
+            fix=fix,
+        )
 
 
 def _path_sentence(reach: ClientReach, client: str, verdict: NetVerdict) -> str:

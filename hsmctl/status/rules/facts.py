@@ -20,6 +20,7 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
 if TYPE_CHECKING:
     from hsmctl.net.rules.finding import NetFinding
+    from hsmctl.net.rules.links import Link
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,6 +70,8 @@ class ClientReach:
     """The HSMs to which a path of each client is blocked."""
     links: Mapping[str, str] = field(default_factory=dict)
     """What each client connects through, such as VPC peering."""
+    link_states: Mapping[str, Sequence[Link]] = field(default_factory=dict)
+    """The peerings, VPN tunnels and Direct Connect interfaces of each client."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,7 +10,9 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from operator import attrgetter
 
+from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import printable
+from hsmctl.net.rules.links import Link, LinkState
 from hsmctl.status.rules.problem import Problem, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
@@ -95,6 +97,7 @@ def families(collected: MetricsCollection, now: datetime) -> tuple[MetricFamily,
         _family("hsmctl_hsm_users", "Users on an HSM.", _hsm_counts(regions, attrgetter("users"))),
         _family("hsmctl_not_asked", "A subject that no client host reported; always 1.", _not_asked(regions)),
         _family("hsmctl_finding_cause", "The code for the cause of a finding; always 1.", _codes(regions)),
+        *_link_families(regions),
     ]
     metrics += [_family(name, says, _figures(regions, topic)) for topic, (name, says) in _FIGURES.items()]
     metrics += [_family(name, says, _times(regions, topic)) for topic, (name, says) in _TIMES.items()]
@@ -227,6 +230,28 @@ def _codes(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
     for labels, finding in _findings(regions):
         if finding.code:
             yield {**labels, "topic": str(finding.topic), "about": finding.about, "cause": str(finding.code)}, 1
+
+
+def _link_families(regions: Iterable[RegionMetrics]) -> Iterator[MetricFamily]:
+    links = [(labels, link) for labels, link in _links(regions) if link.state is not LinkState.UNKNOWN]
+    states = [(labels, float(link.state is LinkState.UP)) for labels, link in links]
+    yield _family("hsmctl_link_up", "Whether a peering, VPN tunnel or Direct Connect interface is up.", states)
+    uses = [(labels, float(link.in_use)) for labels, link in links]
+    yield _family("hsmctl_link_in_use", "Whether a link carries the client's traffic.", uses)
+    backups = [(labels, len(link.takes_over)) for labels, link in links]
+    yield _family("hsmctl_link_backups", "Links that carry the client's traffic without this one.", backups)
+    times = [(labels, link.since.timestamp()) for labels, link in links if link.since]
+    yield _family("hsmctl_link_change_time_seconds", "When a VPN tunnel went up or down, in Unix time.", times)
+
+
+def _links(regions: Iterable[RegionMetrics]) -> Iterator[tuple[dict[str, str], Link]]:
+    """Each link of each client, with its labels."""
+    for labels, status in _clusters(regions):
+        if status.facts is None or not isinstance(status.facts.reach, Ok):
+            continue
+        for client, links in status.facts.reach.value.link_states.items():
+            for link in links:
+                yield {**labels, "client": client, "link": link.name, "kind": str(link.kind)}, link
 
 
 def _figures(regions: Iterable[RegionMetrics], topic: StatusTopic) -> Iterator[Series]:

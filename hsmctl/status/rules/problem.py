@@ -101,6 +101,8 @@ class Cause(StrEnum):
     LOGIN_REFUSED = "login-refused"
     NOT_CONNECTED = "not-connected"
     PATH = "path"
+    LINK_DOWN = "link-down"
+    """A VPN tunnel or a Direct Connect interface is down, and another one carries the client's traffic."""
     PROBE_FAILED = "probe-failed"
     CLIENT_SETUP = "client-setup"
     HELD = "held"

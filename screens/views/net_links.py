@@ -1,0 +1,51 @@
+"""Draw the peerings, VPN tunnels and Direct Connect interfaces that a client depends on, one in each line."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+
+from hsmctl.screens.widgets.column import fit_spans, share_room
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
+
+from hsmctl.base.text_format import age
+from hsmctl.net.links import Histories
+from hsmctl.net.rules.link_history import day_summary
+from hsmctl.net.rules.links import Link, LinkState, usage
+
+_HEADINGS = ("  Link", "State", "For", "Last day", "Takes over")
+_GAP = "  "
+_NARROWEST = 12
+
+
+def link_lines(links: Sequence[Link], histories: Histories, now: datetime, width: int) -> list[Spans]:
+    """Show each link with its state, its last day, and what takes over from it; nothing if there is none."""
+    if not links:
+        return []
+    table: list[Sequence[Spans]] = [[((heading, TextRole.MUTED),) for heading in _HEADINGS]]
+    table += [_cells(link, histories, now) for link in links]
+    wanted = [max(sum(len(text) for text, _ in cell) for cell in column) for column in zip(*table, strict=True)]
+    least = [wanted[0], *(min(_NARROWEST, length) for length in wanted[1:])]  # tunnels differ only at the end
+    widths = share_room(least, wanted, width - len(_GAP) * len(wanted))
+    lines: list[Spans] = []
+    for cells in table:
+        spans = [SPACE]
+        for cell, cell_width in zip(cells, widths, strict=True):
+            spans += [*fit_spans(cell, cell_width), (_GAP, TextRole.PLAIN)]
+        lines.append(tuple(spans[:-1]))
+    return lines
+
+
+def _cells(link: Link, histories: Histories, now: datetime) -> Sequence[Spans]:
+    mark = link.state.mark
+    state_role = TextRole.PLAIN if link.state is LinkState.UP else role(mark)
+    last_day = day_summary(histories.by_link.get(link.name))
+    if histories.failures and link.name not in histories.by_link:
+        last_day = "could not be read"
+    return (
+        (sign(mark), (f" {link.name}", TextRole.PLAIN)),
+        ((usage(link.state, in_use=link.in_use), state_role),),
+        ((age(now, histories.since(link)), TextRole.MUTED),),
+        ((last_day, TextRole.MUTED),),
+        ((", ".join(link.takes_over) or "nothing", TextRole.MUTED),),
+    )
