@@ -172,6 +172,7 @@ class Connection:
             access_key_id=context.access_key_id,
             secret_access_key=secret_access_key,
             emulator=context.emulator,
+            role_folder=self.settings.state_folder / "roles" if context.emulator else None,
             time_limit=self.time_limit,
             ask=lambda prompt: self.ask(prompt),
         )
@@ -298,15 +299,15 @@ class Connection:
     def tokens(self) -> Tokens:
         """Opens tokens over every transport.
 
-        A cluster's library must be configured for that cluster. On AWS the client hosts are then asked whether the user
-        is locked.
+        A cluster's library must be configured for that cluster. The client hosts are then asked whether the user is
+        locked.
         """
         from hsmctl.token.io.agent_tokens import Tokens
 
         context = self.context
         gate = self.breaker.gate
         has_client_host = any(entry.remote or entry.name == "local" for entry in context.clients)
-        if has_client_host and not context.conveniences.hsms_are_tokens:  # a single HSM says so itself
+        if has_client_host:
             from hsmctl.host.login_check import LockedUserCheck
 
             gate = LockedUserCheck(lambda: self.console, gate, self.clock).gate

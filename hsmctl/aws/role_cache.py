@@ -20,8 +20,10 @@ _unsaved: dict[Path, dict[str, Any]] = {}
 class RoleCache:
     """A cache for botocore. Unlike botocore's own, it survives a damaged file and a folder that cannot be written."""
 
-    def __init__(self) -> None:
-        self._folder = Path(FOLDER).expanduser()
+    def __init__(self, own_folder: Path | None = None) -> None:
+        """With `own_folder` the AWS CLI's is only read, so that it never gets the credentials of an emulator."""
+        self._shared_folder = Path(FOLDER).expanduser()
+        self._folder = own_folder or self._shared_folder
 
     def __contains__(self, key: str) -> bool:
         return self._entry(key) is not None
@@ -36,7 +38,8 @@ class RoleCache:
         path = self._folder / f"{key}.json"
         text = json.dumps(answer, default=datetime.isoformat)
         try:
-            self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self._folder.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self._folder.mkdir(mode=0o700, exist_ok=True)
             write_atomically(path, text.encode(), 0o600)
         except OSError as error:
             PROGRESS.debug("the role's credentials are not saved in %s: %s", self._folder, error.strerror)
@@ -46,9 +49,11 @@ class RoleCache:
 
     def _entry(self, key: str) -> dict[str, Any] | None:
         """The saved answer of STS; None if there is none that can be used."""
+        return self._read(self._folder / f"{key}.json") or self._read(self._shared_folder / f"{key}.json")
+
+    def _read(self, path: Path) -> dict[str, Any] | None:
         from botocore.utils import parse_timestamp
 
-        path = self._folder / f"{key}.json"
         try:
             entry: dict[str, Any] = _unsaved.get(path) or json.loads(path.read_bytes())
             credentials = entry["Credentials"]

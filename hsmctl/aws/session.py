@@ -13,6 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property, partial
+from pathlib import Path
 from threading import Lock, RLock
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
@@ -122,6 +123,7 @@ class Aws:
         access_key_id: str | None = None,
         secret_access_key: Secret | None = None,
         emulator: bool = False,
+        role_folder: Path | None = None,
         tries: int = _TRIES,
         time_limit: float | None = None,
         ask: Callable[[Prompt], Secret] = _nobody_to_ask,
@@ -129,7 +131,8 @@ class Aws:
         """Nothing is read or imported yet. A read request is sent at most `tries` times.
 
         All reads of clusters, backups and the caller must end `time_limit` seconds from now. With `emulator`, the
-        endpoint of every service must be on this machine, wherever it is configured.
+        endpoint of every service must be on this machine, wherever it is configured. The credentials of roles are
+        saved in `role_folder`, by default where the AWS CLI has them.
 
         Raises:
             UsageError: the endpoint is not a URL.
@@ -140,6 +143,7 @@ class Aws:
         self._access_key_id = access_key_id
         self._secret_access_key = secret_access_key
         self._variables = _VARIABLES if access_key_id is None else _VARIABLES_OF_THE_LAB
+        self._role_folder = role_folder
         self._tries = tries
         self._time_limit = time_limit
         self._began = time.monotonic()
@@ -167,6 +171,7 @@ class Aws:
             region=self._named_region() or None,
             endpoint_url=self._endpoint_url,
             emulator=self._local,
+            role_folder=self._role_folder,
             tries=self._tries,
             time_limit=self._left(),
             ask=self._ask,
@@ -319,7 +324,7 @@ class Aws:
             raise UsageError(
                 f"{service} at {endpoint_url}",
                 "the endpoint is localhost, not AWS",
-                "use --lab, or unset AWS_ENDPOINT_URL",
+                "use --lab, or unset AWS_ENDPOINT_URL or the profile's endpoint_url; to rehearse, add emulator = true",
             )
 
     @cached_property
@@ -336,9 +341,11 @@ class Aws:
         if self._role is not None:
             session.register_component("credential_provider", self._role)
         elif self._access_key_id is None:
+            from hsmctl.aws.role_cache import RoleCache
             from hsmctl.aws.sign_in import SignIn
 
-            self._sign_in = self._sign_in or SignIn(self._credential_session, self._ask_outside_limit)
+            roles = RoleCache(self._role_folder)
+            self._sign_in = self._sign_in or SignIn(self._credential_session, self._ask_outside_limit, roles)
             session.register_component("credential_provider", self._sign_in)
         return session
 

@@ -32,11 +32,12 @@ _UNTRANSLATED = (AttributeError, LookupError, OSError, RuntimeError, TypeError, 
 class SignIn(Credentials):
     """The credentials of all clients of one session. Nothing is loaded before the first request."""
 
-    def __init__(self, new_session: Callable[[], Session], ask: Callable[[Prompt], Secret]) -> None:
+    def __init__(self, new_session: Callable[[], Session], ask: Callable[[Prompt], Secret], roles: RoleCache) -> None:
         """`new_session` makes a session that reads AWS's files anew."""
         super().__init__("", "")
         self._new_session = new_session
         self._ask = ask
+        self._roles = roles
         self._lock = RLock()
         self._chain = ProfileChain({"default": {}})
         self._loaded: Credentials | None = None
@@ -120,7 +121,7 @@ class SignIn(Credentials):
         session = self._new_session()
         self._chain = chain_of(session)
         roles = session.get_component("credential_provider").get_provider("assume-role")
-        roles.cache = RoleCache()
+        roles.cache = self._roles
         roles._prompter = self._mfa_code
         credentials = session.get_credentials()
         if credentials is None:

@@ -42,7 +42,9 @@ class LockedUserCheck:
             Denied: the user is locked or differs between HSMs, or the next gate refuses. Nothing was sent.
             Conflict: there is no such user, or it is not a crypto user.
         """
-        if replica.cluster_id and (replica.cluster_id, login.user) not in self._checked_users:
+        # A single HSM reports a locked user itself, and must be readable whatever the user's state is on the others.
+        is_whole_cluster = bool(replica.cluster_id) and not replica.is_single_hsm
+        if is_whole_cluster and (replica.cluster_id, login.user) not in self._checked_users:
             self._check(replica.cluster_id, login.user, deadline)
             self._checked_users.add((replica.cluster_id, login.user))
         with self._gate(replica, login, deadline):

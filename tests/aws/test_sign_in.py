@@ -120,12 +120,8 @@ def test_one_code_serves_all_threads_sessions_and_roles_of_a_chain(server, home)
 
 def test_hsmctl_and_the_aws_cli_use_each_others_login(server, home, monkeypatch):
     monkeypatch.setenv("AWS_ENDPOINT_URL", server.url)
-    write_context(home, server)
     identity = ("--profile", "mfa", "--region", REGION, "sts", "get-caller-identity")
-    without_code = run("hsmctl", "cluster", "list")
-    assert without_code.returncode == 4
-    assert "needs an MFA code" in without_code.stderr
-    assert run("hsmctl", "cluster", "list", typed="123456\n").returncode == 0
+    connect(server, "mfa", Typist("123456")).plane.clusters()
     assert ACCOUNT in run("aws", *identity).stdout
     assert len(server.assumed) == 1
 
@@ -133,7 +129,25 @@ def test_hsmctl_and_the_aws_cli_use_each_others_login(server, home, monkeypatch)
     server.codes.add("654321")
     assert ACCOUNT in run("aws", *identity, typed="654321\n").stdout
     assert connect(server, "mfa").plane.clusters() == ()
+    assert connect(server, "mfa", role_folder=home / "rehearsed").plane.clusters() == ()
     assert len(server.assumed) == 2
+
+
+def test_an_emulator_context_asks_once_at_its_own_endpoint_and_leaves_the_shared_cache_alone(server, home):
+    write_context(home, server)
+    without_code = run("hsmctl", "cluster", "list")
+    assert without_code.returncode == 4
+    assert "needs an MFA code" in without_code.stderr
+    assert run("hsmctl", "cluster", "list", typed="123456\n").returncode == 0
+    assert run("hsmctl", "cluster", "list").returncode == 0
+    assert server.assumed == [("USER", "ops")]
+    assert not (home / ".aws/cli").exists()
+
+
+def test_an_emulator_without_an_endpoint_assumes_no_role_on_aws():
+    aws = Aws(profile="chained", region=REGION, emulator=True, ask=Typist("123456"))
+    with pytest.raises(UsageError, match="not localhost"):
+        aws._credential_session().create_client("sts")
 
 
 def test_the_time_to_type_a_code_does_not_count_for_the_time_limit(server):
@@ -147,8 +161,21 @@ def test_the_time_to_type_a_code_does_not_count_for_the_time_limit(server):
 @pytest.mark.parametrize(("typed", "code", "assumed"), [(b"123456\n", 0, [("USER", "ops")]), (b"\x03", 130, [])])
 def test_a_command_that_reads_on_threads_asks_at_the_terminal_first(server, home, typed, code, assumed):
     write_context(home, server)
+    assert answer_at_terminal(("status",), typed) == code
+    assert server.assumed == assumed
+
+
+@pytest.mark.parametrize("words", [("doctor",), ("client", "check")])
+def test_checks_ask_where_their_time_limit_pauses_and_end_with_ctrl_c(server, home, monkeypatch, words):
+    monkeypatch.setenv("TERM", "dumb")  # no thread for the progress line
+    write_context(home, server)
+    assert answer_at_terminal(words, b"\x03") == 130
+
+
+def answer_at_terminal(words, typed):
+    """The exit code of a command that asks for the code on its only thread."""
     terminal, device = pty.openpty()
-    command = ["setsid", "--ctty", "--wait", Path(sys.executable).with_name("hsmctl"), "status"]
+    command = ["setsid", "--ctty", "--wait", Path(sys.executable).with_name("hsmctl"), *words]
     with subprocess.Popen(command, stdin=device, stdout=device, stderr=device) as process:
         shown = b""
         while b"MFA code" not in shown:
@@ -158,7 +185,7 @@ def test_a_command_that_reads_on_threads_asks_at_the_terminal_first(server, home
     os.close(terminal)
     os.close(device)
     assert threads == 1
-    assert (process.returncode, server.assumed) == (code, assumed)
+    return process.returncode
 
 
 def test_a_long_run_asks_again_when_the_role_expires(server):

@@ -53,6 +53,12 @@ def test_a_sound_user_is_looked_at_once() -> None:
     assert (door.through, door.asked) == (["crypto_user"] * 2, 1)
 
 
+def test_a_single_hsm_is_asked_itself() -> None:
+    door = Door()
+    door.log_in(replace(REPLICA, address="tls:127.16.1.10:2223"))
+    assert (door.through, door.asked) == (["crypto_user"], 0)
+
+
 @pytest.mark.parametrize("trouble", ["locked", "missing"])
 def test_nothing_is_sent_for_a_user_who_is_not_sound(trouble: str) -> None:
     door = Door()

@@ -34,6 +34,19 @@ def test_the_printed_context_is_valid_and_holds_no_secret(lab: Rehearsal) -> Non
     hsmctl("config check")
 
 
+def test_the_command_that_the_context_names_lets_key_commands_be_rehearsed(lab: Rehearsal) -> None:
+    assert "hsmctl lab clone-for prod --as-token" in hsmctl("lab context prod").out
+    without_token = lab.config.read_text()
+    lab.config.write_text(without_token + hsmctl("lab clone-for prod --as-token").out)
+    try:
+        hsmctl("config check")
+        assert hsmctl("key list -o name").out.split()
+        hsmctl("key generate AES --label rehearsed")
+        assert "rehearsed" in hsmctl("key list").out
+    finally:
+        lab.config.write_text(without_token)
+
+
 def test_output_is_marked_as_the_labs_and_state_is_kept_apart(lab: Rehearsal) -> None:
     assert json.loads(hsmctl("cluster list -o json").out)["environment"] == "lab"
     assert json.loads(hsmctl("login status -o json").out)["environment"] == "lab"

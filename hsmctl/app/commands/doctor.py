@@ -18,6 +18,7 @@ import click
 
 from hsmctl import __version__
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.extras import install_command, packages, system_install_command
 from hsmctl.base.findings import FindingLevel
@@ -97,6 +98,7 @@ def noun(session: Session, cluster: str | None, out: Path | None, *, repair: boo
     if repair:
         _repair(session)
     local = tuple(_looked_at(session))
+    MFA_CODES.raise_if_interrupted()
     wanted = _is_real(session, local) or cluster is not None if assumptions is None else assumptions
     chosen, tested = _tested(session, cluster) if wanted else (None, {})
     findings = (*local, *(_row(name, each) for name, each in tested.items()))

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import click
 
@@ -102,14 +103,27 @@ def logs(session: Session) -> int:
 @click.option(
     "--owner", cls=Rare, metavar="USER", default="", help="Account that runs the program; needs --out and root."
 )
-def clone_for(session: Session, name: str, out: str | None, owner: str) -> int:
+@click.option("--as-token", is_flag=True, help="Print the copy as a token of the context NAME, in TOML.")
+def clone_for(session: Session, name: str, out: str | None, owner: str, *, as_token: bool) -> int:
     """Copy the lab's keys for another program, such as nginx, and print the variables it needs.
 
     A name that already has a copy keeps it.
     """
-    return session.show_local(
-        CLONE, session.without_context.use(LabRunner).clone_for(name, out, CloneUser(owner=owner)), ContextKind.LAB
-    )
+    clone = session.without_context.use(LabRunner).clone_for(name, out, CloneUser(owner=owner))
+    view = replace(CLONE, lines=_token_lines) if as_token else CLONE
+    return session.show_local(view, clone, ContextKind.LAB)
+
+
+def _token_lines(clone: LabClone, _: Page) -> Iterator[str]:
+    """Valid TOML that can be appended to the configuration."""
+    quoted = {name: json.dumps(value, ensure_ascii=False) for name, value in clone.env.items()}
+    yield ""
+    yield f"[[context.{json.dumps(clone.name)}.tokens]]"
+    yield 'name = "copy"'
+    yield f"module = {quoted['PKCS11_MODULE']}"
+    yield f"label = {quoted['PKCS11_TOKEN']}"
+    yield f"environment = {{ SOFTHSM2_CONF = {quoted['SOFTHSM2_CONF']} }}"
+    yield f"password = {{ file = {quoted['PKCS11_PIN_FILE']} }}"
 
 
 noun = Noun(

@@ -32,6 +32,11 @@ class Replica:
         """The name, as messages print it."""
         return self.name
 
+    @property
+    def is_single_hsm(self) -> bool:
+        """Whether it is one HSM of a cluster, as only a lab offers it; CloudHSM's library shows all as one token."""
+        return self.address.startswith("tls:")
+
     def lasting(self, serial: str) -> str:
         """A permanent id of the token: its cluster id, or else its serial number.
 
