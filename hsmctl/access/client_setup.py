@@ -17,7 +17,7 @@ from hsmctl.access.actions import AccessAction
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Partial, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Outcome
-from hsmctl.base.fanout import each, within
+from hsmctl.base.fanout import each, each_within, within
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.polling import Wait
@@ -369,8 +369,7 @@ class ClientSetups(Service):
                 return None
             return plan_one(host)
 
-        deadline = self.clock.monotonic() + _PLAN_SECONDS
-        outcomes = dict(each(names, plan_unless_foreign, clock=self.clock, deadline=deadline))
+        outcomes = dict(each_within(names, plan_unless_foreign, clock=self.clock, seconds=_PLAN_SECONDS))
         steps: list[Step] = []
         warnings = []
         obstacles = []

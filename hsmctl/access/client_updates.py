@@ -16,7 +16,7 @@ from hsmctl.access.recheck import Rechecks
 from hsmctl.aws.cluster import Cluster, Hsm, usual_address
 from hsmctl.base.errors import HsmctlError, Partial
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import each_within
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import shell_word, some
 from hsmctl.change.operation_run import Run
@@ -114,8 +114,7 @@ class ClientUpdates(Service):
 
     def _read(self, cluster: Cluster) -> _Hosts:
         names = self._host_names(cluster)
-        deadline = self.clock.monotonic() + _READ_SECONDS
-        outcomes = dict(each(names, self.connection.clients.look, clock=self.clock, deadline=deadline))
+        outcomes = dict(each_within(names, self.connection.clients.look, clock=self.clock, seconds=_READ_SECONDS))
         owners = self.use(ClientSetups).ownership()
         hosts = _Hosts()
         for name in names:
@@ -139,7 +138,7 @@ class ClientUpdates(Service):
         work = partial(
             self._update_host, cluster, _remaining_hsms(cluster, inputs.leaving), self.use(ClientSetups).ownership()
         )
-        outcomes = dict(each(names, work, clock=self.clock, deadline=self.clock.monotonic() + _WRITE_SECONDS))
+        outcomes = dict(each_within(names, work, clock=self.clock, seconds=_WRITE_SECONDS))
         errors = {name: outcome.error for name, outcome in outcomes.items() if isinstance(outcome, Failed)}
         if errors:
             failed_names = sorted(errors)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Generic, TypeVar
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.errors import HsmctlError, TimedOut
+from hsmctl.base.errors import HsmctlError, TimedOut, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.progress import PROGRESS
 
@@ -77,6 +77,18 @@ def each(
         yield targets[place], outcome
     for target in fan.waiting.values():
         yield target, late(target)
+
+
+def each_within(
+    targets: Sequence[Target], work: Callable[[Target], Value], *, clock: Clock, seconds: float
+) -> Iterator[tuple[Target, Outcome[Value]]]:
+    """As `each`, with a limit of hsmctl's own, which no --timeout extends."""
+    fan = FanOut(targets, work, clock)
+    for place, outcome in fan.outcomes(clock.monotonic() + seconds):
+        yield targets[place], outcome
+    for target in fan.waiting.values():
+        hint = "check the connection to it, and its load"
+        yield target, Failed(Unreachable(str(target), f"timed out after {seconds:.0f} s", hint))
 
 
 def within(work: Callable[[], Value], what: str, *, clock: Clock, deadline: float) -> Value:

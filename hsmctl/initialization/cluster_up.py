@@ -14,10 +14,10 @@ from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Certificates, Cluster, ClusterState, HsmState, called, is_id
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import each_within
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings_hints import ADD_CRYPTO_USER, SET_HARDWARE_ROOTS
+from hsmctl.base.settings_hints import ADD_CRYPTO_USER, SET_HARDWARE_ROOTS, toml_hint
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan, Precondition, Step
@@ -253,8 +253,7 @@ class ClusterUp(Service):
             proofs += host_proofs.network(hosts.main.name, cluster, zones, target.peers, pauses=pauses)
         other_names = [client.host for client in target.other_clients]
         read_network = partial(host_proofs.network, cluster=cluster, new_zones=zones, peers=target.peers)
-        deadline = self.clock.monotonic() + _NETWORK_SECONDS
-        outcomes = dict(each(other_names, read_network, clock=self.clock, deadline=deadline))
+        outcomes = dict(each_within(other_names, read_network, clock=self.clock, seconds=_NETWORK_SECONDS))
         for name in other_names:
             outcome = outcomes[name]
             if isinstance(outcome, Failed):
@@ -392,7 +391,10 @@ class ClusterUp(Service):
         context = self.connection.context_of(cluster)
         if not context.user or context.password is None:
             why = f"context {context.name} has no crypto user with a password"
-            raise UsageError("no crypto user", why, ADD_CRYPTO_USER)
+            hint = ADD_CRYPTO_USER
+            if context.user:
+                hint = toml_hint(f"say where the password of {context.user} is to be stored", "password")
+            raise UsageError("no crypto user", why, hint)
         crypto_user = check_name(context.user)
         second_admin = check_name(request.second_admin)
         planned_user = partial(PlannedUser, host=host, cluster=cluster.cluster_id or request.name)

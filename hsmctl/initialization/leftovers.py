@@ -13,7 +13,7 @@ from hsmctl.aws.control_plane import rows
 from hsmctl.aws.errors import translated
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import each_within
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import counted, shell_word, some
 from hsmctl.change.operation_run import Run
@@ -130,8 +130,7 @@ class Leftovers(Service):
         others = other_clusters(cluster, self.account.described())
         owners = last_owners(self.connection.operations.all(), cluster.region)
         owners.update({address: other.cluster_id for other in others for address in hsm_addresses(other)})
-        deadline = self.clock.monotonic() + _HOST_SECONDS
-        outcomes = dict(each(names, clients.look, clock=self.clock, deadline=deadline))
+        outcomes = dict(each_within(names, clients.look, clock=self.clock, seconds=_HOST_SECONDS))
         for name in names:
             outcome = outcomes[name]
             if isinstance(outcome, Failed):

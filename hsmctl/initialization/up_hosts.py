@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import each_within
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition
@@ -83,8 +83,7 @@ class UpHosts(Service):
         """
         first_name = self.use(CliActivation).host(cluster)
         names = self.connection.host_names(cluster)
-        deadline = self.clock.monotonic() + _LOOK_SECONDS
-        outcomes = dict(each(names, self.connection.clients.look, clock=self.clock, deadline=deadline))
+        outcomes = dict(each_within(names, self.connection.clients.look, clock=self.clock, seconds=_LOOK_SECONDS))
         switched_names: Sequence[str] = ()
         if may_switch:
             switched_names = (first_name, *self._listed_names(cluster))

@@ -10,7 +10,7 @@ from hsmctl.access.admins import Admins
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import each_within
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
@@ -54,7 +54,7 @@ class KmsKeyReader(Service):
         for alias, key_id in sorted(self._kms.aliases().items()):
             aliases[key_id] = (*aliases.get(key_id, ()), alias)
         ids = [key_id for key_id in self._kms.ids() if not aliases.get(key_id, ("",))[0].startswith("alias/aws/")]
-        found = dict(each(ids, self._kms.describe, clock=self.clock, deadline=self.clock.monotonic() + _SECONDS))
+        found = dict(each_within(ids, self._kms.describe, clock=self.clock, seconds=_SECONDS))
         read = (one.value for one in found.values() if isinstance(one, Ok) and one.value)
         keys = sorted((replace(key, aliases=aliases.get(key.key_id, ())) for key in read), key=lambda key: key.name)
         return keys, {key_id: one.error for key_id, one in found.items() if isinstance(one, Failed)}

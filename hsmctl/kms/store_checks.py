@@ -11,7 +11,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.evidence import Grade
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import each_within
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.key_stores import AwsKeyStores
@@ -54,8 +54,7 @@ class StoreChecks(Service):
             "group": lambda: self.use(AwsStoreNetwork).group(cluster),
             "users": lambda: self._users(cluster, host),
         }
-        end = self.clock.monotonic() + _SECONDS
-        found = each(list(sources), lambda name: sources[name](), clock=self.clock, deadline=end)
+        found = each_within(list(sources), lambda name: sources[name](), clock=self.clock, seconds=_SECONDS)
         return StoreFacts(cluster=cluster, **dict(found))
 
     def of_store(self, store: KeyStore, host: str | None, *, zones: int = 2) -> tuple[Precondition, ...]:

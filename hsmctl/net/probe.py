@@ -120,7 +120,7 @@ class _HostConnection:
             if self._outcome is None:
                 connect_deadline = min(self._deadline, self._clock.monotonic() + CONNECT_SECONDS)
                 try:
-                    self._outcome = Ok(self._hosts.connect(self._client, connect_deadline))
+                    self._outcome = Ok(self._hosts.connect(self._client, connect_deadline, extendable=True))
                 except HsmctlError as error:
                     self._outcome = Failed(error)
         if isinstance(self._outcome, Failed):

@@ -12,7 +12,7 @@ from typing import TypeVar
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import each_within
 from hsmctl.state.io.s3_bucket import Bucket, BucketObject
 from hsmctl.state.io.state_copy import StateCopy
 
@@ -70,9 +70,9 @@ class BucketAccess:
     def batches(self, keys: Sequence[str]) -> Iterator[dict[str, BucketObject]]:
         """The objects that exist, read in parallel, in batches that follow the order of the keys."""
         for start in range(0, len(keys), _BATCH):
-            deadline = self._clock.monotonic() + _BATCH_SECONDS
+            batch = keys[start : start + _BATCH]
             found = {}
-            for key, outcome in each(keys[start : start + _BATCH], self.get, clock=self._clock, deadline=deadline):
+            for key, outcome in each_within(batch, self.get, clock=self._clock, seconds=_BATCH_SECONDS):
                 if isinstance(outcome, Failed):
                     raise outcome.error
                 if outcome.value:

@@ -165,7 +165,7 @@ def slow_proxy(server, seconds):
 
 def test_a_slow_proxy_command_gets_its_connect_timeout(server):
     slow = hosts(server, slow_proxy(server, 2.5), "ConnectTimeout 30")
-    with closing(slow.connect("app1", soon(2), patient=True)) as host:
+    with closing(slow.connect("app1", soon(2), extendable=True)) as host:
         assert host.run(("true",), b"", soon()).status == 0
     with pytest.raises(Unreachable, match=r'timed out .*\(ConnectTimeout\), after "Starting session"'):
         connected(server, slow_proxy(server, 30), "ConnectTimeout 1")

@@ -50,7 +50,8 @@ class FakeHosts:
         self.refusing: set[str] = set()
         self.slow: dict[str, threading.Event] = {}
 
-    def connect(self, name: str, deadline: float) -> ClientHost:
+    def connect(self, name: str, deadline: float, *, extendable: bool) -> ClientHost:
+        assert extendable, "a longer ConnectTimeout is not honored"
         self.connected.append(name)
         if name in self.slow:
             self.slow[name].wait()

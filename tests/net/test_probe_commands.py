@@ -56,7 +56,8 @@ class FakeHosts:
         self.asked: list[tuple[str, str, int]] = []
         self._lock = threading.Lock()
 
-    def connect(self, name: str, deadline: float) -> ClientHost:
+    def connect(self, name: str, deadline: float, *, extendable: bool) -> ClientHost:
+        assert extendable, "a longer ConnectTimeout is not honored"
         if name in self.errors:
             raise self.errors[name]
         return FakeHost(name)

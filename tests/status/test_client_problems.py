@@ -165,7 +165,7 @@ class Proxied:
     def __init__(self, *behind):
         self.behind = behind
 
-    def connect(self, name, deadline):
+    def connect(self, name, deadline, **_):
         return self
 
     def close(self):

@@ -47,8 +47,8 @@ class HostConnections:
         self._ssh_config = ssh_config
         self._routes = SshRoutes(SshConfig(ssh_config, own_known_hosts=known_hosts))
 
-    def connect(self, name: str, deadline: float, *, patient: bool = False) -> LocalHost | SshHost | ExecHost:
-        """Connect to a host. With `patient`, the ConnectTimeout of the SSH configuration extends the deadline.
+    def connect(self, name: str, deadline: float, *, extendable: bool = False) -> LocalHost | SshHost | ExecHost:
+        """Connect to a host. With `extendable`, the ConnectTimeout of the SSH configuration extends the deadline.
 
         Raises:
             Conflict: no client has this name.
@@ -62,7 +62,7 @@ class HostConnections:
             return ExecHost(name, self._commands[name], deadline)
         if name not in self._addresses:
             raise unknown_client(name, (*self._addresses, *self._commands))
-        return self._over_ssh(name, deadline, patient=patient)
+        return self._over_ssh(name, deadline, extendable=extendable)
 
     def remote(self, name: str, deadline: float) -> SshHost | ExecHost:
         """Connect to a host other than this machine.
@@ -75,11 +75,11 @@ class HostConnections:
             raise UsageError(f"ssh:{name}", "it is this machine", "use module:PATH for a module on this machine")
         return host
 
-    def _over_ssh(self, name: str, deadline: float, *, patient: bool) -> SshHost | ExecHost:
+    def _over_ssh(self, name: str, deadline: float, *, extendable: bool) -> SshHost | ExecHost:
         """Log in; if that fails, use a connection that OpenSSH keeps open. A host key that is not trusted stays so."""
         address = self._addresses[name]
         try:
-            connection = self._routes.connect(address, deadline, patient=patient)
+            connection = self._routes.connect(address, deadline, extendable=extendable)
         except (LoginRefused, Unreachable) as error:
             if command := shared_connection(address, self._ssh_config, deadline):
                 return ExecHost(name, command, deadline)

@@ -130,8 +130,8 @@ class SshRoutes:
         self._lock = threading.Lock()
         self._shared: dict[_Route, _SharedConnection] = {}
 
-    def connect(self, address: SshAddress, deadline: float, *, patient: bool = False) -> SshConnection:
-        """Connect to a host, through its jump hosts. With `patient`, each ConnectTimeout extends the deadline.
+    def connect(self, address: SshAddress, deadline: float, *, extendable: bool = False) -> SshConnection:
+        """Connect to a host, through its jump hosts. With `extendable`, each ConnectTimeout extends the deadline.
 
         Raises:
             Unreachable: a hop did not answer.
@@ -139,7 +139,7 @@ class SshRoutes:
             UsageError: the configuration is not valid, or a hop is a Windows host.
         """
         route = self._route(address, deadline)
-        if patient:
+        if extendable:
             deadline += sum(hop.connect_timeout or 0.0 for hop in route)
         return self._open(route, deadline)
 
