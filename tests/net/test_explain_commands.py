@@ -268,3 +268,9 @@ def test_control_characters_of_a_file_reach_no_terminal(tmp_path: Path) -> None:
         assert ran.code in (1, 2)
         assert "\x1b" not in ran.out
         ran.out.encode()
+
+
+def test_a_fix_that_several_paths_need_is_printed_once() -> None:
+    ran = hsmctl(World(), "net", "explain", "--from-snapshot", snapshot_file("client-without-the-group"), "-o", "wide")
+    assert ran.out.count("aws ec2 authorize-security-group-ingress") == 1
+    assert ran.out.count("the same fix as above") == 2

@@ -281,3 +281,12 @@ def test_every_subnet_that_the_transit_gateway_may_use_is_opened() -> None:
     document["snapshot"]["NetworkAcls"] += [acl(f"acl-t{zone}", "vpc-h", [f"sn-ht{zone}"], closed) for zone in (2, 3)]
     assert not any("acl-ht" in command for command in run_fixes(document))
     assert verdicts(document) == {"reachable"}
+
+
+@pytest.mark.parametrize(("ports", "is_repeated"), [((2223, 2225), False), ((2223, 2224), True), ((2224, 2225), True)])
+def test_an_outbound_rule_that_exists_is_not_added_again(ports: tuple[int, int], is_repeated: bool) -> None:
+    document = scenario("peering")
+    row(document, "SecurityGroups", "sg-c")["IpPermissionsEgress"] = [allowed(cidrs=["10.0.1.0/24"], ports=ports)]
+    (fix,) = fixes(document)
+    assert ("10.0.1.0/24" in fix) == is_repeated
+    assert "{CidrIp=10.0.2.0/24},{CidrIp=10.0.3.0/24}]" in fix

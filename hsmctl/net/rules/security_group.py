@@ -9,9 +9,9 @@ group referencing".
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from hsmctl.net.rules.acl import PortRange
+from hsmctl.net.rules.acl import PortRange, ports_to_open
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.endpoint import Endpoint
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
@@ -221,10 +221,19 @@ def _fix(opening: Opening, groups: Mapping[str, SecurityGroup]) -> GroupFix:
     if not opening.egress:
         by_group = bool(opening.references_work) and (same_vpc or bool(opening.far.ranges))
         return admit_client(opening.near, opening.far, opening.port, by_group=by_group)
-    near_groups = (groups[group_id] for group_id in opening.near.group_ids or () if group_id in groups)
+    near_groups = [groups[group_id] for group_id in opening.near.group_ids or () if group_id in groups]
     default_group = next((group.id for group in near_groups if group.is_default), "")
     by_group = bool(opening.references_work) and same_vpc
-    return let_client_out(opening.near, opening.far, opening.port, default_group, by_group=by_group)
+    hsm = replace(opening.far, ranges=_still_closed(opening, near_groups))
+    return let_client_out(opening.near, hsm, opening.port, default_group, by_group=by_group)
+
+
+def _still_closed(opening: Opening, near_groups: list[SecurityGroup]) -> tuple[Cidr, ...]:
+    """The cluster's prefixes without an outbound rule: one duplicate makes EC2 refuse a whole request."""
+    first, last = ports_to_open((opening.port, opening.port))
+    rules = [rule for group in near_groups for rule in group.egress if rule.ports[0] <= first and last <= rule.ports[1]]
+    open_cidrs = [cidr for rule in rules for cidr in rule.cidrs]
+    return tuple(prefix for prefix in opening.far.prefixes if not any(cidr.covers(prefix) for cidr in open_cidrs))
 
 
 def _read_permissions(row: Row, key: str, lists: PrefixLists) -> Iterator[Permission]:
