@@ -68,6 +68,12 @@ def test_a_keystore_brings_its_key_and_chain_and_issuers_are_stored_once(world):
     assert (has_private(world)["blog"], has_private(world)["shop-ca-1"]) == (True, False)
 
 
+def test_an_rsa_key_with_its_certificate_exports_its_public_key(world):
+    Path("both.pem").write_text(Path("partner.crt").read_text() + Path("partner.key").read_text())
+    world.key("import both.pem --label both")
+    assert world.made("export both") == openssl("pkey -in partner.key -pubout")
+
+
 def test_a_refused_import_leaves_nothing(world):
     keystore("taken")
     world.key("cert import partner.crt --label taken-ca-1")

@@ -212,7 +212,10 @@ def _with_certificates(key: Imported, certificates: list[bytes]) -> Imported:
     warning = ""
     if chain.unused:
         warning = f"left out {counted(len(chain.unused), 'certificate')} outside the key's chain"
-    return replace(key, certificates=tuple(loaded[certificate] for certificate in chain.path), warning=warning)
+    # Also for RSA: without a public key object, exporting by the label would give the certificate.
+    public = import_public(load_public_key(key.public_key))
+    path = tuple(loaded[certificate] for certificate in chain.path)
+    return replace(key, public=public, certificates=path, warning=warning)
 
 
 def _only_part(parts: list[FilePart], kind: str) -> FilePart:
