@@ -123,7 +123,7 @@ class KeyImportExport(Service):
                 raise
             if not any("unwrap" in mechanism.uses for mechanism in token.objects.describe().mechanisms):
                 why = f"it rejects plaintext keys ({error.why}) and has no unwrap mechanism"
-                fix = "import it with the token's own tool, or create a new key: hsmctl key generate"
+                fix = "import it with the token's own tool, or create a new key: hsmctl key generate TYPE --label NAME"
                 raise DeviceError(f"{replica.name} cannot import the key", why, fix, ckr=error.ckr) from error
         return self._unsealed(replica, token, imported, template, OWNER_ONLY)
 

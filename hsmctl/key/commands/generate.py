@@ -213,7 +213,7 @@ def coverage_lines(missing_on: tuple[str, ...], coverage: Coverage | None) -> li
     if missing_on:
         lines.append(f"{Mark.BAD.glyph} Timed out waiting for the key on {', '.join(missing_on)}")
     if coverage:
-        lines.append(coverage.line)
+        lines += coverage.line.splitlines()
     return lines
 
 

@@ -75,7 +75,9 @@ def import_template(imported: Imported, wanted: ImportOptions) -> dict[str, bool
     if imported.object_class is ObjectClass.CERTIFICATE:
         if wanted.purpose or wanted.attributes or wanted.extractable:
             raise UsageError(
-                "--for, --attr, --extractable", "they do not apply to certificates", "hsmctl key cert import"
+                "--for, --attr, --extractable",
+                "they do not apply to certificates",
+                "omit them, or join it to its key: hsmctl key cert import FILE --key KEY",
             )
         return {**imported.template, "label": wanted.label, "id": wanted.key_id}
     key_type = imported.template["key_type"]

@@ -65,8 +65,13 @@ def needed(name: str, *choices: str) -> Option:
     return Option(name, required=True, choices=choices)
 
 
-WRAPPINGS = ("aes-no-pad", "aes-zero-pad")
-"""The emulated wrapping mechanisms."""
+WRAPPINGS: dict[str, tuple[Option, ...]] = {
+    "aes-no-pad": (),
+    "aes-zero-pad": (),
+    "aes-pkcs5-pad": (),
+    "cloudhsm-aes-gcm": (needed("tag-length-bits", "96", "104", "112", "120", "128"), Option("aad")),
+}
+"""The emulated wrapping mechanisms, with their own options."""
 _CLUSTER = Option("cluster-id")
 _ROLES = ("crypto-user", "admin")
 _USER = (needed("username"), needed("role", *_ROLES))
@@ -249,8 +254,11 @@ _PSS = (Option("mgf"), Option("salt-length"))
 _VERIFY = (*_SIGN, Option("signature"), Option("signature-path"))
 _SIGNING = {"rsa-pkcs": (), "rsa-pkcs-pss": _PSS, "ecdsa": ()}
 _CRYPTO_COMMANDS = (
-    *(_command(f"key wrap {each}", f"Wrap a payload key with {each}", *_WRAP) for each in WRAPPINGS),
-    *(_command(f"key unwrap {each}", f"Unwrap a key with {each}", *_UNWRAP) for each in WRAPPINGS),
+    *(
+        _command(f"key wrap {each}", f"Wrap a payload key with {each}", *_WRAP, *more)
+        for each, more in WRAPPINGS.items()
+    ),
+    *(_command(f"key unwrap {each}", f"Unwrap a key with {each}", *_UNWRAP, *more) for each, more in WRAPPINGS.items()),
     *(_command(f"crypto sign {each}", f"Sign with {each}", *_SIGN, *more) for each, more in _SIGNING.items()),
     *(_command(f"crypto verify {each}", f"Verify with {each}", *_VERIFY, *more) for each, more in _SIGNING.items()),
 )

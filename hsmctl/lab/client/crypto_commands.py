@@ -35,14 +35,13 @@ def wrap(session: ToolSession, asked: ParsedCommand) -> Data:
     wrapping, payload = (
         key_commands.select_key(session, cluster, asked.many(name)) for name in ("wrapping-filter", "payload-filter")
     )
-    algorithm = asked.command.path[-1]
     answer = key_commands.ask_one(
         cluster,
         "key use",
         action="wrap",
         reference=wrapping,
         payload=payload,
-        algorithm=algorithm,
+        **_wrapping(asked),
         **session.approval(asked),
     )
     data = {"payload_key_reference": payload, "wrapping_key_reference": wrapping}
@@ -58,7 +57,7 @@ def unwrap(session: ToolSession, asked: ParsedCommand) -> Data:
     if kind not in ("aes", "generic-secret", "rsa-private", "ec-private"):
         raise CommandError(f"Unwrapping {kind} is not emulated")
     reference = key_commands.select_key(session, cluster, asked.many("filter"))
-    what = {"algorithm": asked.command.path[-1], "data": _given(session, asked, "data"), **session.approval(asked)}
+    what = {**_wrapping(asked), "data": _given(session, asked, "data"), **session.approval(asked)}
     value = key_commands.ask_one(cluster, "key use", action="unwrap", reference=reference, **what)["result"]
     given = key_generate_commands.attributes(asked.many("attributes"))
     object_class = "private-key" if kind.endswith("-private") else "secret-key"
@@ -79,6 +78,11 @@ def _unwrapped_key(kind: str, value: str) -> dict[str, object]:
         return key_generate_commands.existing_private_key(base64.b64decode(value), kind)
     size = 8 * len(base64.b64decode(value)) if kind == "aes" else 256
     return {"kind": kind, "size": str(size), "value": value}
+
+
+def _wrapping(asked: ParsedCommand) -> dict[str, str]:
+    """The algorithm of a wrap, and the parameters of AES-GCM."""
+    return {"algorithm": asked.command.path[-1], "aad": asked.text("aad"), "tag_bits": asked.text("tag-length-bits")}
 
 
 def _what(session: ToolSession, asked: ParsedCommand) -> dict[str, object]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+import secrets
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.hashes import HashAlgorithm
 
 Arguments = Mapping[str, Any]
+_WRAPPINGS = ("aes-no-pad", "aes-zero-pad", "aes-pkcs5-pad", "cloudhsm-aes-gcm")
+_GCM_IV_BYTES = 12
 
 
 def use(key: StoredObject, payload: StoredObject | None, args: Arguments, token_key: bytes) -> bytes:
@@ -78,6 +81,7 @@ def _verify(key: StoredObject, _: StoredObject | None, args: Arguments, token_ke
 
 def _wrap(key: StoredObject, payload: StoredObject | None, args: Arguments, token_key: bytes) -> bytes:
     from cryptography.hazmat.primitives.keywrap import aes_key_wrap, aes_key_wrap_with_padding
+    from cryptography.hazmat.primitives.padding import PKCS7
 
     if payload is None or not payload.boolean(FLAGS["extractable"]):
         raise Refused("", "The payload key is not extractable")
@@ -85,22 +89,66 @@ def _wrap(key: StoredObject, payload: StoredObject | None, args: Arguments, toke
         raise Refused("", "The payload key can be wrapped with a trusted key only")
     if payload.number(CKA_CLASS) != CKO_SECRET_KEY:
         raise Refused("", "Wrapping private keys is not emulated")
-    wrap = aes_key_wrap if args["algorithm"] == "aes-no-pad" else aes_key_wrap_with_padding
-    return wrap(_secret(key, args, token_key), decrypted(payload, CKA_VALUE, token_key))
+    secret = _secret(key, args, token_key)
+    value = decrypted(payload, CKA_VALUE, token_key)
+    if args["algorithm"] == "aes-zero-pad":
+        return aes_key_wrap_with_padding(secret, value)
+    if args["algorithm"] == "cloudhsm-aes-gcm":
+        return _gcm_wrap(secret, value, args)
+    if args["algorithm"] == "aes-pkcs5-pad":
+        padder = PKCS7(64).padder()
+        value = padder.update(value) + padder.finalize()
+    return aes_key_wrap(secret, value)
 
 
 def _unwrap(key: StoredObject, _: StoredObject | None, args: Arguments, token_key: bytes) -> bytes:
+    from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.keywrap import InvalidUnwrap, aes_key_unwrap, aes_key_unwrap_with_padding
+    from cryptography.hazmat.primitives.padding import PKCS7
 
-    unwrap = aes_key_unwrap if args["algorithm"] == "aes-no-pad" else aes_key_unwrap_with_padding
+    secret = _secret(key, args, token_key)
     try:
-        return unwrap(_secret(key, args, token_key), base64.b64decode(args["data"]))
-    except (InvalidUnwrap, binascii.Error, ValueError) as error:
+        data = base64.b64decode(args["data"])
+        if args["algorithm"] == "aes-zero-pad":
+            return aes_key_unwrap_with_padding(secret, data)
+        if args["algorithm"] == "cloudhsm-aes-gcm":
+            return _gcm_unwrap(secret, data, args)
+        value = aes_key_unwrap(secret, data)
+        if args["algorithm"] == "aes-no-pad":
+            return value
+        unpadder = PKCS7(64).unpadder()
+        return unpadder.update(value) + unpadder.finalize()
+    except (InvalidTag, InvalidUnwrap, binascii.Error, ValueError) as error:
         raise Refused("", "Unwrapping failed") from error
 
 
+def _gcm_wrap(secret: bytes, value: bytes, args: Arguments) -> bytes:
+    """The IV, the encrypted key and the tag."""
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+    iv = secrets.token_bytes(_GCM_IV_BYTES)
+    return iv + AESGCM(secret).encrypt(iv, value, _aad(args))[: len(value) + int(args["tag_bits"]) // 8]
+
+
+def _gcm_unwrap(secret: bytes, data: bytes, args: Arguments) -> bytes:
+    from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+
+    tag_bytes = int(args["tag_bits"]) // 8
+    mode = modes.GCM(data[:_GCM_IV_BYTES], data[-tag_bytes:], tag_bytes)
+    decryptor = Cipher(algorithms.AES(secret), mode).decryptor()
+    decryptor.authenticate_additional_data(_aad(args))
+    return decryptor.update(data[_GCM_IV_BYTES:-tag_bytes]) + decryptor.finalize()
+
+
+def _aad(args: Arguments) -> bytes:
+    try:
+        return bytes.fromhex(args["aad"].removeprefix("0x"))
+    except ValueError as error:
+        raise Refused("", "The AAD is not hexadecimal") from error
+
+
 def _secret(key: StoredObject, args: Arguments, token_key: bytes) -> bytes:
-    if args["algorithm"] not in ("aes-no-pad", "aes-zero-pad") or key.number(CKA_CLASS) != CKO_SECRET_KEY:
+    if args["algorithm"] not in _WRAPPINGS or key.number(CKA_CLASS) != CKO_SECRET_KEY:
         raise Refused("", f"Wrapping with {args['algorithm']} is not emulated")
     return decrypted(key, CKA_VALUE, token_key)
 

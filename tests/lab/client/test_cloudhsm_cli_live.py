@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import os
 import pty
@@ -191,6 +192,14 @@ def test_pairs_sign_and_wrapped_keys_come_back(host: EmulatedHost, tmp_path: Pat
         False,
         "generic-secret",
     )
+    for form, size in (
+        (("aes-pkcs5-pad",), 40),
+        (("cloudhsm-aes-gcm", "--tag-length-bits", "96", "--aad", "0x0a"), 48),
+    ):
+        wrapped = host.run("key", "wrap", *form, *under, env=OPS)["wrapped_key_data"]
+        again = ("--key-type-class", "generic-secret", "--label", form[0], "--data", wrapped)
+        key = host.run("key", "unwrap", *form, "--filter", "attr.label=kek", *again, env=OPS)["key"]
+        assert (len(base64.b64decode(wrapped)), key["attributes"]["key-length-bytes"]) == (size, 24)
 
 
 def test_faults_show_as_inconsistent_and_never_as_full(host: EmulatedHost) -> None:
