@@ -12,6 +12,9 @@ from support.key.key_token import working_in
 from support.lab.lone_hsm import Running
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.key.rules.cli_key_words import unwrap_words
+from hsmctl.key.rules.import_templates import ImportOptions
+from hsmctl.key.rules.wrap_options import WrapOptions
 
 KEK = bytes(range(32))
 SECRET = bytes(range(100, 132))
@@ -65,3 +68,10 @@ def test_another_key_or_padding_is_refused(world, data):
     Path("wrapped").write_bytes(data)
     line = "unwrap wrapped --by kek --kind generic --label none --algorithm aes-pkcs5-pad"
     world.key(line, ExitCode.DEVICE, "wrong key or algorithm")
+
+
+def test_the_parameters_of_gcm_reach_cloudhsm_cli():
+    mechanism = WrapOptions(aad=b"\x0a", tag_bits=96).mechanism("cloudhsm-aes-gcm")
+    wanted = ImportOptions(label=b"new", key_id=b"\1")
+    words = unwrap_words(mechanism, {"key_type": 0x1F, "label": wanted.label, "id": wanted.key_id}, wanted.access)
+    assert words[:5] == ["cloudhsm-aes-gcm", "--tag-length-bits", "96", "--aad", "0x0a"]

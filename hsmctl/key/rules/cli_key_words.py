@@ -27,8 +27,8 @@ _UNWRAPS = {
     "AES_KEY_WRAP_PAD": ("aes-zero-pad",),
     "AES_KEY_WRAP": ("aes-no-pad",),
     "CLOUDHSM_AES_KEY_WRAP_PKCS5_PAD": ("aes-pkcs5-pad",),
-    "AES_GCM": ("cloudhsm-aes-gcm", "--tag-length-bits", "128"),
-    "CLOUDHSM_AES_GCM": ("cloudhsm-aes-gcm", "--tag-length-bits", "128"),
+    "AES_GCM": ("cloudhsm-aes-gcm",),
+    "CLOUDHSM_AES_GCM": ("cloudhsm-aes-gcm",),
     "RSA_PKCS_OAEP": ("rsa-oaep",),
     "RSA_AES_KEY_WRAP": ("rsa-aes",),
 }
@@ -89,6 +89,10 @@ def unwrap_words(mechanism: Mechanism, template: Mapping[str, bool | int | bytes
     if mechanism.label:
         raise UsageError("--oaep-label", "cloudhsm-cli, which sets quorum values, has no such option", "omit it")
     algorithm = list(_UNWRAPS[mechanism.name])
+    if mechanism.name.endswith("GCM"):
+        algorithm += ["--tag-length-bits", str(mechanism.tag_bits)]
+    if mechanism.aad:
+        algorithm += ["--aad", f"0x{mechanism.aad.hex()}"]
     if mechanism.name.startswith("RSA"):
         algorithm += ["--hash-function", mechanism.hash, "--mgf", f"mgf1-{mechanism.mgf or mechanism.hash}"]
     secret = kind in (KeyKind.AES, KeyKind.GENERIC)
