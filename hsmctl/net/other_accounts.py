@@ -20,7 +20,16 @@ from hsmctl.net.rules.missing_data import ACTIONS
 Sections = Mapping[str, object]
 
 _TYPES = {"PrivateVirtualInterface": "private", "TransitVirtualInterface": "transit"}
-_WAYPOINTS = (NetworkKind.VPCS, NetworkKind.TRANSIT_GATEWAYS, NetworkKind.TRANSIT_ROUTES, NetworkKind.VPN_GATEWAYS)
+_WAYPOINTS = {
+    NetworkKind.VPCS: "VpcId",
+    NetworkKind.NAT_GATEWAYS: "NatGatewayId",
+    NetworkKind.VPC_ENDPOINTS: "VpcEndpointId",
+    NetworkKind.PEERINGS: "VpcPeeringConnectionId",
+    NetworkKind.TRANSIT_GATEWAYS: "TransitGatewayId",
+    NetworkKind.TRANSIT_ROUTES: "TransitGatewayRouteTableId",
+    NetworkKind.VPN_GATEWAYS: "VpnGatewayId",
+}
+"""What a route can lead to, with the key of its id."""
 
 
 def without_incomplete(
@@ -38,11 +47,7 @@ def without_incomplete(
 
 def _hidden_objects(sections: Sections, requested: Collection[NeededObject], accounts: Accounts) -> list[MissingData]:
     """The VPCs, gateways, route tables and members of groups that a path needs from accounts that were not read."""
-    shown_ids = {
-        *(text(row, "VpcId") for row in _rows(sections, NetworkKind.VPCS)),
-        *(text(row, "TransitGatewayId") for row in _rows(sections, NetworkKind.TRANSIT_GATEWAYS)),
-        *(text(row, "VpnGatewayId") for row in _rows(sections, NetworkKind.VPN_GATEWAYS)),
-    }
+    shown_ids = {text(row, key) for kind, key in _WAYPOINTS.items() for row in _rows(sections, kind)}
     ids_by_kind_and_owner: dict[tuple[NetworkKind, str], list[str]] = {}
     for kind, _, select_by, value in sorted(requested):
         is_unseen = kind in _WAYPOINTS and select_by is SelectBy.BY_ID and value not in shown_ids

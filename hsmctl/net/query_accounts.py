@@ -48,9 +48,9 @@ class QueryAccounts:
             vpc_owners = accounts.viewers_of(value) & accounts.read
             if vpc_owners:
                 return set(vpc_owners)
-            if needed not in self.requested and not accounts.viewers_of(value):  # the VPC is read in this round
-                return {accounts.home}
         chosen = self._usable([owner]) or self._usable(accounts.viewers_of(value))
+        if accounts.home in chosen and value.startswith("vpc-"):  # other participants would show no more of it
+            return {accounts.home}
         if chosen:
             return chosen
         if self._is_missing_client(needed):

@@ -203,6 +203,21 @@ def test_a_client_that_is_known_by_its_id_is_searched_for_along_the_routes(set_u
     assert all("accounts." in finding["fix"] for finding in findings)
 
 
+@pytest.mark.parametrize("client", ["eni-c", "sg-c"])
+def test_a_client_in_a_listed_account_is_found_before_any_route_names_that_account(client):
+    organization = set_ups.shared_gateway()
+    organization.client = client
+    assert explained(organization, dict.fromkeys((NETWORK, SPOKE), AccountEntry(role="reader"))) == ("reachable", [])
+
+
+def test_the_owner_of_a_client_that_is_an_admitted_group_is_named():
+    organization = set_ups.shared_gateway()
+    by_group(organization.document)
+    organization.client = "sg-c"
+    _, findings = explained(organization, {})
+    assert {SPOKE in finding["fix"] for finding in findings} == {True}
+
+
 def test_the_search_for_a_client_is_limited():
     organization = set_ups.peering()
     organization.client = "eni-nobody"
@@ -228,6 +243,18 @@ def test_exposure_lists_the_members_of_another_accounts_group_or_says_that_it_ca
 def test_the_owner_of_a_vpc_can_list_the_members_of_a_participants_group():
     assert run(set_ups.cluster_at_owner(), {}, "net", "exposure").code == ExitCode.OK
     assert run(set_ups.cluster_at_participant(), {}, "net", "exposure").code == ExitCode.UNKNOWN
+
+
+def test_a_participant_cannot_call_the_unshared_subnets_closed():
+    organization = set_ups.cluster_at_participant()
+    row(organization.document, "SecurityGroups", "sg-hsm")["IpPermissions"] = [allowed(cidrs=["10.0.200.0/24"])]
+    assert run(organization, {}, "net", "exposure").code == ExitCode.UNKNOWN
+    assert run(organization, EVERYWHERE, "net", "exposure").code == ExitCode.OK
+
+
+def test_exposure_does_not_place_a_range_behind_a_hidden_gateway_outside_aws():
+    printed = run(set_ups.shared_gateway(), {}, "net", "exposure").out
+    assert ("not visible" in printed, "outside AWS" in printed) == (True, False)
 
 
 def test_a_saved_snapshot_knows_which_accounts_were_read(tmp_path):
@@ -260,7 +287,9 @@ def test_status_reads_other_accounts_too():
     ],
 )
 @pytest.mark.parametrize("accounts", [{}, EVERYWHERE])
-def test_one_account_costs_no_more_requests_or_rounds_than_in_the_last_release(name, client, calls, rounds, accounts):
+def test_one_account_costs_few_requests_and_rounds_whatever_access_the_context_gives(
+    name, client, calls, rounds, accounts
+):
     organization = Organization(scenario(name), client, {})
     counter = RoundCounter(organization)
     connection = connected({AwsNetwork: organization, network_cache: counter}, organization.context(accounts))

@@ -229,7 +229,7 @@ def _table(document: NetExposure, page: Page) -> list[str]:
     columns: tuple[Column[SourceRow], ...] = (
         Column(title="", cell=lambda row: ExposureVerdict(row.verdict).mark.glyph),
         Column(title="SOURCE", cell=lambda row: row.name),
-        Column(title="SUBNET", cell=lambda row: row.place or "outside AWS", shrinks=True),
+        Column(title="SUBNET", cell=_place_cell, shrinks=True),
         Column(title="HSMS", cell=lambda row: str(len(row.hsms)), right=True),
         Column(title="PORTS", cell=lambda row: " ".join(map(str, row.ports))),
         Column(title="ALLOWED BY", cell=lambda row: " ".join(row.let_in_by), shrinks=True),
@@ -237,6 +237,14 @@ def _table(document: NetExposure, page: Page) -> list[str]:
         Column(title="WHY", cell=_why_cell),
     )
     return table(columns, document.sources, wide=page.wide, width=page.width)
+
+
+def _place_cell(row: SourceRow) -> str:
+    if row.place:
+        return row.place
+    if row.why and row.why.code == FindingCode.CROSS_ACCOUNT_OPAQUE:
+        return "not visible"
+    return "outside AWS"
 
 
 def _why_cell(row: SourceRow) -> str:

@@ -77,8 +77,8 @@ class NetLinks:
 
 @verb(
     "links",
-    "hsmctl -c prod net links",
-    "hsmctl -c prod net links --client 192.168.0.0/16 -o json --query 'links[].state'",
+    "hsmctl -c prod net links --client 192.168.0.0/16",
+    "hsmctl net links --from-snapshot net.json -o json --query 'links[].state'",
     checks=True,
 )
 @click.argument("cluster", type=CLUSTER_NAME, required=False)

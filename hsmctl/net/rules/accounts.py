@@ -54,6 +54,7 @@ _PARENT_FIELDS = (
     *(("RouteTables", f"Routes.{target}", "VpcId") for target in _ROUTE_TARGETS),
     ("RouteTables", "RouteTableId", "VpcId"),
     ("NetworkAcls", "NetworkAclId", "VpcId"),
+    ("NetworkInterfaces", "VpcId", "NetworkInterfaceId"),
     ("NetworkInterfaces", "SubnetId", "VpcId"),
     ("NetworkInterfaces", "Groups.GroupId", "VpcId"),
     ("SecurityGroups", "GroupId", "VpcId"),

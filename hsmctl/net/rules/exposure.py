@@ -223,11 +223,14 @@ def _check_sources(
 
 
 def _unread_subnets(snapshot: Snapshot, part: Cidr) -> Iterator[NetFinding]:
-    """Missing data: a VPC contains these addresses, but none of its subnets were read."""
+    """Missing data: a VPC contains these addresses, but none of its subnets were read, or its owner hides some."""
     vpcs_with_subnets = {subnet.vpc_id for subnet in snapshot.subnets.values()}
     for vpc in snapshot.vpcs.values():
         if vpc.cidr_of(part.address) and vpc.id not in vpcs_with_subnets:
             yield not_read("Subnets", f"every subnet of {vpc.id}", Direction.FORWARD)
+        elif vpc.cidr_of(part.address) and snapshot.is_shared(vpc.id) and not snapshot.subnets_at(part.address):
+            consequence = "the subnets that it does not share were not checked"
+            yield in_other_account(snapshot.accounts, vpc.id, consequence, Direction.FORWARD)
 
 
 def _members(snapshot: Snapshot, registered: Registered, group_ids: frozenset[str]) -> Iterator[Interface]:

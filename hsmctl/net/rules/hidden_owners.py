@@ -60,7 +60,8 @@ def unread_account(accounts: Accounts, account: str) -> str:
 
 def _client_elsewhere(accounts: Accounts, not_found: NetFinding) -> NetFinding:
     """The finding about a client that was not found, with the unread accounts that the HSMs' routes lead to."""
-    unread_accounts = accounts.unread_neighbors
+    known_owners = tuple(filter(None, map(accounts.hidden_owner, not_found.evidence)))
+    unread_accounts = known_owners or accounts.unread_neighbors
     if not unread_accounts:
         return not_found
     sentence = f"{not_found.sentence} It may be in {_listed(accounts, unread_accounts)}; its address would show where."
