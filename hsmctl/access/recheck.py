@@ -110,7 +110,7 @@ class Rechecks(Service):
         if not checks:
             return False
         last_check = checks[-1]
-        return not (last_check.replicas or last_check.well or is_itemized(last_check.at, known_problems))
+        return not (last_check.replicas or last_check.passed or is_itemized(last_check.at, known_problems))
 
     def _probe(self, cluster: Cluster, known_problems: Sequence[KnownProblem]) -> None:
         """Test again from the clients whose last test failed; the probe stores its results."""

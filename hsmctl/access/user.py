@@ -19,6 +19,7 @@ from hsmctl.access.passwords import Passwords
 from hsmctl.access.user_inputs import CoverageInputs, CreationInputs, DeletionInputs, MfaInputs, RoleInputs, UserInputs
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Denied, Partial, UsageError
+from hsmctl.base.marks import Mark
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.text_format import shell_word
@@ -57,6 +58,16 @@ class Users:
     connected: int
     """The number of HSMs that the host is connected to; the answer covers only those."""
     users: tuple[HsmUser, ...]
+
+    @property
+    def mark(self) -> Mark:
+        """The sign of the worst user; if all are healthy, whether every HSM was seen."""
+        troubled_marks = [user.mark for user in self.users if not user.healthy]
+        if troubled_marks:
+            return min(troubled_marks, key=list(Mark).index)
+        if self.connected < self.active:
+            return Mark.PARTIAL
+        return Mark.REPORTED
 
 
 class UserAccounts(AdminPlans):

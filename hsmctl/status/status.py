@@ -233,7 +233,7 @@ class StatusChecks(Service):
             at=last.at,
             verdict=last.verdict,
             says=last.says,
-            well=last.well,
+            passed=last.passed,
             listed_keys=bool(last.keys or last.replicas),
         )
 

@@ -26,7 +26,7 @@ from hsmctl.sync.rules.history import past, scope
 from hsmctl.sync.rules.replicas.comparison import Report, compare
 from hsmctl.sync.rules.replicas.confirmation import (
     KeyOnReplica,
-    accusations,
+    differing_copies,
     differing_replicas,
     not_made_before,
     once_held,
@@ -269,7 +269,7 @@ class _Check:
     def confirmed(self, seen_twice: Collection[KeyOnReplica]) -> frozenset[KeyOnReplica]:
         """Read the replicas with differences again, then one replica that holds each key. Returns what is confirmed."""
         report = self.report()
-        before = accusations(report)
+        before = differing_copies(report)
         if before <= frozenset(seen_twice):
             return frozenset()
         suspects = differing_replicas(report)
@@ -278,7 +278,7 @@ class _Check:
         answered_holders = self._read_again(holders)
         if not holders <= answered_holders:
             return frozenset()
-        after = accusations(self.report())
+        after = differing_copies(self.report())
         return frozenset((identity, index) for identity, index in before & after if index in answered_suspects)
 
     def _read_again(self, indexes: Collection[int]) -> frozenset[int]:

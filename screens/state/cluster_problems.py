@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.mark_rank import is_problem, rank
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.short_names import state_word
 from hsmctl.screens.state.sync_check import SyncCheck
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
-from hsmctl.base.evidence import Failed
 from hsmctl.base.marks import Mark
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.status.rules.problem import Cause, Problem, StatusTopic, ranked
+from hsmctl.status.rules.problem import Cause, Problem, ranked
 from hsmctl.status.rules.region_problems import of_slow_aws, of_unread_region
 from hsmctl.status.rules.unfinished import named_by
-from hsmctl.sync.rules.verdict import SyncVerdict
 
 
 def all_problems(fleet: FleetState) -> tuple[Problem, ...]:
@@ -67,9 +65,7 @@ def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
 def check_mark(check: SyncCheck) -> Mark:
     """Return the symbol of a check. An incomplete check counts as in progress, unless it already shows a problem."""
     if check.report is not None:
-        mark = check.report.verdict.mark
-        if mark is Mark.UNREADABLE and all(reading.replica.absent for reading in check.report.unreadable):
-            mark = Mark.PARTIAL
+        mark = check.report.mark
         if check.complete or rank(mark) < rank(Mark.UNREADABLE):
             return mark
         return Mark.PENDING
@@ -89,10 +85,7 @@ def _hsm_mark(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
     if hsm.state is not HsmState.ACTIVE:
         return hsm.state.mark
     marks = [replica_mark(hsm.hsm_id, fleet.check(cluster))]
-    for problem in problems_of(cluster, fleet):
-        hides_every_hsm = problem.topic is StatusTopic.HSM and problem.cause is Cause.UNREAD
-        if hides_every_hsm or hsm.hsm_id in problem.hsms:
-            marks.append(problem.mark)
+    marks += (problem.mark for problem in problems_of(cluster, fleet) if problem.concerns(hsm.hsm_id))
     if cluster.cluster_id not in fleet.statuses:
         marks.append(waiting_mark(fleet))
     return min(marks, key=rank)
@@ -109,14 +102,7 @@ def replica_mark(name: str, check: SyncCheck) -> Mark:
     reading = check.reading(name)
     if check.judgement is None or reading is None:
         return Mark.PENDING if name in check.waiting_for else Mark.REPORTED
-    if isinstance(reading.outcome, Failed):
-        return Mark.PENDING if reading.replica.absent else Mark.UNREADABLE
-    worst = check.judgement.worst.get(name, Cell.PROVED).mark
-    if is_problem(worst) or worst in (Mark.PARTIAL, Mark.PENDING):
-        return worst
-    if check.judgement.report.verdict is SyncVerdict.IN_SYNC:
-        return Mark.PROVED
-    return Mark.REPORTED
+    return check.judgement.report.replica_mark(reading, check.judgement.worst.get(name, Cell.PROVED))
 
 
 def hsm_problem(cluster: Cluster, name: str, fleet: FleetState) -> str:

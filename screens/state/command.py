@@ -49,7 +49,7 @@ class ArgumentKind(StrEnum):
     ZONE = "zone"
     CLIENT = "client"
     FAULT = "fault"
-    IN_FORCE = "id"
+    ACTIVE_FAULT = "id"
     SCENARIO = "scenario"
     PATH = "path"
     KEY = "key"

@@ -191,7 +191,7 @@ ALARMS = UiCommand(name="alarms", help="show only alarms (deleted, opened, faile
 CREATE = form_command("create", "create a cluster without HSMs, or from a backup", "cluster", "create")
 NEW = UiCommand(name="new", label="new cluster", help="create a cluster step by step", key="plus", of_app=True)
 INJECT = UiCommand(name="inject", help="inject a fault at the selected HSM", key="i", takes=ArgumentKind.FAULT)
-CLEAR = UiCommand(name="clear", help="clear a fault, or all", key="C", takes=ArgumentKind.IN_FORCE)
+CLEAR = UiCommand(name="clear", help="clear a fault, or all", key="C", takes=ArgumentKind.ACTIVE_FAULT)
 PLAY = UiCommand(name="play", help="play a scenario", key="P", takes=ArgumentKind.SCENARIO)
 ALL = (
     *COMMON,

@@ -104,7 +104,7 @@ class ContextSession:
         finally:
             self._set_fleet(self.fleet._replace(reading=False))
 
-    def outdate(self) -> None:
+    def invalidate(self) -> None:
         """Have everything read again, including what is being read now."""
         self.epoch += 1
 
@@ -121,8 +121,8 @@ class ContextSession:
             circumstances = await call(
                 partial(read_circumstances, self.connection, self.fleet.clusters or (), lab=self.lab)
             )
-            if self._circumstances and circumstances.outdate(self._circumstances):
-                self.outdate()
+            if self._circumstances and circumstances.invalidate(self._circumstances):
+                self.invalidate()
             self._circumstances = circumstances
 
     async def refresh_status(self, *, afresh: bool = False) -> None:

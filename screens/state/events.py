@@ -108,13 +108,13 @@ def _checks(checks: Sequence[PastCheck], cluster_id: str) -> Iterator[TimelineEv
         first_and_last = (series[0], *series[1:][-1:])
         for check in first_and_last:
             differs = check.exit == ExitCode.NO
-            if check.well:
+            if check.passed:
                 outcome = "passed"
             elif differs:
                 outcome = "failed"
             else:
                 outcome = "was incomplete"
-            weight = Importance.CHANGE if check.well else Importance.ALARM
+            weight = Importance.CHANGE if check.passed else Importance.ALARM
             failure = check.says if differs else ""
             yield TimelineEvent(
                 at=check.at,

@@ -97,4 +97,4 @@ def _failures(checks: Sequence[PastCheck], hsm_ids: Sequence[str]) -> Iterator[S
         if own_replicas:
             yield Sample(check.at, float(any(replica.keys is None or replica.wrong for replica in own_replicas)))
         elif not check.replicas:
-            yield Sample(check.at, float(not check.well))
+            yield Sample(check.at, float(not check.passed))

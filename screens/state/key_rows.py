@@ -241,7 +241,7 @@ def _order(row: KeyRow) -> tuple[bool, int, bytes, str, bytes]:
 
 
 def _lint_words(violation: Violation) -> str:
-    if violation.rule.rule_id == "KY-09" and "shared" not in violation.saw:
+    if violation.rule.rule_id == "KY-09" and not violation.is_overshared:
         return "no quorum"
     if violation.key.identity.label:
         return _LINT_WORDS.get(violation.rule.rule_id, violation.saw)

@@ -20,7 +20,7 @@ class Circumstances(NamedTuple):
     probes: frozenset[Hashable]
     """The results of the last connection tests, which a shell may have run."""
 
-    def outdate(self, before: Circumstances) -> bool:
+    def invalidate(self, before: Circumstances) -> bool:
         """Return whether results from before may be wrong now. A new refusal is no reason to try again."""
         changed = (self.states, self.lab_faults, self.probes) != (before.states, before.lab_faults, before.probes)
         return changed or bool(before.refused_logins - self.refused_logins)

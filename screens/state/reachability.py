@@ -64,7 +64,7 @@ class Reachability:
         return tuple(dict.fromkeys(pair.hsm for pair in self.pairs))
 
     @property
-    def ways(self) -> Sequence[ClientPaths]:
+    def client_paths(self) -> Sequence[ClientPaths]:
         """The paths by client, worst client first."""
         pairs_by_client: dict[tuple[str, int, int], dict[str, PairResult]] = {}
         for pair in self.pairs:
@@ -121,14 +121,14 @@ class Reachability:
 
     def verdict(self, zones: Mapping[str, str]) -> tuple[Mark, str, str]:
         """Return the sign, the word and the sentence for the worst client. `zones` has the zone of each HSM."""
-        ways = self.ways
+        client_paths = self.client_paths
         hsms = self.hsms
-        worst = self.worst(ways[0])
+        worst = self.worst(client_paths[0])
         mark = self.mark(worst)
-        clients = {paths.name for paths in ways}
+        clients = {paths.name for paths in client_paths}
         if mark not in _WORDS:
             if len(clients) == 1:
-                who = ways[0].name
+                who = client_paths[0].name
             else:
                 who = f"all {len(clients)} clients"
             if hsms[1:]:
@@ -138,7 +138,7 @@ class Reachability:
             if mark is Mark.PROVED:
                 return mark, "reached", f"The test from {who} reached {which}"
             return mark, "allowed", f"The AWS configuration lets {who} reach {which}"
-        affected = {hsm for hsm, pair in ways[0].pairs.items() if self.mark(pair) is mark}
+        affected = {hsm for hsm, pair in client_paths[0].pairs.items() if self.mark(pair) is mark}
         zone = zones.get(worst.hsm)
         if len(affected) == 1:
             which = worst.hsm
@@ -151,11 +151,11 @@ class Reachability:
             which = f"the {len(affected)} HSMs in {zone}"
         else:
             which = f"{len(affected)} of {len(hsms)} HSMs"
-        others = {paths.name for paths in ways if self.problem_count(paths)} - {ways[0].name}
+        others = {paths.name for paths in client_paths if self.problem_count(paths)} - {client_paths[0].name}
         more = ""
         if others:
             more = f" (and {counted(len(others), 'more client')} with problems)"
-        return mark, _WORDS[mark], _SENTENCES[mark].format(ways[0].name, which) + more
+        return mark, _WORDS[mark], _SENTENCES[mark].format(client_paths[0].name, which) + more
 
     def summary(self, test_age: str) -> str:
         """Count the open paths, the test results and the failed requests. `tested` is the age of the test."""

@@ -24,7 +24,7 @@ from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.history import scope
 from hsmctl.sync.rules.replicas.comparison import Report, compare
-from hsmctl.sync.rules.replicas.confirmation import accusations, standing
+from hsmctl.sync.rules.replicas.confirmation import differing_copies, standing
 from hsmctl.sync.rules.time_limits import comparison_seconds
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.replica import Reading, Replica
@@ -102,11 +102,13 @@ def _so_far(readings: Sequence[Reading], known_differences: frozenset[Difference
     report = compare(readings)
     names = [reading.replica.name for reading in readings]
     seen_twice = {
-        (identity, index) for identity, index in accusations(report) if (identity, names[index]) in known_differences
+        (identity, index)
+        for identity, index in differing_copies(report)
+        if (identity, names[index]) in known_differences
     }
     return summarize(standing(report, seen_twice))
 
 
 def _differences(report: Report) -> frozenset[Difference]:
     names = [reading.replica.name for reading in report.readings]
-    return frozenset((identity, names[index]) for identity, index in accusations(report))
+    return frozenset((identity, names[index]) for identity, index in differing_copies(report))

@@ -40,10 +40,10 @@ _FIXES = {
 def lint_fix(violation: Violation) -> tuple[str, str]:
     """Return the title and the `:` line of a finding's fix; empty if the UI has none."""
     rule = violation.rule.rule_id
-    if rule not in _FIXES or (rule == "KY-09" and "unshare" not in violation.step):
+    if rule not in _FIXES or (rule == "KY-09" and not violation.is_overshared):
         return "", ""
     key = shlex.quote(uri_to_type(violation.key.identity, violation.fingerprint))
-    use = violation.saw.split()[-1]
+    use = violation.surplus_use
     return _FIXES[rule][0].format(use=use), _FIXES[rule][1].format(key=key, use=use)
 
 

@@ -269,7 +269,7 @@ class LabScreen(BaseScreen):
         world = self.own.value
         if world is not None and takes is ArgumentKind.FAULT:
             return [kind.name for kind in world.kinds]
-        if world is not None and takes is ArgumentKind.IN_FORCE:
+        if world is not None and takes is ArgumentKind.ACTIVE_FAULT:
             return [*(fault.fault_id for fault in world.faults), "all"]
         if world is not None and takes is ArgumentKind.SCENARIO:
             return list(world.scenarios)

@@ -381,7 +381,7 @@ class NetScreen(ClusterBaseScreen):
         self._verdict = None
         if reachability.pairs:
             self._verdict = reachability.verdict(zones)
-        self.matrix.show(reachability.ways, client_columns(reachability, zones, self._hsm, size.width - 2))
+        self.matrix.show(reachability.client_paths, client_columns(reachability, zones, self._hsm, size.width - 2))
         self.set_class(not reachability.pairs, "-empty")
         quiet = all(reachability.mark(pair).tone is Tone.GOOD for pair in reachability.pairs)
         tall = size.height >= 36

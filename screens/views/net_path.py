@@ -24,6 +24,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.host.rules.probe import ProbeResult
+from hsmctl.net.rules.acl import denying_rule
 from hsmctl.net.rules.finding import FindingCode, Hop, HopKind, NetFinding, NetPath, NetVerdict, PairResult
 from hsmctl.net.rules.probe_verdict import Agreement
 
@@ -199,10 +200,9 @@ def _fault(hop: Hop, pair: PairResult) -> str:
         (finding.code for finding in pair.findings if finding.decides and finding.code in hop.codes), hop.codes[0]
     )
     words = _FAULTS.get(code) or code.partition("_")[2].replace("_", " ").lower()
-    sentences = " ".join(finding.sentence for finding in pair.findings if finding.code is code)
-    rule = re.search(rf"rule (\d+) of {re.escape(hop.id)} denies", sentences)
-    if rule:
-        return f"rule {rule[1]} {words}"
+    for finding in pair.findings:
+        if finding.code is code and (number := denying_rule(finding, hop.id)):
+            return f"rule {number} {words}"
     return words
 
 

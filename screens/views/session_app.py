@@ -127,7 +127,7 @@ class SessionApp(BaseApp[None]):
     def look_anew(self) -> None:
         """Read everything again, on all screens, because something was changed."""
         for session in self.sessions.members:
-            session.outdate()
+            session.invalidate()
         self.look()
 
     def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:

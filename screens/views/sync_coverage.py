@@ -29,7 +29,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     CoverageFinding,
     EvidenceKind,
 )
-from hsmctl.sync.rules.evidence.cluster_verdict import ComparedItem, CoverageReport, HsmCounts
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, HsmCounts
 
 _METRICS = {KEY_METRIC: "Key counts", USER_METRIC: "User counts"}
 _CAUSES = {
@@ -104,7 +104,7 @@ def compared_rows(report: CoverageReport, *, unfolded: bool) -> Iterator[Compare
     """Yield the findings, then the rest. `unfolded` lists the keys that agree one by one."""
     yield from map(finding_row, report.findings)
     for item in report.compared:
-        kind = _kind(item)
+        kind = item.kind
         if unfolded and item.checked and kind is EvidenceKind.KEY:
             with_problem = {reference for problem in report.problems for reference in problem.references}
             for key in (key for key in report.evidence.keys or () if key.reference not in with_problem):
@@ -112,10 +112,6 @@ def compared_rows(report: CoverageReport, *, unfolded: bool) -> Iterator[Compare
         else:
             mark = Mark.REPORTED if item.checked else Mark.UNPROVEN
             yield Compared(mark, item.item, item.result, kind)
-
-
-def _kind(item: ComparedItem) -> EvidenceKind:
-    return next(kind for kind in EvidenceKind if kind in item.item.lower())
 
 
 def row_clues(row: Compared, evidence: ClusterEvidence) -> Iterator[Clue]:

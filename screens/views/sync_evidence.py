@@ -154,7 +154,7 @@ def option_lines(options: Sequence[tuple[str, str]], room: Size) -> list[Spans]:
 
 def _result(check: PastCheck) -> tuple[str, str]:
     """All passed checks have the same result, whatever their counts."""
-    if check.well:
+    if check.passed:
         return check.verdict, ""
     return check.verdict, check.says
 
@@ -170,7 +170,7 @@ def past_lines(past: Sequence[PastCheck], room: Size) -> Iterator[Spans]:
         if older and room.width > 60:
             since += f" since {older[-1].at:%m-%d %H:%M}"
         mark = SyncVerdict(newest.verdict).mark
-        if newest.well:
+        if newest.passed:
             word = "No differences"
         else:
             word = newest.verdict.capitalize()

@@ -368,14 +368,14 @@ def _verdict(listing: UserListing, width: int) -> list[Spans]:
     users = listing.users
     troubled_users = [user for user in users.users if not user.healthy]
     source = f"Reported by {users.host} for {connected_hsms(users.connected, users.active)}"
+    mark = users.mark
     if troubled_users:
-        mark = min((user.mark for user in troubled_users), key=list(Mark).index)
         word = "failed" if mark is Mark.BAD else "unknown"
         verdict = mark, word, f"{counted(len(troubled_users), 'user')} with problems"
-    elif users.connected < users.active:
-        verdict = Mark.PARTIAL, "incomplete", "The users agree on the connected HSMs"
+    elif mark is Mark.PARTIAL:
+        verdict = mark, "incomplete", "The users agree on the connected HSMs"
     else:
-        verdict = Mark.REPORTED, "passed", f"{counted(len(users.users), 'user')}, the same on every HSM"
+        verdict = mark, "passed", f"{counted(len(users.users), 'user')}, the same on every HSM"
     if width >= 116:
         return verdict_lines(*verdict, width, source)
     return [*verdict_lines(*verdict, width), ((f" {source}", TextRole.MUTED),)]

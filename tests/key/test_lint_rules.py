@@ -228,7 +228,14 @@ def test_the_journal_gives_the_age_of_keys_created_on_this_token() -> None:
 )
 def test_sharing_and_approvals_come_from_cloudhsm_cli(key: Key, told: dict[str, object], saw: str) -> None:
     beside = KeyRecords(now=NOW, reports=reports_of([reported(key, **told)]))
-    assert outcome(asked(key, "KY-09", beside=beside)) == saw
+    result = asked(key, "KY-09", beside=beside)
+    assert outcome(result) == saw
+    assert any(violation.is_overshared for violation in result.findings) == saw.startswith("is shared")
+
+
+def test_a_violation_names_the_use_to_turn_off() -> None:
+    (violation,) = asked(replace(AES, attributes=AES.attributes | {"wrap", "decrypt"}), "KY-06").findings
+    assert (violation.saw, violation.surplus_use) == ("may wrap and decrypt", "decrypt")
 
 
 def test_missing_and_ambiguous_reports_are_unjudged() -> None:

@@ -35,7 +35,7 @@ from hsmctl.sync.rules.evidence.stored_findings import to_details
 from hsmctl.sync.rules.known_problems import CHECK, GAP
 
 SECOND = timedelta(seconds=1)
-FAILED = LastCheck(at=NOW, verdict="not in sync", says="differs", well=False)
+FAILED = LastCheck(at=NOW, verdict="not in sync", says="differs", passed=False)
 INCOMPLETE = replace(FAILED, verdict="incomplete")
 KEY = CoverageFinding(
     EvidenceKind.KEY,
@@ -241,7 +241,7 @@ def test_a_comparison_that_stored_its_problems_is_not_listed_twice(stores, liste
 
 
 def test_an_own_check_brings_newer_counts_and_all_that_was_not_recorded():
-    passed = Ok(replace(FAILED, well=True))
+    passed = Ok(replace(FAILED, passed=True))
     before = facts(coverage=Ok(report((5, 4, 5))), last_check=passed)
     check = report(host="app1", connected=2, failures={EvidenceLevel.LOGIN: "refused"})
     assert cluster_status(with_check(before, check, NOW)).problems == ()

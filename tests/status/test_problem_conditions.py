@@ -161,7 +161,7 @@ def test_a_known_missing_key_explains_a_count_but_no_other_key():
 def test_a_gap_that_only_shares_its_name_with_a_client_stays_a_problem():
     gap = replace(KEY, name="app1", severity=EvidenceSeverity.UNSEEN)
     facts = replace(FACTS, known_problems=Ok([KnownProblem(GAP, NOW, "", to_details(gap))]))
-    (problem,) = of_last_check(facts, {"app1"}, LastCheck(at=NOW, verdict="incomplete", says="", well=False))
+    (problem,) = of_last_check(facts, {"app1"}, LastCheck(at=NOW, verdict="incomplete", says="", passed=False))
     assert problem.severity is StatusSeverity.UNKNOWN
 
 
@@ -180,7 +180,7 @@ def test_a_comparison_leaves_equal_counts_and_a_running_one_replaces_nothing():
 
 
 def test_an_own_check_was_recorded_if_the_last_one_is_not_older_than_its_evidence():
-    facts = replace(FACTS, last_check=Ok(LastCheck(at=NOW, verdict="in sync", says="", well=True)))
+    facts = replace(FACTS, last_check=Ok(LastCheck(at=NOW, verdict="in sync", says="", passed=True)))
     ended = NOW + timedelta(seconds=5)
     assert with_check(facts, judge(evidence(5, 5, 5)), ended).last_check is not None
     assert with_check(facts, judge(evidence(5, 5, 5, at=None)), ended).last_check is None

@@ -157,13 +157,13 @@ CROWDED = replace(three_hsms(), hsms=tuple(replace(hsm, zone="eu-central-1a") fo
             "sole",
         ),
         (
-            {"last_check": Ok(LastCheck(at=NOW, verdict="not in sync", says="1 key differs", well=False))},
+            {"last_check": Ok(LastCheck(at=NOW, verdict="not in sync", says="1 key differs", passed=False))},
             "keys",
             "critical",
             "1 key differs",
         ),
         (
-            {"last_check": Ok(LastCheck(at=NOW, verdict="incomplete", says="incomplete", well=False))},
+            {"last_check": Ok(LastCheck(at=NOW, verdict="incomplete", says="incomplete", passed=False))},
             "keys",
             "unknown",
             "incomplete",

@@ -134,7 +134,8 @@ def _combines_uses(key: Key) -> RuleCheckResult:
         purpose = "kek" if [*second_uses] == ["unwrap"] else "data"
         generate = f"hsmctl key generate {kind} --for {purpose} --label NEW, for a second key"
         settings = " ".join(f"{use}=false" for use in second_uses)
-        return Broken(f"may {pairs[0][0]} and {pairs[0][1]}", f"{generate}; hsmctl key set KEY {settings}")
+        use, surplus_use = pairs[0]
+        return Broken(f"may {use} and {surplus_use}", f"{generate}; hsmctl key set KEY {settings}", surplus_use)
     possible = possible_uses(key.key_type, key.identity.object_class)
     suspected_uses = key.attributes | key.unknown & {*possible}
     return _unreported(key, *sorted({name for pair in _CONFLICTS if {*pair} <= suspected_uses for name in pair}))

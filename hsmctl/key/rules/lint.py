@@ -150,6 +150,8 @@ def _violations(keys: Sequence[Key], outcomes: Sequence[_Outcome]) -> tuple[Viol
             key=key,
             saw=outcome.saw,
             step=outcome.step,
+            surplus_use=outcome.surplus_use,
+            is_overshared=outcome.is_overshared,
             fingerprint=fingerprints.get((key.identity, key.material), ""),
         )
         for rule, key, outcome in broken

@@ -42,6 +42,10 @@ class Violation:
     """The next step, if the rule's own does not fit."""
     fingerprint: str = ""
     """The `x-fingerprint` of its URI."""
+    surplus_use: str = ""
+    """The use to turn off, if the key combines two that conflict."""
+    is_overshared: bool = False
+    """Whether it is shared with too many users."""
 
     @property
     def fix(self) -> str:
@@ -63,6 +67,9 @@ class Broken(NamedTuple):
 
     saw: str
     step: str = ""
+    surplus_use: str = ""
+    """The use to turn off, if the key combines two that conflict."""
+    is_overshared: bool = False
 
 
 RULES = {

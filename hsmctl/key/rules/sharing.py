@@ -58,7 +58,9 @@ def sharing_check(reports: Reports | Doubt, share_limit: int, guarded: Sequence[
         report = key_reports[0]
         users = sorted(report.shared)
         if len(users) > share_limit:
-            return Broken(f"is shared with {len(users)} users: {', '.join(users)}", _unshare(report))
+            return Broken(
+                f"is shared with {len(users)} users: {', '.join(users)}", _unshare(report), is_overshared=True
+            )
         if _needs_approval(key, guarded):
             return _check_approvals(report)
         return None

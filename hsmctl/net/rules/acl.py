@@ -241,6 +241,17 @@ def _denied(crossing: Crossing, ports: AllowedPorts, span: PortRange, direction:
     )
 
 
+def denying_rule(finding: NetFinding, acl_id: str) -> int | None:
+    """The number of the rule of this ACL that denies all the ports; None for the last rule, and for other findings."""
+    if finding.code not in _CODES.values():
+        return None
+    for reference in finding.evidence:
+        resource, _, rule = reference.partition("#")
+        if resource == acl_id and rule.isdecimal():
+            return int(rule)
+    return None
+
+
 def _partly_denied(
     crossing: Crossing, subnet_index: int, ports: AllowedPorts, span: PortRange, direction: Direction
 ) -> NetFinding:

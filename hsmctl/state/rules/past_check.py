@@ -26,7 +26,7 @@ class Cell(Scale):
     PROVED = "proved", Mark.PROVED
 
 
-WELL = ("no difference seen", "in sync")
+PASSING_VERDICTS = ("no difference seen", "in sync")
 """The verdicts without a problem."""
 
 
@@ -66,9 +66,9 @@ class PastCheck:
     troubles: tuple[PastProblem, ...] = ()
 
     @property
-    def well(self) -> bool:
+    def passed(self) -> bool:
         """Whether the check found no problem."""
-        return self.verdict in WELL
+        return self.verdict in PASSING_VERDICTS
 
 
 USERS, POLICIES, KEYS = "users", "policies", "keys"

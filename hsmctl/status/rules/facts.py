@@ -38,7 +38,7 @@ class LastCheck:
     at: datetime
     verdict: str
     says: str
-    well: bool
+    passed: bool
     listed_keys: bool = False
     """Whether it listed keys, and did not only count them."""
 

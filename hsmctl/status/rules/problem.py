@@ -176,6 +176,11 @@ class Problem:
         """Its sign in tables and screens."""
         return self.severity.graded_mark(self.grade)
 
+    def concerns(self, hsm_id: str) -> bool:
+        """Whether its sign is also that of this HSM: it names the HSM, or no HSM could be read."""
+        hides_every_hsm = self.topic is StatusTopic.HSM and self.cause is Cause.UNREAD
+        return hides_every_hsm or hsm_id in self.hsms
+
     @property
     def next_step(self) -> Fix:
         """What to offer an operator."""

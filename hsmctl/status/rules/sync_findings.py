@@ -188,7 +188,7 @@ def of_last_check(facts: Facts, troubled_clients: set[str], last: LastCheck | No
     check_again = Fix.run("sync", "check", facts.cluster.cluster_id)
     gaps = gaps_of(last.at, facts.stored_problems)
     open_gaps = [gap for gap in gaps if not _has_own_problem(gap, facts, troubled_clients)]
-    if last.well:
+    if last.passed:
         yield finding
     elif is_itemized(last.at, facts.stored_problems):
         says = "last sync check: failed; its problems stay listed until they are fixed"

@@ -79,14 +79,14 @@ def summary(checks: Sequence[PastCheck]) -> Summary:
     began: datetime | None = None
     durations = []
     for check in checks:
-        if not check.well:
+        if not check.passed:
             began = began or check.at
         elif began is not None:
             durations.append(check.at - began)
             began = None
     return Summary(
         checks=len(checks),
-        well=sum(check.well for check in checks),
+        well=sum(check.passed for check in checks),
         open_since=began,
         healed=tuple(sorted(durations)),
         flapping=tuple(_flapping(checks)),

@@ -93,7 +93,7 @@ def at_risk_in_history(
 ) -> list[KeyAtRisk]:
     """The same for the last check of keys if its problems are not stored here, as with a colleague's check."""
     last = next((check for check in reversed(checks) if check.keys), None)
-    if last is None or last.well or any(problem.at >= last.at for problem in problems):
+    if last is None or last.passed or any(problem.at >= last.at for problem in problems):
         return []
     when = f"the sync check of {instant(last.at)}"
     if not last.replicas:

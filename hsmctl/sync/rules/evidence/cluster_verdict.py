@@ -36,6 +36,7 @@ class ComparedItem:
     item: str
     result: str
     checked: bool
+    kind: EvidenceKind
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -186,17 +187,18 @@ def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) ->
     for kind, part in parts.items():
         wrong = sum(len(problem.references) or 1 for problem in problems if problem.kind is kind)
         if part is None:
-            yield ComparedItem(f"{kind.capitalize()}s", "not checked", checked=False)
+            yield ComparedItem(f"{kind.capitalize()}s", "not checked", checked=False, kind=kind)
         elif len(part) > wrong:
             noun = f"other {kind}" if wrong else kind
-            yield ComparedItem(counted(len(part) - wrong, noun), everywhere, checked=True)
+            yield ComparedItem(counted(len(part) - wrong, noun), everywhere, checked=True, kind=kind)
     if not any(problem.kind is EvidenceKind.QUORUM for problem in problems):
         if evidence.values is None:
-            yield ComparedItem("Quorum settings", "not checked", checked=False)
+            yield ComparedItem("Quorum settings", "not checked", checked=False, kind=EvidenceKind.QUORUM)
         else:
-            yield ComparedItem("Quorum settings", "match", checked=True)
+            yield ComparedItem("Quorum settings", "match", checked=True, kind=EvidenceKind.QUORUM)
     if evidence.keys is not None and (hidden := _hidden_keys(evidence)):
-        yield ComparedItem(counted(hidden, "key"), f"not visible to {user_names(evidence.as_users)}", checked=False)
+        result = f"not visible to {user_names(evidence.as_users)}"
+        yield ComparedItem(counted(hidden, "key"), result, checked=False, kind=EvidenceKind.KEY)
 
 
 def judge(evidence: ClusterEvidence) -> CoverageReport:

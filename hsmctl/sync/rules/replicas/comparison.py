@@ -19,6 +19,7 @@ from operator import attrgetter
 
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.state.rules.past_check import Cell as Cell
 from hsmctl.sync.rules.replicas.compared_key import ERRORS as ERRORS
@@ -119,6 +120,24 @@ class Report:
         if self.verdict is SyncVerdict.UNKNOWN and self.readings and all(map(_refused, self.readings)):
             return ExitCode.DENIED
         return self.verdict.exit_code
+
+    @property
+    def mark(self) -> Mark:
+        """The verdict's sign. Replicas that are not ready yet make a check partial, not unreadable."""
+        mark = self.verdict.mark
+        if mark is Mark.UNREADABLE and all(reading.replica.absent for reading in self.unreadable):
+            return Mark.PARTIAL
+        return mark
+
+    def replica_mark(self, reading: Reading, worst: Cell) -> Mark:
+        """The sign of a replica whose worst key is `worst`; if all its keys are fine, as good as the whole check."""
+        if isinstance(reading.outcome, Failed):
+            return Mark.PENDING if reading.replica.absent else Mark.UNREADABLE
+        if worst in (*ERRORS, *UNSETTLED, Cell.UNREADABLE):
+            return worst.mark
+        if self.verdict is SyncVerdict.IN_SYNC:
+            return Mark.PROVED
+        return Mark.REPORTED
 
     @property
     def differences(self) -> tuple[ComparedKey, ...]:

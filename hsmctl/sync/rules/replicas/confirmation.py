@@ -21,7 +21,7 @@ KeyOnReplica = tuple[Identity, int]
 """A key, and the index of the replica on which it differs."""
 
 
-def accusations(report: Report) -> frozenset[KeyOnReplica]:
+def differing_copies(report: Report) -> frozenset[KeyOnReplica]:
     """Every difference in the report."""
     return frozenset(
         (row.identity, index) for row in report.differences for index, cell in enumerate(row.cells) if cell in ERRORS
@@ -30,7 +30,7 @@ def accusations(report: Report) -> frozenset[KeyOnReplica]:
 
 def differing_replicas(report: Report) -> frozenset[int]:
     """The indexes of the replicas with differences; they are read again first."""
-    return frozenset(index for _, index in accusations(report))
+    return frozenset(index for _, index in differing_copies(report))
 
 
 def replicas_to_compare(report: Report) -> frozenset[int]:
