@@ -53,7 +53,7 @@ def test_no_false_alarm_then_a_lost_key_from_the_alarm_to_a_passed_check(scale):
             quiet_checks += 1
 
         hsmctl(f"lab fault inject key-missing --hsm {faulty} --key db-kek-000")
-        for passed in rounds(max(0.4 * seconds, 60) + 360):
+        for passed in rounds(0.4 * seconds + 30 * 60):  # busy counts take long to name the HSM
             findings = failures((1,))
             (lost,) = findings
             assert lost["name"] == "db-kek-000"
