@@ -25,7 +25,7 @@ FILES = {
     "aes-no-pad": aes_key_wrap(KEK, SECRET),
     "aes-zero-pad": base64.b64encode(aes_key_wrap_with_padding(KEK, SECRET)),
     "cloudhsm-aes-gcm --aad 0a": IV + SEALED,
-    "cloudhsm-aes-gcm --aad 0a --tag-bits 96": IV + SEALED[:-4],
+    "cloudhsm-aes-gcm --aad 0a --tag-bits 64": IV + SEALED[:-8],
     f"aes-gcm --aad 0a --iv {IV.hex()}": SEALED,
 }
 

@@ -31,12 +31,6 @@ mgf_option = click.option(
 )
 oaep_label_option = click.option("--oaep-label", cls=Rare, metavar="HEX", default="", help="Label for RSA-OAEP.")
 aad_option = click.option("--aad", metavar="HEX", default="", help="Additional authenticated data (AES-GCM).")
-tag_bits_option = click.option(
-    "--tag-bits",
-    cls=Rare,
-    type=click.Choice(["128", "120", "112", "104", "96"]),
-    help="Length of the tag of AES-GCM. Default: 128.",
-)
 
 
 def _cipher_options(function: Callable[..., int]) -> Callable[..., int]:
@@ -81,7 +75,12 @@ _OPTIONS = (
         show_default=True,
         help="Hash for RSA-OAEP.",
     ),
-    tag_bits_option,
+    click.option(
+        "--tag-bits",
+        cls=Rare,
+        type=click.Choice(["128", "120", "112", "104", "96"]),
+        help="Length of the tag of AES-GCM. Default: 128.",
+    ),
     click.option(
         "--iv-length",
         "--nonce-length",

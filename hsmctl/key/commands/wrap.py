@@ -16,7 +16,7 @@ from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import typed, verb
 from hsmctl.key.commands.access_options import check_access
-from hsmctl.key.commands.encrypt import aad_option, mgf_option, oaep_label_option, tag_bits_option
+from hsmctl.key.commands.encrypt import aad_option, mgf_option, oaep_label_option
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import NEW_PATH, parse_hex, write_file, written_view
 from hsmctl.key.commands.import_export import check_change_allowed, imported_view, show_imported, with_import_options
@@ -48,7 +48,12 @@ def _wrap_options(function: Callable[..., int]) -> Callable[..., int]:
         return function(session, options=options, **values)
 
     for option in (
-        tag_bits_option,
+        click.option(
+            "--tag-bits",
+            cls=Rare,
+            type=click.Choice(["128", "120", "112", "104", "96", "64"]),
+            help="Length of the tag of AES-GCM. Default: 128.",
+        ),
         aad_option,
         oaep_label_option,
         mgf_option,

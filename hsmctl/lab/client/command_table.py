@@ -69,7 +69,7 @@ WRAPPINGS: dict[str, tuple[Option, ...]] = {
     "aes-no-pad": (),
     "aes-zero-pad": (),
     "aes-pkcs5-pad": (),
-    "cloudhsm-aes-gcm": (needed("tag-length-bits", "96", "104", "112", "120", "128"), Option("aad")),
+    "cloudhsm-aes-gcm": (needed("tag-length-bits", "64", "96", "104", "112", "120", "128"), Option("aad")),
 }
 """The emulated wrapping mechanisms, with their own options."""
 _CLUSTER = Option("cluster-id")
