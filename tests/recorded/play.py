@@ -8,7 +8,7 @@ The record is a text of entries with an empty line between:
     exit 0, stdout                                its exit code, and the streams it wrote to
     writes lab.prom                               its answer is this file: metrics, or a JSON document
     corrected data.age: the reason                a value that was wrong when it was recorded, and may differ
-    grows data.kinds                              a list to which later versions may add
+    grows data.kinds                              a list, or a count of things, to which later versions may add
     {"schema": …}                                 its answer, as far as programs read it
 
 `<varies>` stands for what differed between two recordings, `[]` in a corrected path for every element of a list.
@@ -71,7 +71,7 @@ class Entry:
     corrected: dict[str, str] = field(default_factory=dict)
     """Reasons by the path of the value, or by `exit 0, stdout`."""
     grows: list[str] = field(default_factory=list)
-    """Paths of lists to which later versions may add."""
+    """Paths of lists and counts to which later versions may add."""
     answer: Any = None
 
     @property
@@ -282,6 +282,8 @@ def differences(then: Entry, now: Entry) -> dict[str, str]:
 def compare(then: object, now: object, where: str, found: dict[str, str], grows: Sequence[str] = ()) -> None:
     """Put every difference into `found`."""
     if then in (now, VARIES) or (isinstance(then, str) and isinstance(now, str) and for_people(then, where)):
+        return
+    if where in grows and isinstance(then, int) and isinstance(now, int) and now > then:
         return
     if isinstance(then, dict) and isinstance(now, dict):
         for name, each in then.items():

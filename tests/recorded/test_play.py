@@ -48,6 +48,13 @@ def test_a_catalogue_may_grow_and_a_corrected_value_may_differ() -> None:
     assert not seen({"data": {"age": 1}}, {"data": {"age": 2}}, corrected={"data.age": "it was in minutes"})
 
 
+def test_a_count_that_may_grow_must_not_fall() -> None:
+    assert not seen({"series": 35}, {"series": 41}, grows=["series"])
+    assert seen({"series": 35}, {"series": 34}, grows=["series"]) == ["series"]
+    assert seen({"series": 35}, {"series": None}, grows=["series"]) == ["series"]
+    assert seen({"series": None}, {"series": 35}, grows=["series"]) == ["series"]
+
+
 def test_variables_stand_before_the_program() -> None:
     entry = play.Entry("NAME=$(STATE=s3://hsmctl-lab/team hsmctl cluster tag lab owner=a -o name)")
     assert entry.variables == {"STATE": "s3://hsmctl-lab/team"}
