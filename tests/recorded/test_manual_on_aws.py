@@ -77,6 +77,7 @@ def test_with_an_offline_ca(lab: Rehearsal, first_cluster: ManualPage) -> None:
     ca = f"-CA ca.crt -CAkey ca.key -passin 'pass:{PASSPHRASE}'"
     shell(f"openssl x509 -req -in orders.csr {ca} -set_serial 1 -days 3650 -out orders.crt")
     assert "is ACTIVE with" in first_cluster.run("--signed-cert").text
+    assert "clients" in first_cluster.run("help configuration").text
     assert not first_cluster.steps
 
 
