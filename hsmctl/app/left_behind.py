@@ -256,6 +256,8 @@ class _Rules:
         classes = _PAIR if inputs["kind"] in PAIRED else (ObjectClass.SECRET,)
         objects = [_identity(inputs, each) for each in classes]
         thing = self._key("key", objects, self.operation.plan.cluster_id, inputs["on"])
+        if any(other.changed and other.step.action == KeyAction.RENAME_NEW_KEY for other in self.operation.steps):
+            return replace(thing, says=f"{thing.says}, which may have the old key's label by now", remove=None)
         if any(each.changed and each.step.action == KeyAction.CHANGE_KEY for each in self.operation.steps):
             return replace(thing, says=f"{thing.says}, which replaces the disabled key", remove=None)
         return thing

@@ -20,6 +20,7 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.uses import Uses
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.connection import Service
@@ -73,6 +74,8 @@ class ChangeScope:
     region: str
     backups: tuple[Backup, ...] = ()
     retention_days: int | None = None
+    bundle: str = ""
+    """The file for approvals, if a key has a quorum."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -251,7 +254,7 @@ class KeyChange(Service):
         """How to run the steps of these plans."""
         return {
             KeyAction.DELETE_KEY: Runner(run=self._delete, look=self._look_deleted, uses=token_uses),
-            KeyAction.CHANGE_KEY: Runner(run=self._change, look=self._look_changed, uses=token_uses),
+            KeyAction.CHANGE_KEY: Runner(run=self._change, look=self._look_changed, uses=change_uses),
         }
 
     @property
@@ -356,7 +359,7 @@ class KeyChange(Service):
     ) -> Plan:
         """A plan that changes attributes: over PKCS#11, or for a cluster with cloudhsm-cli."""
         if replica.cluster_id:
-            steps, preconditions = self.use(ClusterAttributes).add_references(replica, steps)
+            steps, preconditions = self.use(ClusterAttributes).add_references(replica, steps, scope.bundle)
             return self.make_plan(title, scope, replica, steps, preconditions, warnings)
         what = f"{replica.name} can change attributes over PKCS#11"
         offered = Precondition(what=what, holds=True, grade=Grade.INFERRED, why="it is not a CloudHSM")
@@ -379,11 +382,13 @@ class KeyChange(Service):
         key = key_of_inputs(step.inputs)
         wanted = attributes_of_inputs(step.inputs)
         yield f"setting {', '.join(wanted)}"
-        reference = ChangeInputs.of(step.inputs).reference
-        if reference is not None:
+        change = ChangeInputs.of(step.inputs)
+        if change.reference is not None:
             replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
             self._record_change(step)
-            self.use(ClusterAttributes).set(replica, reference, key.identity, wanted)
+            yield from self.use(ClusterAttributes).set(
+                replica, change.reference, key.identity, wanted, change.bundle or ""
+            )
         else:
             with self.use(PlannedTokens).opened_for(step, results) as (_, token):
                 self._record_change(step)
@@ -421,6 +426,14 @@ class KeyChange(Service):
             if candidate.identity == identity and candidate.material == key.material:
                 return candidate
         return None
+
+
+def change_uses(step: Step, results: StepResults) -> Uses:
+    """The token of a step that changes attributes, and its bundle file."""
+    uses = token_uses(step, results)
+    if bundle := ChangeInputs.of(step.inputs).bundle:
+        return replace(uses, files=(bundle,))
+    return uses
 
 
 def _unchanged_halves(halves: Sequence[Key], state: str, command: Callable[[Key], str] | None = None) -> str:

@@ -11,14 +11,18 @@ from dataclasses import replace
 
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, UsageError
 from hsmctl.base.evidence import Grade
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import printable, shell_word
 from hsmctl.change.rules.plan import Precondition, Step
+from hsmctl.cluster.approvals import ApprovalRequest, Approvals
 from hsmctl.connection import Service
+from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import FULL
-from hsmctl.key.cluster_keys import ClusterKeys, matching, reports_for
+from hsmctl.host.rules.user import FULL, HsmUser, Role
+from hsmctl.key.cluster_keys import ClusterKeys, by_reference, matching, reports_for
 from hsmctl.key.planned_tokens import step_seconds
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs, value_as_text
+from hsmctl.key.rules.share_checks import approval_checks, key_approvers
 from hsmctl.key.rules.sharing import Reports
 from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.token.rules.key import Identity, Key, text
@@ -30,7 +34,7 @@ class ClusterAttributes(Service):
     """Changes attributes with cloudhsm-cli."""
 
     def add_references(
-        self, replica: Replica, steps: tuple[Step, ...]
+        self, replica: Replica, steps: tuple[Step, ...], bundle: str
     ) -> tuple[tuple[Step, ...], tuple[Precondition, ...]]:
         """The steps with key references, and the preconditions. Without cloudhsm-cli, the steps stay unchanged."""
         keys = [key_of_inputs(step.inputs) for step in steps]
@@ -38,35 +42,70 @@ class ClusterAttributes(Service):
             with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (console, session):
                 listed = reports_for(session, keys)
                 reports = [_key_of_step(listed, step) for step in steps]
+                users: Sequence[HsmUser] = ()
+                if any(report.manage_quorum for report in reports):
+                    users = console.users()
         except HsmctlError as error:
             return steps, (_cli_unavailable(replica, error, steps),)
         available = Precondition(
             what=f"cloudhsm-cli can change attributes on {replica.cluster_id}", holds=True, why=f"on {console.host}"
         )
         checks = [_can_be_changed(key, report) for key, report in zip(keys, reports, strict=True)]
+        for report in reports:
+            checks += approval_checks(report, users, bundle)
         failures = [check for check in checks if not check.holds]
+        approval_inputs = {"bundle": bundle} if bundle else {}
         with_references = tuple(
-            replace(step, inputs={**step.inputs, "reference": report.reference})
+            replace(step, inputs={**step.inputs, "reference": report.reference, **approval_inputs})
             for step, report in zip(steps, reports, strict=True)
         )
         return with_references, (available, *failures)
 
-    def set(self, replica: Replica, reference: str, identity: Identity, wanted: Mapping[str, Value]) -> None:
-        """Set attributes of one key on every HSM, and check the result.
+    def set(
+        self, replica: Replica, reference: str, identity: Identity, wanted: Mapping[str, Value], bundle: str
+    ) -> Wait[None]:
+        """Set attributes of one key on every HSM, and check the result; `bundle` is the file for approvals.
 
         Raises:
             Partial: An HSM still has another value.
             DeviceError: The cluster refused the change.
         """
+        if bundle:
+            yield from self._set_with_approvals(replica, reference, wanted, bundle)
         with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_, session):
-            for name, value in wanted.items():
-                session.set_attribute(reference, name.replace("_", "-"), _cli_value(name, value))
+            if not bundle:
+                for name, value in wanted.items():
+                    session.set_attribute(reference, name.replace("_", "-"), _cli_value(name, value))
             reports = reported_keys(session, identity_after(identity, wanted))
             report = next((report for report in reports if report.reference == reference), None)
             if report is None or report.differing:
                 differing = ", ".join(report.differing) if report else identity
                 what = f"{differing} of {reference}"
                 raise Partial(what, "the new value is not on every HSM", "hsmctl sync check --via login")
+
+    def _set_with_approvals(
+        self, replica: Replica, reference: str, wanted: Mapping[str, Value], bundle: str
+    ) -> Wait[None]:
+        """Each attribute needs its own token. A token is valid only in its session, which has no time limit."""
+        login = self.connection.login(replica)
+        with (
+            self.connection.console.open(replica.cluster_id) as console,
+            console.login(login, Role.CRYPTO_USER) as session,
+        ):
+            key = by_reference(session, reference)
+            needed = approvals(key.manage_quorum or 0)
+            approvers = key_approvers(key, console.users())
+            for name, value in wanted.items():
+                request = ApprovalRequest(
+                    cluster_id=replica.cluster_id,
+                    service=KEY_MANAGEMENT,
+                    says=f"set {name} of {printable(key.label)} ({reference}) to {value_as_text(value)}",
+                    asked_by=login.user,
+                    path=bundle,
+                    key_reference=reference,
+                )
+                approval = yield from self.use(Approvals).collect(session, request, needed, approvers)
+                session.set_attribute(reference, name.replace("_", "-"), _cli_value(name, value), approval)
 
 
 def _cli_value(name: str, value: Value) -> str:
@@ -104,7 +143,7 @@ def _key_of_step(listed: Reports, step: Step) -> ReportedKey:
 
 
 def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:
-    """Whether every HSM has the key, and its owner can change it without approvals."""
+    """Whether every HSM has the key, and it is known whether changing it needs approvals."""
     holds = True
     why = ""
     fix = ""
@@ -114,11 +153,10 @@ def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:
         why = f"its coverage is {reported.coverage}"
         group = "not on every HSM"
         fix = "hsmctl sync check --via login"
-    elif reported.manage_quorum != 0:
-        why = f"changing it needs approvals (its manage quorum is {reported.manage_quorum or 'unknown'})"
-        fix = f"on a client host: cloudhsm-cli key set-attribute --filter key-reference={reported.reference} --approval"
-        fix += " FILE"
-        group = "changes need approvals"
+    elif reported.manage_quorum is None:
+        why = "the HSMs disagree about whether changing it needs approvals"
+        fix = "hsmctl sync check --via login"
+        group = "the HSMs disagree about the quorum"
         holds = False
     what = f"{key.identity} can be changed by its owner"
     return Precondition(

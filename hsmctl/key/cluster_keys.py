@@ -116,6 +116,18 @@ class ClusterKeys(Service):
             raise DeviceError(error.what, why, fix, ckr=error.ckr) from error
 
 
+def by_reference(session: CliSession, reference: str) -> ReportedKey:
+    """The key with this key-reference.
+
+    Raises:
+        Conflict: It no longer exists.
+    """
+    reports, _ = session.keys({"key-reference": reference})
+    if not reports:
+        raise Conflict(f"no key {reference}", "it was deleted after the plan was made", "hsmctl key list -o wide")
+    return reports[0]
+
+
 def reports_for(session: CliSession, keys: Sequence[Key]) -> Reports:
     """The reports that may be about these keys; many keys are read in one listing."""
     if len(keys) > _MOST_ASKED_SINGLY:

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Step
@@ -165,9 +166,11 @@ class KeyCopy(Service):
         comparison = self._compare(step, original)
         if comparison.same is not False:
             return _with_proof(results, original, comparison)
-        with self._opened(step, "to") as (_target, token):
+        with self._opened(step, "to") as (target, token):
             what = f"cannot copy {original.identity}"
-            raise rejected(token, _find_one(token, original), what, "the copy has another key value", "hsmctl key show")
+            raise rejected(
+                token, _find_one(token, original), what, "the copy has another key value", _list_hint(target)
+            )
 
     def _look(self, step: Step, results: StepResults) -> StepResults | None:
         """Check whether an interrupted copy is complete; transport keys are deleted from both tokens first.
@@ -192,7 +195,7 @@ class KeyCopy(Service):
             comparison = self._compare(step, original)
         if fingerprints_agree is False or comparison.same is False:
             why = f"{target.name} has an object with the same class, id and label, but another value"
-            raise Conflict(f"cannot copy {key.identity}", why, "hsmctl key show")
+            raise Conflict(f"cannot copy {key.identity}", why, _list_hint(target))
         with self._opened(step, "to") as (target, token):
             _check_copy(token, original, copy, delete=bool(fingerprints_agree or comparison.same))
         if is_secret:
@@ -380,8 +383,12 @@ def _check_free(token: Token, key: Key, target: Replica) -> None:
         raise Conflict(
             f"cannot copy {identity}",
             f"{target.name} has an object with the same class, id and label",
-            "hsmctl key show",
+            _list_hint(target),
         )
+
+
+def _list_hint(target: Replica) -> str:
+    return f"hsmctl key list --on {shell_word(target.name)} -o wide"
 
 
 def _search_attributes(key: Key) -> dict[str, Value]:

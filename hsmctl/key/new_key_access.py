@@ -10,13 +10,13 @@ from hsmctl.base.text_format import shell_word
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import ENABLED, find
-from hsmctl.key.cluster_keys import ClusterKeys
+from hsmctl.key.cluster_keys import ClusterKeys, by_reference
 from hsmctl.key.planned_tokens import step_seconds
 from hsmctl.key.rules.change_steps import new_identities
 from hsmctl.key.rules.cli_key_words import generate_words, unwrap_words
 from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.key.rules.share_checks import is_as_wanted, user_check
-from hsmctl.key.share import KeyShare, by_reference, only_report
+from hsmctl.key.share import KeyShare, only_report
 from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import CLASSES, Identity, Key, KeySpec, ObjectClass

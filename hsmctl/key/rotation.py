@@ -13,19 +13,31 @@ from dataclasses import dataclass, replace
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings_hints import ADD_CLIENT, SET_TOKEN_CLUSTER
-from hsmctl.change.operations import Reader, Runner
+from hsmctl.change.operations import Reader, Runner, check_preconditions
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import find
-from hsmctl.key.change import ChangeScope, KeyChange
-from hsmctl.key.cluster_keys import ClusterKeys
+from hsmctl.key.change import ChangeScope, KeyChange, change_uses
+from hsmctl.key.cluster_keys import ClusterKeys, by_reference
 from hsmctl.key.keys import Keys
 from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.new_keys import narrowed_to_spec
 from hsmctl.key.planned_tokens import PlannedTokens, step_seconds, token_uses
 from hsmctl.key.replication_check import replication_check
-from hsmctl.key.rules.change_steps import KeyAction, access_of_step, create_step, new_identities, spec_of_inputs
+from hsmctl.key.rules.change_steps import (
+    ChangeInputs,
+    KeyAction,
+    TokenInputs,
+    access_of_step,
+    attributes_of_inputs,
+    create_step,
+    identity_after,
+    key_inputs,
+    key_of_inputs,
+    new_identities,
+    spec_of_inputs,
+)
 from hsmctl.key.rules.cli_key_words import generate_words
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.key.rules.rights import restrictions_of
@@ -37,9 +49,9 @@ from hsmctl.key.rules.rotation_checks import (
     unmet_for_rotation,
 )
 from hsmctl.key.rules.share_checks import ShareInputs, user_check
-from hsmctl.key.share import KeyShare, by_reference, only_report
+from hsmctl.key.share import KeyShare, only_report
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.key import PAIRED, SIZES, Identity, Key, KeyKind, KeySpec, ObjectClass, text
+from hsmctl.token.rules.key import LONGEST_LABEL, PAIRED, SIZES, Identity, Key, KeyKind, KeySpec, ObjectClass, text
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_pairs import group_of
 from hsmctl.token.rules.key_purpose import USES
@@ -119,8 +131,58 @@ class KeyRotation(Service):
         else:
             old_uri = shlex.quote(uri_to_type(old.identity, name.uri.fingerprint))
             warning = f"the old key is not changed. When all programs use {label}: hsmctl key disable {old_uri}"
+            if access.wanted.has_quorum:
+                warning += " --bundle approve.json"
             plan = self.use(KeyChange).make_plan("", scope, replica, steps, preconditions, (warning,))
         return replace(plan, title=f"rotate {old.identity} to {label}", warnings=(*access.warnings, *plan.warnings))
+
+    def plan_in_place(self, scope: ChangeScope, name: KeyName, old_label: str, *, seconds: float) -> Plan:
+        """Plan a rotation after which the new key has the old one's label, and the old key `old_label`.
+
+        The new key is created and shared under a temporary label. It is renamed first, so the label always finds a key.
+
+        Raises:
+            Conflict: As in `plan`.
+        """
+
+        def look(replica: Replica, token: Token) -> tuple[tuple[Key, ...], bool]:
+            keys = token.inventory().keys
+            key = find_one(token, name, _ROTATABLE, replica.name)
+            return (key, *group_of(key, keys).public), any(other.identity.label == encoded for other in keys)
+
+        encoded = old_label.encode(errors="surrogateescape")
+        old_halves, is_taken = self.connection.token_opener.look(scope.replicas, seconds, look)
+        rotation = self.plan(scope, name, f"hsmctl-rotating-{secrets.token_hex(4)}", disable=False, seconds=seconds)
+        renaming = self.use(KeyChange).plan_set(
+            scope, lambda keys: [key for key in keys if key in old_halves], {"label": encoded}, seconds=seconds
+        )
+        create = rotation.steps[0]
+        labels = {half.identity.object_class: half.identity.label for half in old_halves}
+        old = old_halves[0].identity
+        take_over = [
+            _rename_step(create, identity, labels.get(identity.object_class, old.label), scope.bundle)
+            for identity in new_identities(spec_of_inputs(create.inputs))
+        ]
+        free = Precondition(
+            what=f"the label {old_label} is free",
+            problem=f"cannot rename the old key to {old_label}",
+            holds=0 < len(encoded) <= LONGEST_LABEL and not is_taken,
+            why="the label is in use" if is_taken else f"a label has 1 to {LONGEST_LABEL} bytes",
+            fix="choose another --rename-old",
+        )
+        if free.holds:
+            free = replace(free, why="")
+        warning = (
+            f"what the old key encrypted, wrapped or signed then needs {old_label}, "
+            "and its certificates do not fit the new key"
+        )
+        return replace(
+            rotation,
+            title=f"rotate {old} and rename the old key to {old_label}",
+            steps=(*rotation.steps, *take_over, *renaming.steps),
+            preconditions=(free, *rotation.preconditions, *renaming.preconditions),
+            warnings=(*rotation.warnings[:-1], warning),  # the last one advises to switch programs to the new label
+        )
 
     def _disabling(self, scope: ChangeScope, old: Key, seconds: float) -> Plan:
         def choose(keys: Sequence[Key]) -> list[Key]:
@@ -162,7 +224,11 @@ class KeyRotation(Service):
     def runners(self) -> Mapping[str, Runner]:
         """How to run the steps of these plans."""
         runner = Runner(run=self._make, look=self._look, uses=token_uses)
-        return {KeyAction.MAKE_KEY: runner, KeyAction.MAKE_QUORUM_KEY: runner}
+        return {
+            KeyAction.MAKE_KEY: runner,
+            KeyAction.MAKE_QUORUM_KEY: runner,
+            KeyAction.RENAME_NEW_KEY: Runner(run=self._rename, look=self._look_renamed, uses=change_uses),
+        }
 
     @property
     def readers(self) -> Mapping[str, Reader]:
@@ -202,6 +268,50 @@ class KeyRotation(Service):
         self.journal.append("key-generated", {"label": spec.label, "seen_on": [replica.name]})
         return {"made": uri_of(new_identities(spec)[0])}
 
+    def _rename(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Plan and run the renaming now: the key's fingerprint and key-reference were unknown before it existed."""
+        identity = key_of_inputs(step.inputs).identity
+        with self.use(PlannedTokens).opened_for(step, results) as (replica, _):
+            bundle = ChangeInputs.of(step.inputs).bundle or ""
+            cluster_id = replica.cluster_id or None
+            scope = ChangeScope(replicas=(replica,), cluster_id=cluster_id, account="", region="", bundle=bundle)
+        changes = self.use(KeyChange)
+        plan = changes.plan_set(
+            scope,
+            lambda keys: [key for key in keys if key.identity == identity],
+            attributes_of_inputs(step.inputs),
+            seconds=step_seconds(self.connection),
+        )
+        check_preconditions(plan)
+        yield from changes.runners[KeyAction.CHANGE_KEY].run(plan.steps[0], results)
+        return self._renamed(step)
+
+    def _look_renamed(self, step: Step, results: StepResults) -> StepResults | None:
+        renamed = identity_after(key_of_inputs(step.inputs).identity, attributes_of_inputs(step.inputs))
+        with self.use(PlannedTokens).opened_for(step, results) as (_, token):
+            namesakes = token.objects.find({"label": renamed.label, "id": renamed.key_id})
+        if any(key.identity == renamed for key in namesakes):
+            return self._renamed(step)
+        return None
+
+    def _renamed(self, step: Step) -> StepResults:
+        renamed = identity_after(key_of_inputs(step.inputs).identity, attributes_of_inputs(step.inputs))
+        if renamed.object_class is ObjectClass.PUBLIC:
+            return {}
+        return {"made": uri_of(renamed)}
+
+
+def _rename_step(create: Step, identity: Identity, label: bytes, bundle: str) -> Step:
+    """A step that renames an object of the step `create`."""
+    inputs = {
+        **key_inputs(Key(identity=identity, key_type="")),
+        **TokenInputs.at(create.inputs).stored_as("on"),
+        **ChangeInputs(bundle=bundle or None).stored(),
+        "set:label": label.hex(),
+    }
+    says = f"rename {identity.object_class} {identity} to {text(label)}"
+    return Step(action=KeyAction.RENAME_NEW_KEY, says=says, inputs=inputs)
+
 
 def _same_users(old_reference: str, spec: KeySpec, token_inputs: Mapping[str, str]) -> Precondition:
     return Precondition(
@@ -232,7 +342,9 @@ def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
     if kind is None or size not in SIZES[kind]:
         algorithm = key.algorithm if kind else key.key_type
         why = f"hsmctl cannot create {algorithm} keys"
-        raise Conflict(f"cannot rotate {key.identity}", why, "create another type of key: hsmctl key generate")
+        raise Conflict(
+            f"cannot rotate {key.identity}", why, "create another type of key: hsmctl key generate TYPE --label NAME"
+        )
     return KeySpec(
         kind=kind,
         size=size,

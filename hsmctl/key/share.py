@@ -19,7 +19,7 @@ from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role, find
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
-from hsmctl.key.cluster_keys import ClusterKeys, matching, reports_for
+from hsmctl.key.cluster_keys import ClusterKeys, by_reference, matching, reports_for
 from hsmctl.key.planned_tokens import PlannedTokens, step_seconds, token_uses
 from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.rules.share_checks import (
@@ -171,15 +171,3 @@ def _key_of(session: CliSession, inputs: ShareInputs) -> ReportedKey:
     if identity := inputs.new_identity:
         return only_report(session, Key(identity=identity, key_type=""))
     return by_reference(session, inputs.reference)
-
-
-def by_reference(session: CliSession, reference: str) -> ReportedKey:
-    """The key with this key-reference.
-
-    Raises:
-        Conflict: It no longer exists.
-    """
-    reports, _ = session.keys({"key-reference": reference})
-    if not reports:
-        raise Conflict(f"no key {reference}", "it was deleted after the plan was made", "hsmctl key list -o wide")
-    return reports[0]

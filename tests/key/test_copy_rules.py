@@ -12,6 +12,8 @@ from hsmctl.key.rules.copy_rules import (
     TokenContent,
     check_direction,
     check_keys,
+    check_mechanisms,
+    check_token_takes,
     copy_step,
     copy_template,
     with_serials,
@@ -92,3 +94,11 @@ def test_a_step_of_an_earlier_version_is_tied_to_the_serial_numbers_of_its_plan(
         title="", region="", account="", made_at=datetime.now(UTC), cluster_id=None, steps=(step,), preconditions=must
     )
     assert with_serials(step, plan).inputs == {**step.inputs, "from_token": "1", "to_token": "2"}
+
+
+def test_a_token_without_wrapping_mechanisms_takes_no_secret_but_a_public_key() -> None:
+    (refusal,) = check_mechanisms([KEY], FROM, facts("1"), "unwrap")
+    assert (refusal.holds, "RFC 5649" in refusal.why, "RSA-OAEP" in refusal.why) == (False, True, True)
+    public = Key(identity=Identity(ObjectClass.PUBLIC, b"\x01", b"public"), key_type="EC")
+    assert list(check_mechanisms([public], FROM, facts("1"), "unwrap")) == []
+    assert [check.holds for check in check_token_takes([KEY, public], FROM, facts("1"))] == [False]

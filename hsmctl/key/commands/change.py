@@ -13,6 +13,7 @@ from hsmctl.aws.cluster import called, is_id
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.settings import ContextKind
+from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
@@ -41,6 +42,9 @@ from hsmctl.token.token_opener import no_hsm_error
 
 _FILTER = "All keys that match these terms, as in key list; they are shown first. Only id:HEX matches an id."
 _LOOKUP_SECONDS = 60.0
+_bundle_option = click.option(
+    "--bundle", cls=Rare, metavar="FILE", default="", help="File for requesting approvals, if the key has a quorum."
+)
 _pair_option = click.option("--pair", is_flag=True, help="Include the other half of each key pair.")
 
 
@@ -104,10 +108,18 @@ def delete_keys(
 @verb("disable", "hsmctl key disable old-kek older-kek", "hsmctl key disable --filter 'tmp-*' --dry-run")
 @_key_selection
 @_pair_option
+@_bundle_option
 @changes
 @with_token_options
 def disable_keys(
-    session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str, *, pair: bool
+    session: Session,
+    choice: TokenChoice,
+    options: ChangeOptions,
+    keys: tuple[str, ...],
+    terms: str,
+    bundle: str,
+    *,
+    pair: bool,
 ) -> int:
     """Disable keys, to find out what still uses them before you delete them.
 
@@ -119,7 +131,7 @@ def disable_keys(
         options,
         lambda: selection.with_warnings(
             session.connection.use(KeyChange).plan_disable(
-                _scope(choice, selection.names), selection.pick, seconds=choice.seconds
+                _scope(choice, selection.names, bundle), selection.pick, seconds=choice.seconds
             )
         ),
     )
@@ -128,10 +140,18 @@ def disable_keys(
 @verb("enable", "hsmctl key enable old-kek")
 @_key_selection
 @_pair_option
+@_bundle_option
 @changes
 @with_token_options
 def enable_keys(
-    session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str, *, pair: bool
+    session: Session,
+    choice: TokenChoice,
+    options: ChangeOptions,
+    keys: tuple[str, ...],
+    terms: str,
+    bundle: str,
+    *,
+    pair: bool,
 ) -> int:
     """Enable disabled keys again. The journal of this machine has their previous uses."""
     selection = _choose_keys(choice, keys, terms, pair=pair)
@@ -140,7 +160,7 @@ def enable_keys(
         options,
         lambda: selection.with_warnings(
             session.connection.use(KeyChange).plan_enable(
-                _scope(choice, selection.names), selection.pick, seconds=choice.seconds
+                _scope(choice, selection.names, bundle), selection.pick, seconds=choice.seconds
             )
         ),
     )
@@ -150,10 +170,18 @@ def enable_keys(
 @click.argument("key", type=Completed("key"))
 @click.argument("attributes", nargs=-1, required=True, metavar="NAME=BOOL...")
 @_pair_option
+@_bundle_option
 @changes
 @with_token_options
 def set_attributes(
-    session: Session, choice: TokenChoice, options: ChangeOptions, key: str, attributes: tuple[str, ...], *, pair: bool
+    session: Session,
+    choice: TokenChoice,
+    options: ChangeOptions,
+    key: str,
+    attributes: tuple[str, ...],
+    bundle: str,
+    *,
+    pair: bool,
 ) -> int:
     """Change attributes of one key. For a cluster this uses cloudhsm-cli on a client host."""
     selection = _choose_keys(choice, (key,), "", pair=pair)
@@ -179,7 +207,7 @@ def set_attributes(
         options,
         lambda: selection.with_warnings(
             session.connection.use(KeyChange).plan_set(
-                _scope(choice, selection.names), selection.pick, wanted, seconds=choice.seconds
+                _scope(choice, selection.names, bundle), selection.pick, wanted, seconds=choice.seconds
             )
         ),
     )
@@ -189,10 +217,11 @@ def set_attributes(
 @click.argument("key", type=Completed("key"))
 @click.argument("label")
 @_pair_option
+@_bundle_option
 @changes
 @with_token_options
 def rename_key(
-    session: Session, choice: TokenChoice, options: ChangeOptions, key: str, label: str, *, pair: bool
+    session: Session, choice: TokenChoice, options: ChangeOptions, key: str, label: str, bundle: str, *, pair: bool
 ) -> int:
     """Change the label of one key. For a cluster this uses cloudhsm-cli on a client host."""
     selection = _choose_keys(choice, (key,), "", _one_of_equal_keys, pair=pair)
@@ -202,7 +231,7 @@ def rename_key(
         options,
         lambda: selection.with_warnings(
             session.connection.use(KeyChange).plan_set(
-                _scope(choice, selection.names), selection.pick, wanted, seconds=choice.seconds
+                _scope(choice, selection.names, bundle), selection.pick, wanted, seconds=choice.seconds
             )
         ),
     )
@@ -289,14 +318,25 @@ def copy_keys(
     "rotate",
     "hsmctl key rotate data-2026 --label data-2027",
     "hsmctl key rotate tls-2026 --label tls-2027 --disable-old --dry-run",
+    "hsmctl key rotate orders-signer --rename-old orders-signer-2026",
 )
 @click.argument("key", type=Completed("key"))
-@click.option("--label", required=True, help="Label of the new key.")
+@click.option("--label", help="Label of the new key.")
+@click.option("--rename-old", metavar="LABEL", help="Give the old key this label, and the new key the old label.")
 @click.option("--disable-old", is_flag=True, help="Disable the old key when every HSM has the new one.")
+@_bundle_option
 @changes
 @with_token_options
 def rotate_key(
-    session: Session, choice: TokenChoice, options: ChangeOptions, key: str, label: str, *, disable_old: bool
+    session: Session,
+    choice: TokenChoice,
+    options: ChangeOptions,
+    key: str,
+    label: str | None,
+    rename_old: str | None,
+    bundle: str,
+    *,
+    disable_old: bool,
 ) -> int:
     """Create a new key to replace an old one. It has the same type, size and uses, and is checked on every HSM.
 
@@ -304,20 +344,27 @@ def rotate_key(
 
     The old key is kept for data that it still has to decrypt. If you disable it, `key enable` restores its uses.
     """
+    if (label is None) == (rename_old is None):
+        why = "give --label or --rename-old, but not both"
+        raise UsageError("cannot name the new key", why, f"hsmctl key rotate {shell_word(key)} --label NEW")
+    if rename_old is not None and disable_old:
+        why = "with --rename-old, running programs still use the old key"
+        raise UsageError("--disable-old", why, "omit it, and disable the old key when they have restarted")
     name = choice.key_name(key)
 
     def plan() -> Plan:
-        scope = _scope(choice, [name])
-        return session.connection.use(KeyRotation).plan(scope, name, label, disable=disable_old, seconds=choice.seconds)
+        scope = _scope(choice, [name], bundle)
+        rotation = session.connection.use(KeyRotation)
+        if rename_old is not None:
+            return rotation.plan_in_place(scope, name, rename_old, seconds=choice.seconds)
+        return rotation.plan(scope, name, label or "", disable=disable_old, seconds=choice.seconds)
 
     return run_change(session, options, plan)
 
 
 def _sharing_options(function: Callable[..., int]) -> Callable[..., int]:
     """The options of `share` and `unshare`."""
-    click.option(
-        "--bundle", cls=Rare, metavar="FILE", default="", help="File for requesting approvals, if the key has a quorum."
-    )(function)
+    _bundle_option(function)
     click.option("--with", "users", metavar="USER", multiple=True, required=True, help="Crypto user; can be repeated.")(
         function
     )
@@ -373,9 +420,7 @@ def unshare_keys(
 def _change_sharing(
     session: Session, choice: TokenChoice, options: ChangeOptions, keys: Sequence[str], terms: str, typed: SharingWanted
 ) -> int:
-    wanted = replace(typed, users=tuple(dict.fromkeys(map(check_name, typed.users))), bundle=absolute(typed.bundle))
-    if wanted.bundle:
-        check_outputs((Path(wanted.bundle), BUNDLE))
+    wanted = replace(typed, users=tuple(dict.fromkeys(map(check_name, typed.users))), bundle=_bundle_path(typed.bundle))
     selection = _choose_keys(choice, keys, terms, _whole_key)
     return run_change(
         session,
@@ -479,7 +524,15 @@ def _token_of_all(choice: TokenChoice, names: Sequence[KeyName]) -> TokenChoice:
     return choice
 
 
-def _scope(choice: TokenChoice, names: Sequence[KeyName]) -> ChangeScope:
+def _bundle_path(typed: str) -> str:
+    """The absolute path of a bundle file that may be written; empty if none was given."""
+    path = absolute(typed)
+    if path:
+        check_outputs((Path(path), BUNDLE))
+    return path
+
+
+def _scope(choice: TokenChoice, names: Sequence[KeyName], bundle: str = "") -> ChangeScope:
     """The replicas to change, with the available backups."""
     connection = choice.session.connection
     replicas = _token_of_all(choice, names).whole_cluster()
@@ -494,6 +547,7 @@ def _scope(choice: TokenChoice, names: Sequence[KeyName]) -> ChangeScope:
         region=connection.account.region,
         backups=connection.use(Backups).usable(cluster_id),
         retention_days=cluster.backup_retention_days,
+        bundle=_bundle_path(bundle),
     )
 
 

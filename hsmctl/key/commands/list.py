@@ -181,12 +181,13 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
 
 
 def _key_or_pair(token: Token, name: KeyName, where: str) -> Key:
-    """The one object that a name matches; the private key if it matches just the two halves of one pair."""
+    """The one object that a name matches; the private key if it matches just one pair and its certificates."""
     try:
         return find_one(token, name, where=where)
     except Conflict:
-        groups = group_pairs([key for key in token.objects.find(name.template) if name.fits(key)])
-        if len(groups) == 1 and len(groups[0].public) == 1 and not name.uri.is_shared:
+        matching = [key for key in token.objects.find(name.template) if name.fits(key)]
+        groups = group_pairs([key for key in matching if key.identity.object_class is not ObjectClass.CERTIFICATE])
+        if len(groups) == 1 and len(groups[0].public) <= 1 and not name.uri.is_shared:
             return groups[0].key
         raise
 

@@ -28,6 +28,7 @@ class KeyAction(StrEnum):
     MAKE_KEY = "make-key"
     MAKE_QUORUM_KEY = "make-quorum-key"
     """An action of its own, so that an older version cannot resume it and create the key without its quorum."""
+    RENAME_NEW_KEY = "rename-new-key"
     DELETE_KEY = "delete-key"
     CHANGE_KEY = "change-key"
     COPY_KEY = "copy-key"
@@ -98,6 +99,8 @@ class ChangeInputs(Inputs):
     """The key's uses before the change."""
     reference: str | None = None
     """The key reference, if cloudhsm-cli makes the change."""
+    bundle: str | None = None
+    """The bundle file for approvals, if one was given."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -23,8 +23,8 @@ from hsmctl.token.rules.replica import Inventory, Reading, Replica
 from hsmctl.token.rules.transport_name import is_software
 
 _TYPES = {name: number for number, name in KEY_TYPES.items()}
-_CREATE_NEW = "create a new key on the target: hsmctl key generate"
-_BY_HAND = "hsmctl key wrap --by KEY, with a key that an admin has marked as trusted"
+_CREATE_NEW = "create a new key on the target: hsmctl key generate TYPE --label NAME --on TARGET"
+_BY_HAND = "wrap it with a key that an admin has marked as trusted: hsmctl key wrap KEY --by TRUSTED_KEY --out FILE"
 _MECHANISM_WORDS = {
     "EC": ("ECDSA", "ECDH", "EC_KEY_PAIR_GEN"),
     "EDWARDS": ("EDDSA", "EDWARDS"),
@@ -113,7 +113,7 @@ def check_direction(
             problem="HSM keys cannot be copied to a software token or a lab",
             holds=not (from_hsm and to_software),
             why=f"{target.replica.name} is {target_kind}" if to_software else "",
-            fix="copy to another HSM; for test keys: hsmctl key generate",
+            fix="copy to another HSM; for test keys: hsmctl key generate TYPE --label NAME",
         ),
         Precondition(
             what=f"the context identifies {target.replica.name}",

@@ -16,6 +16,7 @@ from hsmctl.token.rules.key import Identity, ObjectClass
 
 MOST_USERS = 7
 """How many users a key can be shared with, beside its owner."""
+_REGISTER = "hsmctl quorum register USER --key FILE"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -146,28 +147,38 @@ def _quorum_checks(
     approvers = key_approvers(key, users)
     highest_quorum = max(needed, approvals(key.use_quorum or 0))
     remaining = [approver for approver in approvers if approver not in wanted.users]
-    register = "hsmctl quorum register USER --key FILE"
-    if len(approvers) < needed:
-        why = f"{name} needs {needed} approvals; its registered approvers: {', '.join(approvers) or 'none'}"
-        yield _failed(f"{name} has enough approvers", "too few approvers", why, register, "too few approvers")
-    elif not wanted.shared and len(remaining) < highest_quorum:
+    if len(approvers) >= needed and not wanted.shared and len(remaining) < highest_quorum:
         why = f"it needs {highest_quorum} approvals, and {counted(len(remaining), 'approver')} would remain"
         yield _failed(
             f"{name} keeps enough approvers",
             f"{name} would have too few approvers",
             why,
-            f"first share it with another approver: {register}",
+            f"first share it with another approver: {_REGISTER}",
             "too few approvers would remain",
         )
-    if needed:
-        yield Precondition(
-            what=f"a bundle file for the {needed} approvals of {name} is given",
-            problem=f"{name} needs {needed} approvals, but no bundle file was given",
-            holds=bool(wanted.bundle),
-            why=wanted.bundle or f"its manage quorum is {needed}",
-            fix="add --bundle FILE; approvers sign with: hsmctl quorum sign FILE",
-            group="changes need approvals",
-        )
+    yield from approval_checks(key, users, wanted.bundle)
+
+
+def approval_checks(key: ReportedKey, users: Sequence[HsmUser], bundle: str) -> Iterator[Precondition]:
+    """Whether the approvals for a change of the key can be collected; nothing if it needs none."""
+    needed = approvals(key.manage_quorum or 0)
+    if not needed:
+        return
+    name = printable(key.label) or key.reference
+    approvers = key_approvers(key, users)
+    if len(approvers) < needed:
+        why = f"{name} needs approvals ({needed}); its registered approvers: {', '.join(approvers) or 'none'}"
+        too_few = _failed(f"{name} has enough approvers", "too few approvers", why, _REGISTER, "too few approvers")
+        yield replace(too_few, key_label=name)
+    yield Precondition(
+        what=f"a bundle file for the {needed} approvals of {name} is given",
+        problem=f"{name} needs {needed} approvals, but no bundle file was given",
+        holds=bool(bundle),
+        why=bundle or f"its manage quorum is {needed}",
+        fix="add --bundle FILE; approvers sign with: hsmctl quorum sign FILE --user USER --key PRIVATE_KEY",
+        group="changes need approvals",
+        key_label=name,
+    )
 
 
 def _failed(what: str, problem: str, why: str, fix: str, group: str = "") -> Precondition:

@@ -1,0 +1,137 @@
+"""Users and quorum values of new keys: what is refused first, and what cloudhsm-cli is asked to create."""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import replace
+
+import pytest
+from support.command_run import hsmctl
+from support.world import HSMS, World, aes
+
+from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.key.rules.cli_key_words import generate_words, unwrap_words
+from hsmctl.key.rules.key_access import KeyAccess, parse_access
+from hsmctl.token.rules.key import KeyKind, KeySpec
+from hsmctl.token.rules.key_purpose import attributes_for
+from hsmctl.token.rules.mechanism import Mechanism
+
+TEAM = [f"team{number}" for number in range(8)]
+DUAL = KeyAccess(users=("bob",), use_quorum=2, manage_quorum=2)
+
+
+def cluster(**changes):
+    key = aes("signer")
+    world = World([replace(key, attributes=frozenset({"encrypt"})), aes("other")])
+    for users in world.consoles.cluster.users.values():
+        users.update(dict.fromkeys(("crypto_user", "bob", *TEAM), replace(users["crypto_user"], quorum=True)))
+    report = ReportedKey(
+        reference="0x1",
+        label="signer",
+        object_class="secret-key",
+        coverage="full",
+        owners={"crypto_user": "full"},
+        use_quorum=0,
+        attributes={"class": "secret-key", "label": "signer", "id": f"0x{key.identity.key_id.hex()}"},
+    )
+    world.consoles.cluster.keys = (replace(report, **changes),)
+    return world
+
+
+def run(world, line):
+    ran = hsmctl(world, *shlex.split(line))
+    return ran.code, " ".join((ran.out + ran.err).split())
+
+
+@pytest.mark.parametrize(
+    ("options", "code", "why"),
+    [
+        (" ".join(f"--share-with {user}" for user in TEAM), ExitCode.USAGE, "at most 7 users"),
+        ("--use-quorum 2", ExitCode.USAGE, "cannot have a quorum of 2"),
+        ("--share-with bob --share-with BOB --manage-quorum 3", ExitCode.USAGE, "cannot have a quorum of 3"),
+        ("--share-with bob --allow-duplicate", ExitCode.USAGE, "needs a new name"),
+        ("--share-with dave", ExitCode.CONFLICT, "no user dave"),
+        ("--share-with admin", ExitCode.CONFLICT, "its role is admin"),
+        ("--share-with crypto_user", ExitCode.CONFLICT, "the user of this context"),
+    ],
+)
+def test_access_that_a_key_cannot_get_is_refused_before_it_exists(options, code, why):
+    world = cluster()
+    exit_code, text = run(world, f"key generate AES --label new {options}")
+    assert (exit_code, why in text) == (code, True), text
+    assert run(world, "key find new")[0] == ExitCode.NO
+
+
+def test_a_key_is_not_created_for_sharing_while_the_host_misses_an_hsm():
+    world = cluster()
+    world.consoles.cluster.connected -= {HSMS[2]}
+    assert "is not connected to all" in run(world, "key generate AES --label new --share-with bob")[1]
+    assert run(world, "key find new")[0] == ExitCode.NO
+
+
+def test_the_limit_of_seven_counts_the_users_that_a_key_has():
+    world = cluster(shared=dict.fromkeys(TEAM[:7], "full"))
+    assert run(world, "key share signer --with team0 --dry-run")[0] == 0
+    assert run(world, "key unshare signer --with team7 --dry-run")[0] == 0
+    code, text = run(world, "key share signer --with team7 --dry-run")
+    assert (code, "at most 7 users" in text) == (ExitCode.CONFLICT, True)
+
+
+def test_one_quorum_value_sets_both():
+    assert parse_access(["Bob"], 2, None) == parse_access(["bob"], None, 2) == DUAL
+
+
+def spec(kind, size, label=b"k", **more):
+    return KeySpec(kind=kind, size=size, label=label, key_id=b"\x01", attributes=attributes_for(kind), **more)
+
+
+def test_cloudhsm_cli_gets_what_differs_from_its_defaults_and_never_extractable_true():
+    assert " ".join(generate_words(spec(KeyKind.AES, "256", extractable=True), DUAL)) == (
+        "generate-symmetric aes --key-length-bytes 32 --label k --attributes id=0x01 encrypt=true decrypt=true "
+        "sign=false verify=false --share-crypto-users bob --manage-key-quorum-value 2 --use-key-quorum-value 2"
+    )
+    assert " ".join(generate_words(spec(KeyKind.EC, "P-384"), DUAL)) == (
+        "generate-asymmetric-pair ec --curve secp384r1 --public-label k --public-attributes id=0x01 verify=true "
+        "--private-label k --private-attributes id=0x01 sign=true extractable=false --share-crypto-users bob "
+        "--manage-private-key-quorum-value 2 --use-private-key-quorum-value 2"
+    )
+
+
+@pytest.mark.parametrize(
+    "wanted",
+    [spec(KeyKind.ED25519, "Ed25519"), spec(KeyKind.AES, "256", b"--session"), spec(KeyKind.AES, "256", b"\xff")],
+)
+def test_a_key_that_cloudhsm_cli_cannot_be_asked_for_is_refused(wanted):
+    with pytest.raises(UsageError):
+        generate_words(wanted, DUAL)
+
+
+def test_an_oaep_label_is_not_dropped():
+    with pytest.raises(UsageError, match="oaep-label"):
+        unwrap_words(Mechanism(name="RSA_PKCS_OAEP", label=b"x"), {"key_type": 0x1F}, DUAL)
+
+
+def test_a_rotation_keeps_the_quorum_and_changes_need_a_bundle(tmp_path):
+    world = cluster(shared={"bob": "full"}, use_quorum=2, manage_quorum=2)
+    code, text = run(world, "key rotate signer --label next --dry-run")
+    assert (code, "its quorum (use 2, manage 2)" in text) == (0, True)
+    for line in ("key disable signer", "key rotate signer --rename-old old"):
+        code, text = run(world, f"{line} --dry-run")
+        assert (code, "add --bundle FILE" in text) == (ExitCode.CONFLICT, True)
+        assert run(world, f"{line} --dry-run --bundle {tmp_path}/approve.json")[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("options", "code"),
+    [
+        ("--rename-old old", 0),
+        ("--rename-old other", ExitCode.CONFLICT),
+        ("--rename-old ''", ExitCode.CONFLICT),
+        ("--rename-old old --disable-old", ExitCode.USAGE),
+        ("--rename-old old --label new", ExitCode.USAGE),
+        ("", ExitCode.USAGE),
+    ],
+)
+def test_a_rotation_needs_one_free_label(options, code):
+    assert run(cluster(), f"key rotate signer {options} --dry-run")[0] == code
