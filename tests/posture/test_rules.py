@@ -524,6 +524,12 @@ def test_a_deleted_copy_is_no_copy():
     assert results({"copies": Ok(gone)})["BK-03"].outcome is PostureOutcome.BROKEN
 
 
+def test_a_crypto_user_is_not_advised_for_a_silent_client_host():
+    silent = report(users=None, values=None, enforcement="", failures={EvidenceLevel.HOST: "app1 is down"})
+    result = repr(results({"policies": Ok(silent)})["CR-05"])
+    assert ("help troubleshooting" in result, "add a crypto user" in result) == (True, False)
+
+
 def test_users_behind_a_silent_client_host_have_not_been_removed():
     silent = report(users=None, values=None, enforcement="", failures={EvidenceLevel.HOST: "app1 is down"})
     old, new = (

@@ -178,7 +178,7 @@ def client_certificates(report: CoverageReport, facts: ClusterFacts) -> Iterator
     else:
         why = evidence.failures.get(EvidenceLevel.LOGIN) or evidence.failures.get(EvidenceLevel.HOST) or "not read"
         fix = ADD_CRYPTO_USER
-        if evidence.as_user or evidence.failed_logins:
+        if evidence.as_user or evidence.failed_logins or EvidenceLevel.HOST in evidence.failures:
             fix = "correct what keeps the crypto user from reading it: hsmctl help troubleshooting"
         elif EvidenceLevel.HOST in evidence.failures:
             fix = "a client host must reach the cluster first: hsmctl help client-hosts"
