@@ -23,7 +23,6 @@ from hsmctl.app.plans import playbook_of
 from hsmctl.base.conveniences import Conveniences
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.settings import ContextKind
-from hsmctl.cluster.rules.takeover import risk_after
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
@@ -318,6 +317,8 @@ class ContextSession:
             if not any(other.running for other in self.fleet.runs):
                 self.connection.answers.forget()
         if run.operation_id and plan.destructive:
+            from hsmctl.cluster.rules.takeover import risk_after  # the first frame does not wait for it
+
             with suppress(HsmctlError):  # the journal may be what has failed
                 operation = await call(partial(self.connection.operations.find, run.operation_id))
                 run = replace(run, risk=risk_after(operation))
