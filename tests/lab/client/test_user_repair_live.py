@@ -109,6 +109,7 @@ def test_a_host_that_was_never_set_up_is_set_up(lab: RealLab) -> None:
 
 
 def test_cloudhsm_cli_lists_the_same_keys_as_the_hsms(lab: RealLab) -> None:
+    assert lab.checked("login") == "no difference seen"  # or the new key would count as being copied
     for name, expected in KEY_FAULTS.items():
         injected = lab.live.program.inject(LabFault(name=name, hsm=lab.live.hsms()[1].hsm_id, key="kek"), None)
         assert [lab.checked(via) for via in ("login", "lab-node")] == [expected] * 2, name

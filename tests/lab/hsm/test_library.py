@@ -164,4 +164,5 @@ def test_seed_keys_keep_every_rule_of_key_lint(hsm, token):
         keys = [key for key in other.inventory().keys if key.identity.key_id]
     checks = RULE_CHECKS.values()
     assert len(keys) == 12
-    assert not any(check.see(key) for key in keys for check in checks if key.identity.object_class in check.classes)
+    results = [check.result_of(key) for key in keys for check in checks if key.identity.object_class in check.classes]
+    assert not any(results)
