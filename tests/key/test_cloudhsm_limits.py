@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 from support.command_run import hsmctl
-from support.world import World
+from support.world import CLUSTER, World
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings import Context
@@ -82,3 +82,9 @@ def test_a_copy_loses_the_uses_that_its_type_cannot_have():
         False,
         [],
     )
+
+
+def test_the_advice_of_generate_keeps_the_context_and_the_cluster():
+    words = ("key", "generate", "x25519", CLUSTER, "--label", "k", "--region", "eu-central-1")
+    hint = f"hint: hsmctl --region eu-central-1 key generate --cluster {CLUSTER} EC --for agree --label NAME\n"
+    assert hint in hsmctl(World(), *words).err

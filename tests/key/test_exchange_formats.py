@@ -64,6 +64,7 @@ def test_a_keystore_brings_its_key_and_chain_and_issuers_are_stored_once(world):
         ran = world.key(f"import {name}.pfx --label {name} --passphrase-file pass -o json", says="left out 1 cert")
         stored = [row["label"] for row in ran.document["data"]["certificates"]]
         assert stored == [name, "shop-ca-1", "shop-ca-2"]
+        assert "type=private" in world.key(f"show {name} -o name").out
     assert world.made("cert export shop-ca-1") == Path("sub.crt").read_bytes()
     assert (has_private(world)["blog"], has_private(world)["shop-ca-1"]) == (True, False)
 

@@ -25,6 +25,7 @@ SOURCES = (
         "key/key_pairs.py",
     ),
     *("key/refusals.py", "key/signatures.py", "key/wrapping.py", "token/*/*.py"),
+    *("key/copy.py", "key/rotation.py", "key/rules/copy_rules.py"),
 )
 ADVICE = {
     advice

@@ -118,14 +118,15 @@ def generate_key(
     session.connection.check_may_write()
     session.check_account(cluster)
     choice = TokenChoice(session=session, cluster=cluster, name=replica, time_limit=deadline)
-    replicas = choice.whole_cluster()
-    session.connection.use(CloudHsmLimits).check(replicas, f"create {label}", lambda hsm: hsm.generating(spec))
-    check_access(choice, access, allow_duplicate=allow_duplicate)
-    created = session.connection.use(Keys).generate(
-        replicas, spec, seconds=choice.seconds, allow_duplicate=allow_duplicate, access=access
-    )
-    key = min(created.keys, key=lambda half: half.identity.object_class is ObjectClass.PUBLIC)
-    document = replace(created_document(created), sharing=grant_access(choice, key, access))
+    with choice.hints_completed():
+        replicas = choice.whole_cluster()
+        session.connection.use(CloudHsmLimits).check(replicas, f"create {label}", lambda hsm: hsm.generating(spec))
+        check_access(choice, access, allow_duplicate=allow_duplicate)
+        created = session.connection.use(Keys).generate(
+            replicas, spec, seconds=choice.seconds, allow_duplicate=allow_duplicate, access=access
+        )
+        key = min(created.keys, key=lambda half: half.identity.object_class is ObjectClass.PUBLIC)
+        document = replace(created_document(created), sharing=grant_access(choice, key, access))
     warnings = attribute_warnings(with_secret_defaults(requested, extractable=extractable), created.keys)
     code = session.show(MADE, document, warnings=tuple(warnings), code=creation_exit_code(created))
     suggest_after_creation(choice, replicas[0], created)
