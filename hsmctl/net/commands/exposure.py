@@ -26,7 +26,7 @@ from hsmctl.net.commands.monitoring_line import monitoring_line
 from hsmctl.net.commands.path_output import NetFindingRow, finding_row
 from hsmctl.net.explain import Inquiry, load
 from hsmctl.net.rules.endpoint import named_client
-from hsmctl.net.rules.exposure import AccessFound, Exposure, Registered, find_exposure
+from hsmctl.net.rules.exposure import AccessFound, Exposure, Registered, admits_group_of_unknown_owner, find_exposure
 from hsmctl.net.rules.finding import FindingCode
 from hsmctl.net.rules.json_row import row_of
 
@@ -142,8 +142,13 @@ def _from_file(question: options.NetOptions) -> tuple[options.LoadedInquiry, boo
     loaded = options.LoadedInquiry(inquiry=load(document))
     clients = (*loaded.inquiry.clients, *map(named_client, question.typed_clients))
     provenance = row_of(document, "document").row("snapshot").row("_collection")
-    members_known = not provenance.value or provenance.flag("members") is True
-    return options.with_clients(loaded, clients), members_known
+    loaded = options.with_clients(loaded, clients)
+    if not provenance.value:
+        return loaded, True
+    registered = Registered(clients=clients, hsms=loaded.inquiry.hsms)
+    if admits_group_of_unknown_owner(loaded.inquiry.snapshot, registered, question.ports or tuple(PORTS)):
+        return loaded, False
+    return loaded, provenance.flag("members") is True
 
 
 def _from_aws(session: Session, question: options.NetOptions) -> tuple[options.LoadedInquiry, bool]:

@@ -145,6 +145,14 @@ def _hidden_members(snapshot: Snapshot, registered: Registered, group_ids: froze
             yield in_other_account(snapshot.accounts, group_id, consequence, Direction.FORWARD)
 
 
+def admits_group_of_unknown_owner(snapshot: Snapshot, registered: Registered, ports: tuple[int, ...]) -> bool:
+    """Whether an allowed group may be another account's; files of older versions do not name a group's owner."""
+    by_hsm = [_allowed_sources(snapshot, hsm, ports) for hsm in registered.hsms]
+    group_ids = {group_id for allowed in by_hsm for group_id in allowed.member_ids}
+    group_ids -= {client.name for client in registered.clients}
+    return any(group_id not in snapshot.groups and not snapshot.accounts.owner_of(group_id) for group_id in group_ids)
+
+
 def allowed_clients(snapshot: Snapshot, registered: Registered, ports: tuple[int, ...]) -> tuple[Client, ...]:
     """Everything that the HSMs' security groups allow, as clients whose paths must be collected too."""
     by_hsm = [_allowed_sources(snapshot, hsm, ports) for hsm in registered.hsms if hsm.eni_id]
