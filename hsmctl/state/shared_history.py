@@ -52,10 +52,6 @@ class SharedHistory:
         found = {(check.at, check.scope): check for check in (*shared, *self._local.checks(scope, since))}
         return tuple(found[name] for name in sorted(found) if found[name].at >= since)
 
-    def appeared(self, scope: str) -> Mapping[Identity, datetime]:
-        """When keys appeared that an earlier check of this machine did not find."""
-        return self._local.appeared(scope)
-
     def sighted(self, scope: str) -> Mapping[Identity, datetime]:
         """When this machine first found the keys that still exist."""
         return self._local.sighted(scope)

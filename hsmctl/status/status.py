@@ -235,6 +235,7 @@ class StatusChecks(Service):
             says=last.says,
             passed=last.passed,
             listed_keys=bool(last.keys or last.replicas),
+            found_only_new_keys=last.found_only_new_keys,
         )
 
     def _customer_ca(self, cluster: Cluster) -> str | None:

@@ -18,6 +18,7 @@ from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.sync.rules.evidence.cluster_evidence import Certainty
 
 _FAILURES = {"sync": "not in sync", "net": "blocked"}
 _SUBJECTS = {"sync": "keys", "user": "users", "net": "network", "hsm": "HSM", "backups": "backups", "kms": "KMS"}
@@ -71,15 +72,21 @@ def problem_word(worst: Problem) -> str:
 def _summary(cluster: Cluster, problems: Sequence[Problem]) -> str:
     """Count what is wrong; the list below the banner names it."""
     if all(problem.details and problem.cause is Cause.MISSING for problem in problems):
-        hsms = {name for problem in problems for name in problem.hsms}
-        if hsms:
-            where = f"{len(hsms)} of {counted(len(cluster.hsms), 'HSM')}"
-        else:
-            where = "some HSMs"
         verb = "is" if len(problems) == 1 else "are"
-        return f"{counted(len(problems), 'key')} {verb} missing on {where}"
+        return f"{counted(len(problems), 'key')} {verb} {_where_missing(cluster, problems)}"
     names = list(dict.fromkeys(map(_named, problems)))
     return f"{counted(len(problems), 'problem')}: {', '.join(names[:4])}"
+
+
+def _where_missing(cluster: Cluster, problems: Sequence[Problem]) -> str:
+    """Say on how many HSMs keys are missing, and be no more certain than the evidence."""
+    hsms = {name for problem in problems for name in problem.hsms}
+    if not hsms:
+        return "missing on some HSMs"
+    where = f"{len(hsms)} of {counted(len(cluster.hsms), 'HSM')}"
+    if all(problem.details and problem.details.certainty is Certainty.CERTAIN for problem in problems):
+        return f"missing on {where}"
+    return f"missing, probably on {where}"
 
 
 def _named(problem: Problem) -> str:

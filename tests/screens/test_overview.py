@@ -37,7 +37,7 @@ async def test_a_missing_key_is_named_with_its_hsm_and_f_blocks_deletions(tmp_pa
     async with started(world, context=replace(world.context, kind=ContextKind.AWS), folder=tmp_path) as stage:
         await stage.shows("overview")
         await stage.press("c")
-        await stage.sees_line("× NOT IN SYNC", "1 key is missing on 1 of 3 HSMs")
+        await stage.sees_line("× NOT IN SYNC", "1 key is missing, probably on 1 of 3 HSMs")
         await stage.sees("is missing, probably on", "4 Sync ×", " f  Block deletions")
         await stage.press("f")
         await stage.until(lambda: CLUSTER in stage.app.session.fleet.holds, "the hold")

@@ -43,7 +43,7 @@ def test_a_check_without_replicas_says_nothing_about_the_ages_of_keys(history: H
     history.record(report, frozenset())
     checked(history, NOW, reading("a", key()))
     history.record(report, frozenset())
-    assert (len(history.sighted("a")), history.appeared("a")) == (1, {})
+    assert history.sighted("a") == {key().identity: NOW}
 
 
 def test_what_was_recorded_comes_back_whole_and_in_order(history: History) -> None:
@@ -57,27 +57,33 @@ def test_what_was_recorded_comes_back_whole_and_in_order(history: History) -> No
     assert history.checks("nobody", NOW) == ()
 
 
-def test_only_keys_that_an_earlier_check_did_not_see_have_appeared(history: History) -> None:
-    assert history.appeared("a") == {}
+def test_a_key_keeps_the_time_of_the_first_check_that_found_it(history: History) -> None:
+    assert history.sighted("a") == {}
     checked(history, NOW, reading("a", key("old")))
-    assert history.appeared("a") == {}
     checked(history, LATER, reading("a", key("old"), key("new")))
-    assert history.appeared("a") == {key("new").identity: LATER}
-    assert history.appeared("b") == {}
-    assert LATER in history.sighted("a").values()
-    assert history.sighted("a").keys() > history.appeared("a").keys()
+    assert history.sighted("a") == {key("old").identity: NOW, key("new").identity: LATER}
     assert history.sighted("b") == {}
+
+
+def test_older_versions_can_read_which_keys_an_earlier_check_did_not_see(tmp_path: Path) -> None:
+    file = tmp_path / "history.sqlite"
+    history = SqliteHistory(file)
+    history.record(replace(past(compare([reading("a", key())]), NOW), replicas=()), frozenset())
+    checked(history, NOW, reading("a", key("old")))
+    checked(history, LATER, reading("a", key("old"), key("new")))
+    with closing(sqlite3.connect(file)) as database:
+        assert database.execute("SELECT label FROM sightings WHERE appeared").fetchall() == [(b"new",)]
 
 
 def test_a_key_that_went_and_came_back_is_new_and_one_that_nobody_could_look_for_is_not(history: History) -> None:
     checked(history, NOW, reading("a", key("x")), reading("b"))
     checked(history, LATER, unreadable("a"), reading("b"))
     checked(history, LATER, reading("a", key("x")), reading("b"))
-    assert history.appeared("a b") == {}
+    assert history.sighted("a b") == {key("x").identity: NOW}
     checked(history, LATER, reading("a"), reading("b"))
     again = LATER + timedelta(minutes=1)
     checked(history, again, reading("a", key("x")), reading("b"))
-    assert history.appeared("a b") == {key("x").identity: again}
+    assert history.sighted("a b") == {key("x").identity: again}
 
 
 def test_the_file_is_for_its_owner_alone_and_forgets_in_the_end(tmp_path: Path) -> None:

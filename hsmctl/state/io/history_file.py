@@ -113,18 +113,10 @@ class SqliteHistory:
             rows = [(cluster_id, one.subject, _text(one.at), one.says, json.dumps(one.details)) for one in problems]
             database.executemany("INSERT INTO detailed_problems VALUES (?, ?, ?, ?, ?)", rows)
 
-    def appeared(self, scope: str) -> Mapping[Identity, datetime]:
-        """When keys appeared that an earlier check of this scope did not find."""
-        return self._sightings(scope, "appeared")
-
     def sighted(self, scope: str) -> Mapping[Identity, datetime]:
         """When the keys that still exist in this scope were first found."""
-        return self._sightings(scope, "1")
-
-    def _sightings(self, scope: str, where: str) -> Mapping[Identity, datetime]:
-        chosen = "SELECT class, key_id, label, first_seen FROM sightings WHERE scope = ? AND "
         with self._reading() as database:
-            rows = database.execute(chosen + where, (scope,))
+            rows = database.execute("SELECT class, key_id, label, first_seen FROM sightings WHERE scope = ?", (scope,))
             return {_identity(*row[:3]): datetime.fromisoformat(row[3]) for row in rows}
 
     @contextmanager
@@ -189,7 +181,10 @@ def _insert(database: sqlite3.Connection, check: PastCheck) -> None:
 
 
 def _sight(database: sqlite3.Connection, check: PastCheck, keys: frozenset[Identity], *, appeared: bool) -> None:
-    """Record keys that are new in the scope, and remove missing ones unless an unreadable replica may hold them."""
+    """Record keys that are new in the scope, and remove missing ones unless an unreadable replica may hold them.
+
+    Only older versions read `appeared`: whether an earlier check listed the scope without these keys.
+    """
     known = {
         _identity(*row)
         for row in database.execute("SELECT class, key_id, label FROM sightings WHERE scope = ?", (check.scope,))
@@ -273,15 +268,6 @@ class History(Protocol):
 
         Raises:
             Unreachable: the history cannot be written now.
-            Conflict: a newer hsmctl wrote the history.
-        """
-        ...
-
-    def appeared(self, scope: str) -> Mapping[Identity, datetime]:
-        """When keys appeared that an earlier check of this scope did not find. Older keys are left out.
-
-        Raises:
-            Unreachable: the history cannot be read now.
             Conflict: a newer hsmctl wrote the history.
         """
         ...

@@ -70,6 +70,13 @@ class PastCheck:
         """Whether the check found no problem."""
         return self.verdict in PASSING_VERDICTS
 
+    @property
+    def found_only_new_keys(self) -> bool:
+        """Whether it read every replica, and all that differed were keys that were still being copied."""
+        if not self.replicas or any(replica.keys is None for replica in self.replicas):
+            return False
+        return {trouble.cell for trouble in self.troubles} == {Cell.HEALING}
+
 
 USERS, POLICIES, KEYS = "users", "policies", "keys"
 """Subjects; each client host is one too."""

@@ -41,6 +41,8 @@ class LastCheck:
     passed: bool
     listed_keys: bool = False
     """Whether it listed keys, and did not only count them."""
+    found_only_new_keys: bool = False
+    """Whether it compared all HSMs, and only keys that were still being copied differed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -208,6 +208,8 @@ def of_last_check(facts: Facts, troubled_clients: set[str], last: LastCheck | No
     elif gaps:
         says = "last sync check: incomplete; its cause is listed as a problem of its own"
         yield replace(finding, brief="checked", says=says)
+    elif last.found_only_new_keys and facts.at - last.at < SETTLED:
+        yield replace(finding, severity=StatusSeverity.PENDING, cause=Cause.COPYING, brief="new key", fix=check_again)
     elif SyncVerdict(last.verdict).mark is StatusSeverity.UNKNOWN.mark:
         yield replace(finding, severity=StatusSeverity.UNKNOWN, cause=Cause.NOT_SEEN, fix=check_again)
     else:

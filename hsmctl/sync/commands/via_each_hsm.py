@@ -12,6 +12,7 @@ from hsmctl.sync.commands.replica_report import CHECK, CheckRequirements, docume
 from hsmctl.sync.commands.replica_run import remember_comparison
 from hsmctl.sync.replica_cli_check import ReplicaCliChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS, each_hsm_seconds
 
 _PART_FOR_HSMS = 2 / 3
@@ -49,4 +50,17 @@ def check_each_hsm(session: Session, cluster_name: str | None, options: Evidence
     answer = document(report, CheckRequirements(full_scope=options.full_scope), None, connection.aws.requests)
     answer = replace(answer, reads_limit=max(report.reads, len(report.scope.users) * (1 + 2 * len(report.readings))))
     warnings = (*answer.warnings, _EXPERIMENTAL)
-    return session.show(CHECK, answer, region=cluster.region, warnings=warnings, code=answer.exit)
+    code = session.show(CHECK, answer, region=cluster.region, warnings=warnings, code=answer.exit)
+    _suggest_next_check(session, report, cluster.cluster_id, options.client)
+    return code
+
+
+def _suggest_next_check(session: Session, report: Report, cluster_id: str, client: str | None) -> None:
+    """The check of the whole cluster prints the steps for a difference; keys that are being copied need only time."""
+    words = ["sync", "check", cluster_id]
+    if client:
+        words += ["--client", client]
+    if report.differences:
+        session.suggest(*words, "--via", "login")
+    elif report.unsettled:
+        session.suggest(*words, "--via", "each-hsm")

@@ -45,10 +45,6 @@ class MemoryHistory:
         kept = (each for each in self.problems(cluster_id) if each.subject not in subjects)
         self.known[cluster_id] = (*kept, *problems)
 
-    def appeared(self, scope: str) -> Mapping[Identity, datetime]:
-        self._fail()
-        return {name: at for (where, name), at in self.born.items() if where == scope and at is not None}
-
     def sighted(self, scope: str) -> Mapping[Identity, datetime]:
         self._fail()
         first = {past.scope: past.at for past in reversed(self.written)}

@@ -213,10 +213,10 @@ def test_a_check_is_recorded_and_leaves_the_ages_of_keys_alone() -> None:
     assert "User crypto_user is missing on at least one HSM" in made.history.written[0].says
     assert "not in sync" in hsmctl(made, "sync", "history", context=PROD).out
     hsmctl(made, "sync", "check", "--via", "lab-node")
-    assert made.history.appeared(CLUSTER) == {}
-    assert made.history.sighted(CLUSTER)
+    sighted = made.history.sighted(CLUSTER)
+    assert sighted
     check(made)
-    assert made.history.sighted(CLUSTER)
+    assert made.history.sighted(CLUSTER) == sighted
 
 
 def test_a_watch_judges_a_real_cluster_as_a_check_does() -> None:

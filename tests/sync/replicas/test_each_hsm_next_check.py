@@ -1,0 +1,42 @@
+"""The command that `sync check --via each-hsm` suggests."""
+
+from types import SimpleNamespace
+
+import pytest
+from support.command_run import hsmctl
+from support.sync.readings import NOW, key, reading
+from support.world import CLUSTER, HSMS, World
+
+from hsmctl.sync.replica_cli_check import ReplicaCliChecks
+from hsmctl.sync.rules.evidence.count_gaps import SETTLED
+from hsmctl.sync.rules.replicas.comparison import compare
+from hsmctl.sync.rules.replicas.confirmation import with_new_keys
+
+EQUAL = compare([reading(HSMS[0], key()), reading(HSMS[1], key())])
+MISSING = compare([reading(HSMS[0], key()), reading(HSMS[1])])
+HEALING = with_new_keys(MISSING, {key().identity: NOW}, NOW, SETTLED)
+
+
+class ComparedWorld(World):
+    report = EQUAL
+
+    def stand_in(self, connection):
+        super().stand_in(connection)
+        connection.outside[ReplicaCliChecks] = SimpleNamespace(check=lambda *_, **__: self.report)
+
+
+@pytest.mark.parametrize(
+    ("report", "options", "suggested"),
+    [
+        (EQUAL, "", []),
+        (MISSING, "", ["--via login"]),
+        (HEALING, "--client app1", ["--client app1 --via each-hsm"]),
+    ],
+)
+def test_a_difference_leads_to_its_steps_and_a_new_key_to_another_check(report, options, suggested):
+    world = ComparedWorld()
+    world.report = report
+    ran = hsmctl(world, "sync", "check", "--via", "each-hsm", *options.split())
+    assert ran.code == report.exit_code
+    next_lines = [line for line in ran.err.splitlines() if line.startswith("next: ")]
+    assert next_lines == [f"next: hsmctl sync check {CLUSTER} {words}" for words in suggested]
