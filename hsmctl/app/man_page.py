@@ -90,7 +90,8 @@ def _options(options: Sequence[click.Option], context: click.Context) -> Iterato
 
 
 def _item(name: str, says: str) -> Iterator[str]:
-    yield from (".TP", f".B {_escaped(name)}", _escaped(" ".join(says.split())))
+    breakable_name = _escaped(name).replace("|", r"|\:")  # a list of choices can be longer than a line
+    yield from (".TP", f".B {breakable_name}", _escaped(" ".join(says.split())))
 
 
 def _examples(examples: Sequence[str]) -> Iterator[str]:

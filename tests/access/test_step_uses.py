@@ -34,7 +34,9 @@ def test_a_pin_in_a_uri_does_not_reach_a_plan() -> None:
 @pytest.mark.parametrize("noun", ["user", "quorum", "mtls", "client", "sync"])
 def test_every_step_on_a_client_host_names_it(noun: str, tmp_path: Path) -> None:
     for action, runner in playbook_of(world.World().hsmctl(folder=tmp_path), noun).runners.items():
-        step = AdminAccess(cluster_id=world.CLUSTER, host="web").step(action, "")
+        if action in (AccessAction.ADMIT_HOST, AccessAction.REVOKE_HOST):  # these call only EC2
+            continue
+        step = AdminAccess(cluster_id=world.CLUSTER, host="web").step(action, "", cluster=world.CLUSTER)
         assert runner.uses(step, {}).clients == ("web",), action
 
 

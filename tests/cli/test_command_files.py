@@ -22,6 +22,9 @@ WRITES = re.compile(r"(^|-)out$|^--save-|\b(write|save)\b.* (file|folder)\b|file
 """Matches the name or the help text of a parameter for an output."""
 NOT_ONE_FILE = {
     ("cluster activate", "--sink"): "a file or a keyring; the file is created exclusively",
+    ("cluster up", "--ca-key-out"): "may exist when the command is run again; the file is created exclusively",
+    ("key data-key generate", "--plaintext"): "a file or standard output; the command checks the file as an output",
+    ("key data-key decrypt", "--plaintext"): "a file or standard output; the command checks the file as an output",
     ("integration plan", "--csr-out"): "a folder",
     ("integration apply", "--csr-out"): "a folder",
     ("lab clone-for", "--out"): "a folder that must be empty",

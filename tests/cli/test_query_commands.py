@@ -46,8 +46,8 @@ def test_clusters_that_need_attention_come_first() -> None:
     )
 
     assert [line.split()[:2] for line in ran.out.splitlines()[1:]] == [
-        ["▲", "cluster-zzz"],
         ["▲", "cluster-yyy"],
+        ["●", "cluster-zzz"],
         ["✓", CLUSTER],
     ]
 
@@ -87,7 +87,7 @@ def test_hsm_list_shows_address_and_interface_and_wide_shows_the_message_of_aws(
     ran = hsmctl(world_of(with_degraded_hsm()), "hsm", "list", "-o", "wide")
 
     assert ran.out.splitlines()[2].split()[:6] == [
-        "▲",
+        "×",
         HSMS[1],
         "DEGRADED",
         "eu-central-1b",

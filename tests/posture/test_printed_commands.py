@@ -16,7 +16,7 @@ RUN = {
     *(name for line in UNMADE.values() for name in commands(line)),
     *(name for names in IN_OWN_TESTS.values() for name in names.split(", ")),
 }
-MENTIONED = {"help configuration", "help posture", "help recovery", "key copy", "knows no"}
+MENTIONED = {"help client-hosts", "help posture", "help recovery", "help troubleshooting", "key copy", "knows no"}
 """Words after `hsmctl` that are part of a sentence."""
 
 

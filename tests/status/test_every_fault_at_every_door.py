@@ -39,6 +39,7 @@ backup-taken         0 0 0 0 0
 backup-key-missing   0 0 0 0 0
 backup-damaged       0 0 0 0 0
 csr-swapped          0 0 0 0 0
+clone-source         0 0 0 0 0
 key-missing          1 1 1 0 0  HsmKeysTokenOccupied, db-kek
 key-different        0 0 1 0 0  db-kek
 key-attribute        0 0 1 0 0  db-kek
@@ -69,6 +70,9 @@ kms-time-up          0 0 0 0 0
 subnet-full          0 0 0 0 0
 subnet-deleted       0 0 0 0 0
 metrics-denied       6 6 6 0 0  control, health, sessions
+metrics-late         0 0 0 0 0
+metrics-skewed       0 0 0 0 0
+metrics-gaps         0 0 0 0 0
 s3-down              0 0 0 0 0
 trail-denied         0 0 0 0 0
 logs-denied          0 0 0 0 0

@@ -238,6 +238,10 @@ FAULTS: dict[str, Fault] = {
     "subnet-full": _nothing,
     "subnet-deleted": _nothing,
     "metrics-denied": _metrics,
+    "metrics-late": _nothing,  # these three show only while keys change: see support/sync/busy_days.py
+    "metrics-skewed": _nothing,
+    "metrics-gaps": _nothing,
+    "clone-source": _nothing,
     "s3-down": _nothing,
     "trail-denied": _nothing,
     "logs-denied": _nothing,
