@@ -13,7 +13,10 @@ from support.lab.rehearsal import rehearsal
 pytestmark = pytest.mark.slow
 log = logging.getLogger(__name__)
 
-LAB = "--hsms 3 --seed-keys 8 --workload --key-changes 600 --copy-time 20s"
+BUSY_LAB = "--hsms 3 --seed-keys 8 --workload --key-changes 600"
+LAB = f"{BUSY_LAB} --copy-time 1s"
+SLOW_COPIES = f"{BUSY_LAB} --copy-time 20s"
+"""Keys are then always on their way, so the counts cannot show a gap of one key, nor name its HSM."""
 PAUSE = 20
 PASSED_OR_WARNING = (0, 6)
 
@@ -39,18 +42,35 @@ def follow(step: dict, codes=(0,)):
     return hsmctl(step["command"].removeprefix("hsmctl "), codes, operator=Operator({}, confirms=True))
 
 
+def check_without_alarm(seconds: float) -> int:
+    """Check again and again while counts come late and with gaps; return the number of checks."""
+    hsmctl("lab fault inject metrics-late --seconds 45")
+    hsmctl("lab fault inject metrics-gaps")
+    checks = 0
+    for _ in rounds(seconds):
+        assert failures(PASSED_OR_WARNING) == []
+        findings = data("status --no-reach", "clusters[0].findings", (0, 3, 6))
+        assert not [finding for finding in findings if finding["severity"] == "critical"]
+        checks += 1
+    return checks
+
+
+def test_slow_copies_raise_no_alarm_and_hide_no_listed_key(scale):
+    with rehearsal(SLOW_COPIES):
+        faulty = data("hsm list", "[1].hsm_id")
+        quiet_checks = check_without_alarm(600 * scale)
+        hsmctl(f"lab fault inject key-missing --hsm {faulty} --key db-kek-000")
+        findings = failures((1,))
+        assert [finding["name"] for finding in findings] == ["db-kek-000"]
+        assert named_as_certain(findings) <= {faulty}
+        log.info("%d checks without a false alarm", quiet_checks)
+
+
 def test_no_false_alarm_then_a_lost_key_from_the_alarm_to_a_passed_check(scale):
     seconds = 600 * scale
     with rehearsal(LAB):
         faulty = data("hsm list", "[1].hsm_id")
-        hsmctl("lab fault inject metrics-late --seconds 45")
-        hsmctl("lab fault inject metrics-gaps")
-        quiet_checks = 0
-        for _ in rounds(0.6 * seconds):
-            assert failures(PASSED_OR_WARNING) == []
-            findings = data("status --no-reach", "clusters[0].findings", (0, 3, 6))
-            assert not [finding for finding in findings if finding["severity"] == "critical"]
-            quiet_checks += 1
+        quiet_checks = check_without_alarm(0.6 * seconds)
 
         hsmctl(f"lab fault inject key-missing --hsm {faulty} --key db-kek-000")
         for passed in rounds(0.4 * seconds + 30 * 60):  # busy counts take long to name the HSM
