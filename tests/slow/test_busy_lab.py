@@ -87,7 +87,8 @@ def test_no_false_alarm_then_a_lost_key_from_the_alarm_to_a_passed_check(scale):
         follow(add)
         follow(verify, (1,))
         follow(release)
-        follow(remove)
+        assert "wait some minutes and repeat it" in remove["says"]
+        assert any(follow(remove, (0, 5)).code == 0 for _ in rounds(20 * 60))
         assert faulty not in data("hsm list", "[].hsm_id")
         assert any(follow(check, PASSED_OR_WARNING).code == 0 for _ in rounds(300, pause=5))
         log.info("%d checks without a false alarm; then %.0f s with the loss", quiet_checks, passed)

@@ -10,6 +10,9 @@ from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction, so
 
 _NOT_PRESCRIBED = "AWS does not prescribe this."
 _IF_IT_LACKS = "If the new HSM lacks it too, keep the hold, and add another or wait for AWS Support."
+_IF_REFUSED = (
+    "If it is refused while CloudWatch has too few key counts of the new HSM, wait some minutes and repeat it."
+)
 
 
 def replacement_steps(cluster: str, zones: Mapping[str, str], *, is_listed: bool = True) -> tuple[NextStep, ...]:
@@ -50,7 +53,7 @@ def replacement_steps(cluster: str, zones: Mapping[str, str], *, is_listed: bool
         ),
         _step(
             f"Remove {faulty}",
-            "",
+            _IF_REFUSED,
             Fix.run("hsm", "remove", *zones, "--cluster", cluster, "--allow-unequal", "it lacks a key").command,
         ),
         _step("Check the repaired cluster", "", check),
