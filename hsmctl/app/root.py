@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import sys
+import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
 
@@ -244,11 +245,31 @@ def _invoke(arguments: Sequence[str], session: Session) -> int:
     except click.exceptions.Exit as end:
         return end.exit_code
     except NoArgsIsHelpError as error:
-        session.out.text_on_stderr(error.format_message())
+        session.out.text_on_stderr(_screenful() if error.ctx.command is root else error.format_message())
         return ExitCode.USAGE
     except click.ClickException as error:
         raise complaint(error) from error
     return int(code or ExitCode.OK)
+
+
+def _screenful() -> str:
+    """What `hsmctl` alone shows; it fits 24 lines of 80 columns."""
+    width = max(map(len, DAILY))
+    other_nouns = ", ".join(noun for noun in NOUNS if noun not in DAILY)
+    lines = [
+        f"Usage: hsmctl [OPTIONS] {root.subcommand_metavar}",
+        "",
+        f"  {root.help}",
+        "",
+        "Daily commands:",
+        *(f"  {name.ljust(width)}  {says}" for name, says in DAILY.items()),
+        "",
+        *textwrap.wrap(f"More: {other_nouns}", 79, subsequent_indent="  "),
+        "",
+        '"hsmctl --help" describes commands and options, "hsmctl help" lists the manual.',
+        '"hsmctl ui --lab" opens the terminal UI on an emulated cluster.',
+    ]
+    return "\n".join(lines)
 
 
 def complaint(error: click.ClickException) -> UsageError:

@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 import shutil
-from pathlib import Path
 
 import click
 
 from hsmctl.base.alarm import alarm_paused
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.manual_pages import manual_text
 from hsmctl.cli.progress_line import LINE
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import USUAL_WIDTH
 
-MANUAL = Path(__file__).parents[1] / "manual"
-
 
 def show_page(session: Session, name: str) -> int:
-    """Print a page of the manual."""
-    text = (MANUAL / f"{name}.md").read_text(encoding="utf-8")
+    """Print a page of the manual, or a named section."""
+    text = manual_text(name)
     if session.out.stdout.isatty():
         from hsmctl.cli.markdown_text import rendered
 

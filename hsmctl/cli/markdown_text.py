@@ -9,6 +9,8 @@ from markdown_it import MarkdownIt
 from markdown_it.tree import SyntaxTreeNode
 from wcwidth import ljust, width, wrap
 
+from hsmctl.base.manual_pages import SECTIONS
+
 _STYLES = {"heading": "1", "strong": "1", "th": "1", "em": "4", "code_inline": "36", "fence": "36"}
 """SGR parameters by the type of a node."""
 _GAP = "  "
@@ -69,9 +71,12 @@ def _inline(node: SyntaxTreeNode) -> str:
 
 
 def _link(text: str, target: str) -> str:
-    """The text and where it leads; a page of the manual as the command that shows it."""
+    """The text and where it leads; a page or named section of the manual as the command that shows it."""
     if target.startswith("#"):
         return text
+    for name, section in SECTIONS.items():
+        if target == section.link:
+            return f"{text} (hsmctl help {name})"
     page = re.fullmatch(r"([\w-]+)\.md(#.*)?", target)
     if page:
         return f"{text} (hsmctl help {page[1]})"

@@ -61,6 +61,12 @@ def test_names_that_a_shell_would_interpret_are_left_out(tmp_path: Path) -> None
     assert offered(world, "hsmctl key show ", tmp_path) == ["plain"]
 
 
+def test_help_offers_pages_named_sections_and_schemas(tmp_path: Path) -> None:
+    assert offered(World(), "hsmctl help first", tmp_path) == ["first-cluster", "first-look"]
+    assert offered(World(), "hsmctl help schema hsm.li", tmp_path) == ["hsm.list@1"]
+    assert offered(World(), "hsmctl help sync c", tmp_path) == []
+
+
 def test_old_names_of_options_are_not_offered(tmp_path: Path) -> None:
     options = offered(World(), "hsmctl key show --", tmp_path)
     assert "--timeout" in options

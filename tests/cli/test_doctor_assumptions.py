@@ -12,9 +12,9 @@ from support.command_run import Ran, hsmctl
 from support.world import ACCOUNT, CLUSTER, HSMS, World, aws_context
 
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
+from hsmctl.base.manual_pages import MANUAL
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings_entries import TokenEntry
-from hsmctl.cli.manual import MANUAL
 from hsmctl.host.io.cli_answers import UnknownFormat
 
 

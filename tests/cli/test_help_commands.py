@@ -18,9 +18,9 @@ from support.net.connectivity import scenario
 from support.world import World, customer_ca
 
 from hsmctl import __version__
-from hsmctl.app.commands.help import Topic, topics
 from hsmctl.app.root import DAILY, NOUNS, root
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.manual_pages import SECTIONS
 from hsmctl.cli.verb import Noun, Verb
 
 
@@ -99,6 +99,16 @@ def test_every_example_is_a_valid_command_line(example: str, tmp_path: Path, mon
 def test_an_example_has_no_characters_that_a_shell_would_interpret(example: str) -> None:
     outside_quotes = re.sub(r"'[^']*'|\"[^\"]*\"", "", example.replace(" && ", " ").replace(" < ", " "))
     assert not set(outside_quotes) & set(";*?[]<>()&|$`{}#~!")
+
+
+def test_the_program_alone_shows_a_screenful_that_names_every_noun() -> None:
+    ran = hsmctl(World())
+    lines = ran.err.splitlines()
+    assert (ran.code, ran.out) == (ExitCode.USAGE, "")
+    assert len(lines) <= 24
+    assert max(map(len, lines)) <= 80
+    assert set(NOUNS) <= set(re.findall(r"\w+", ran.err))
+    assert "Usage: hsmctl hsm" in hsmctl(World(), "hsm").err
 
 
 def test_help_begins_with_the_daily_commands() -> None:
@@ -180,6 +190,19 @@ def test_an_unknown_schema_is_a_usage_error_with_the_nearest_name() -> None:
     assert (ran.code, ran.err.splitlines()[1]) == (ExitCode.USAGE, "hint: did you mean cluster.list@1?")
 
 
-def test_a_page_is_listed_with_its_title_and_first_sentence(tmp_path: Path) -> None:
-    (tmp_path / "sync.md").write_text("# Compare keys\n\nHow to find keys that\ndiffer.\n\nMore.\n")
-    assert topics(tmp_path) == (Topic(topic="sync", title="Compare keys", says="How to find keys that differ."),)
+def test_pages_and_named_sections_are_listed_with_title_and_first_sentence() -> None:
+    listed = {entry["topic"]: entry for entry in hsmctl(World(), "help", "-o", "json").document["data"]}
+    says = "Look up the environment variables that hsmctl reads."
+    title = "Environment variables"
+    assert listed["environment"] == {"topic": "environment", "title": title, "says": says, "page": "configuration"}
+    assert (listed["net"]["title"], listed["net"]["page"]) == ("Network", "net")
+    assert set(listed) <= set(re.findall(r"[\w-]+", hsmctl(World(), "help").out))
+
+
+@pytest.mark.parametrize("name", SECTIONS)
+def test_the_name_of_a_released_page_shows_its_section(name: str) -> None:
+    assert hsmctl(World(), "help", name).out.count("\n") > 10
+
+
+def test_a_misspelt_section_gets_the_nearest_name() -> None:
+    assert hsmctl(World(), "help", "runbok").err.splitlines()[1] == "hint: did you mean runbook?"

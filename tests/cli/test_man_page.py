@@ -10,7 +10,7 @@ import pytest
 from hsmctl.app.man_page import EXIT_CODES, man_page
 from hsmctl.app.root import NOUNS
 from hsmctl.base.errors import ExitCode
-from hsmctl.cli.manual import MANUAL
+from hsmctl.base.manual_pages import MANUAL
 
 
 def test_the_file_that_is_shipped_is_current() -> None:

@@ -14,7 +14,7 @@ import pytest
 from support.command_run import hsmctl
 from support.world import World
 
-from hsmctl.cli.manual import MANUAL
+from hsmctl.base.manual_pages import MANUAL
 from hsmctl.cli.markdown_text import rendered
 
 PAGE = """\

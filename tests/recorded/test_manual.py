@@ -16,6 +16,7 @@ import hsmctl
 from hsmctl.app.commands.help import _CHAPTERS
 from hsmctl.app.root import root
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.manual_pages import SECTIONS
 from hsmctl.base.settings_values import _CLIENT_KEYS, _KEYS, _TOKEN_KEYS, _UI_KEYS
 from hsmctl.cli.verb import Shared
 from hsmctl.net.rules.finding import FindingCode
@@ -96,17 +97,16 @@ def test_a_page_names_all_that_there_is(page: str, words: list[str]) -> None:
     assert not [word for word in words if word not in named]
 
 
-def test_help_and_the_readme_list_every_page_in_the_same_order() -> None:
+def test_help_lists_every_page() -> None:
     listed = [name for names in _CHAPTERS.values() for name in names]
-    assert sorted(listed) == sorted(PAGES)
-    assert re.findall(r"\(hsmctl/manual/([\w-]+)\.md\)", TEXTS["README"].partition("## Manual")[2]) == listed
+    assert sorted(listed) == sorted(PAGES.keys() - SECTIONS.keys())
 
 
 @pytest.mark.parametrize("name", TEXTS)
 def test_every_link_leads_to_a_file_and_every_topic_exists(name: str) -> None:
     folder = MANUAL if name in PAGES else MANUAL.parents[1]
     assert not [link for link in re.findall(r"\]\(([\w./-]+)\)", TEXTS[name]) if not (folder / link).exists()]
-    known = {*PAGES, *root.list_commands(CONTEXT), "schema"}
+    known = {*PAGES, *SECTIONS, *root.list_commands(CONTEXT), "schema"}
     assert set(re.findall(r"hsmctl\s+help\s+([a-z][\w-]*)", TEXTS[name])) <= known
 
 

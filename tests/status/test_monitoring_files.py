@@ -11,7 +11,7 @@ from support.world import CLUSTER, World
 
 from hsmctl import status
 from hsmctl.base.errors import Denied, ExitCode
-from hsmctl.status.io.metrics_server import RUNBOOK
+from hsmctl.base.manual_pages import manual_text
 from hsmctl.status.rules.alerts import FINDING_ALERTS
 from hsmctl.status.rules.problem import StatusSeverity, StatusTopic
 
@@ -21,7 +21,8 @@ def test_every_topic_has_an_alert_and_every_alert_a_runbook():
         *StatusTopic
     }
     rules = hsmctl(World(), "metrics", "rules", "--runbook", "https://wiki/hsm").out
-    assert {*re.findall(r"https://wiki/hsm#(\w+)", rules)} == {*re.findall(r"## (\w+)", RUNBOOK.read_text().lower())}
+    headings = re.findall(r"## (\w+)", manual_text("runbook").lower())
+    assert {*re.findall(r"https://wiki/hsm#(\w+)", rules)} == {*headings}
 
 
 @pytest.mark.parametrize("verb", ["rules", "dashboard"])

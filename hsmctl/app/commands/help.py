@@ -11,8 +11,9 @@ from pathlib import Path
 import click
 
 from hsmctl.base.errors import UsageError
+from hsmctl.base.manual_pages import MANUAL, SECTIONS, manual_text, page_names
 from hsmctl.base.settings_values import nearest
-from hsmctl.cli.manual import MANUAL, show_page, show_text
+from hsmctl.cli.manual import show_page, show_text
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import wrapped
 from hsmctl.cli.verb import verb
@@ -20,32 +21,41 @@ from hsmctl.cli.view import Page, View
 
 SCHEMAS = MANUAL.parent / "schemas"
 _CHAPTERS = {
-    "Get started": ("installation", "tour", "first-look", "first-cluster", "ui"),
-    "Daily work": ("clusters", "sync", "net", "keys", "key-tasks"),
-    "Monitoring": ("monitoring", "fleets", "runbook"),
-    "Administration": ("changes", "client-hosts", "users", "initialization", "recovery", "posture", "security"),
-    "Applications": ("integrations", "kms-choose", "kms"),
-    "Automation and teams": ("unattended", "terraform", "team"),
-    "Reference": (
-        "troubleshooting", "commands", "configuration", "environment", "output", "verdicts", "tokens", "lab", "limits",
-        "figures", "maintaining",
-    ),
-}  # fmt: skip
-"""The order in which pages are listed, here and in the README."""
+    "Get started": ("installation", "lab", "first-cluster", "ui"),
+    "Daily work": ("clusters", "sync", "net", "keys", "key-tasks", "monitoring", "troubleshooting"),
+    "Administration": ("changes", "client-hosts", "users", "recovery", "posture", "security"),
+    "Applications": ("integrations", "kms"),
+    "Reference": ("commands", "configuration", "output", "limits", "figures", "maintaining"),
+}
+"""The order in which pages are listed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Topic:
-    """One page of the manual."""
+    """A page of the manual, or a section that has a name of its own."""
 
     topic: str
     title: str
     says: str
     """What the page is for, in one sentence."""
+    page: str
+    """The page that it is, or is a section of."""
+
+
+def _completions(context: click.Context, _: click.Parameter, typed: str) -> list[str]:
+    """Topics as the first word, and schemas after `schema`."""
+    match context.params.get("topic") or ():
+        case ():
+            names = [*topic_names(), "schema"]
+        case ("schema",):
+            names = list(schema_names(SCHEMAS))
+        case _:
+            names = []
+    return [name for name in names if name.startswith(typed)]
 
 
 @verb("help", "hsmctl help", "hsmctl help sync check", "hsmctl help schema cluster.list", limit="")
-@click.argument("topic", nargs=-1)
+@click.argument("topic", nargs=-1, shell_complete=_completions)
 def noun(session: Session, topic: tuple[str, ...]) -> int:
     """Show a page of the manual, the help of a command, or the JSON schema of an answer.
 
@@ -54,19 +64,19 @@ def noun(session: Session, topic: tuple[str, ...]) -> int:
     """
     match topic:
         case ():
-            return session.show_local(TOPICS, topics(MANUAL))
+            return session.show_local(TOPICS, tuple(map(_topic, topic_names())))
         case ("schema",):
             return session.show_local(SCHEMA_NAMES, schema_names(SCHEMAS))
         case ("schema", name):
             return show_text(session, schema(SCHEMAS, name))
-        case (name,) if name in (page.topic for page in topics(MANUAL)):
+        case (name,) if name in topic_names():
             return show_page(session, name)
     return show_text(session, _help_of_command(topic))
 
 
-def topics(folder: Path) -> tuple[Topic, ...]:
-    """The pages of the manual by name: a page begins with `# Title` and a paragraph of one sentence."""
-    return tuple(_topic(path) for path in sorted(folder.glob("*.md")))
+def topic_names() -> list[str]:
+    """The pages and the named sections, sorted."""
+    return sorted({*page_names(), *SECTIONS})
 
 
 def schema_names(folder: Path) -> tuple[str, ...]:
@@ -89,10 +99,11 @@ def schema(folder: Path, name: str) -> str:
     return (folder / f"{newest}.json").read_text()
 
 
-def _topic(path: Path) -> Topic:
-    title, _, text = path.read_text(encoding="utf-8").partition("\n")
-    paragraph = text.strip().partition("\n\n")[0]
-    return Topic(topic=path.stem, title=title.removeprefix("#").strip(), says=" ".join(paragraph.split()))
+def _topic(name: str) -> Topic:
+    """A text begins with `# Title` and a paragraph that says what it is for."""
+    title, paragraph, _ = manual_text(name).split("\n\n", 2)
+    page = SECTIONS[name].page if name in SECTIONS else name
+    return Topic(topic=name, title=title.removeprefix("# "), says=" ".join(paragraph.split()), page=page)
 
 
 def _help_of_command(words: Sequence[str]) -> str:
@@ -107,7 +118,7 @@ def _help_of_command(words: Sequence[str]) -> str:
         found = group.get_command(context, word) if isinstance(group, click.Group) else None
         if found is None:
             known = group.list_commands(context) if isinstance(group, click.Group) else []
-            known += [] if context.parent else [each.topic for each in topics(MANUAL)]
+            known += [] if context.parent else topic_names()
             raise UsageError(f"no help on {' '.join(words)}", "", nearest(word, known) or "hsmctl help")
         context = click.Context(found, context, found.name)
     return context.get_help()
@@ -118,10 +129,12 @@ def _lines(found: tuple[Topic, ...], page: Page) -> Iterator[str]:
     indent = max(map(len, says)) + 4
     for chapter, names in _CHAPTERS.items():
         yield f"{chapter}:"
-        for name in (each for each in names if each in says):
+        for name in names:
             yield from wrapped(f"  {name}", says[name].split(), page.width or sys.maxsize, indent)
         yield ""
-    yield "Read a page with: hsmctl help TOPIC"
+    yield from wrapped("Sections:", ", ".join(SECTIONS).split(), page.width or sys.maxsize, indent)
+    yield ""
+    yield "Read a page or a section with: hsmctl help TOPIC"
 
 
 TOPICS: View[tuple[Topic, ...]] = View(
@@ -130,7 +143,6 @@ TOPICS: View[tuple[Topic, ...]] = View(
     lines=_lines,
     names=lambda found: [each.topic for each in found],
     items=lambda found: found,
-    nothing="no pages are installed; see hsmctl --help",
 )
 SCHEMA_NAMES: View[tuple[str, ...]] = View(
     schema="help.schemas@1",

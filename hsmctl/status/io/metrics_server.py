@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from html import escape
-from pathlib import Path
 from socketserver import ThreadingMixIn
 from threading import Thread
 from typing import Any
@@ -23,6 +22,7 @@ from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.json_encoding import encoded
+from hsmctl.base.manual_pages import manual_text
 from hsmctl.status.probes import Probes
 from hsmctl.status.rules.metrics import MetricFamily
 
@@ -104,7 +104,6 @@ class _SilentHandler(WSGIRequestHandler):
         """Requests are not logged."""
 
 
-RUNBOOK = Path(__file__).parents[2] / "manual" / "runbook.md"
 _WAIT_SECONDS = 8.0
 """The longest wait for a first result; Prometheus and the server both end a scrape after 10 seconds."""
 _TEXT = "text/plain; version=0.0.4; charset=utf-8"
@@ -162,8 +161,8 @@ def _seconds_to_wait(environ: WSGIEnvironment) -> float:
 
 
 def _runbook() -> str:
-    """The page of the manual, with an anchor at each alert."""
-    text = escape(RUNBOOK.read_text(encoding="utf-8"))
+    """The runbook of the manual, with an anchor at each alert."""
+    text = escape(manual_text("runbook"))
     text = re.sub(r"(?m)^#+ (\w+)\n", lambda heading: f'<h2 id="{heading[1].lower()}">{heading[1]}</h2>', text)
     text = re.sub(r"`([^`]+)`", r"<code>\1</code>", text)
     return f'<!doctype html><title>hsmctl runbook</title><body style="white-space: pre-wrap">{text}</body>'

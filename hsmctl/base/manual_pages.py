@@ -1,0 +1,61 @@
+"""The texts of the manual: its pages, and the sections that have a name of their own."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+MANUAL = Path(__file__).parents[1] / "manual"
+
+
+@dataclass(frozen=True, slots=True)
+class Section:
+    """What stands under one `##` heading of a page."""
+
+    page: str
+    heading: str
+
+    @property
+    def link(self) -> str:
+        """The target of a Markdown link to it."""
+        return f"{self.page}.md#{anchor(self.heading)}"
+
+
+SECTIONS: Mapping[str, Section] = {
+    "environment": Section("configuration", "Environment variables"),
+    "first-look": Section("installation", "Connect to an existing cluster"),
+    "fleets": Section("monitoring", "Many clusters"),
+    "initialization": Section("first-cluster", "Initialize step by step"),
+    "kms-choose": Section("kms", "KMS or CloudHSM"),
+    "runbook": Section("troubleshooting", "Runbook"),
+    "team": Section("changes", "Teams"),
+    "terraform": Section("changes", "Terraform, CloudFormation and CDK"),
+    "tokens": Section("keys", "Tokens"),
+    "tour": Section("lab", "Tour"),
+    "unattended": Section("security", "Passwords and unattended use"),
+    "verdicts": Section("output", "Results and symbols"),
+}
+"""Releases had pages of these names, and their messages and alert rules refer to them."""
+
+
+def anchor(heading: str) -> str:
+    """What follows `#` in a link to this heading, by GitHub's rule."""
+    return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+
+
+def page_names() -> list[str]:
+    """The pages, sorted."""
+    return [path.stem for path in sorted(MANUAL.glob("*.md"))]
+
+
+def manual_text(name: str) -> str:
+    """The Markdown of a page, or of a named section as a page of its own."""
+    if name in page_names():
+        return (MANUAL / f"{name}.md").read_text(encoding="utf-8")
+    section = SECTIONS[name]
+    _, _, rest = manual_text(section.page).partition(f"\n## {section.heading}\n")
+    body, _, _ = rest.partition("\n## ")
+    body = re.sub(r"(?m)^##", "#", body).strip()
+    return f"# {section.heading}\n\n{body}\n\nThis is a section of `hsmctl help {section.page}`.\n"
