@@ -7,7 +7,9 @@ import os
 import signal
 import socket
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +24,7 @@ from hsmctl.base.settings_loader import load as load_settings
 from hsmctl.connection import Connection
 from hsmctl.host.rules.probe import ProbeAnswer, probe_targets
 from hsmctl.lab.network.address_plan import SECRET
-from hsmctl.lab_client.values import LabFault, LabOptions
+from hsmctl.lab_client.values import LAB_NETWORKS, LabFault, LabOptions
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.explain import explain, load
@@ -81,26 +83,53 @@ class NetLab:
 
 
 @pytest.fixture(scope="module")
-def tgw(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NetLab]:
-    lab = NetLab(tmp_path_factory.mktemp("tgw"), "tgw")
-    yield lab
-    lab.live.program.reset()
+def lab_with(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], NetLab]]:
+    """Gives the lab of a network, which starts when it is first asked for."""
+    with ExitStack() as labs:
+
+        @cache
+        def started(network: str) -> NetLab:
+            lab = NetLab(tmp_path_factory.mktemp(network), network)
+            labs.callback(lab.live.program.reset)
+            return lab
+
+        yield started
 
 
-@pytest.fixture(scope="module")
-def vpn(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NetLab]:
-    lab = NetLab(tmp_path_factory.mktemp("vpn"), "vpn")
-    yield lab
-    lab.live.program.reset()
+@pytest.fixture
+def tgw(lab_with) -> NetLab:
+    return lab_with("tgw")
+
+
+@pytest.fixture
+def vpn(lab_with) -> NetLab:
+    return lab_with("vpn")
 
 
 WELL = dict.fromkeys(ZONES, ProbeAnswer.OPEN_TLS_SERVER)
+BLOCKING_FAULTS = {
+    "same-vpc": ("net-group", "SG_INGRESS_NO_MATCH"),
+    "peering": ("net-peering-deleted", "PCX_NOT_ACTIVE"),
+    "tgw": ("net-propagation", "TGW_PROPAGATION_MISSING"),
+    "vpn": ("net-bgp", "VPN_BGP_DOWN"),
+    "dx": ("net-bgp", "DX_BGP_DOWN"),
+}
+"""A fault for each network, and its finding. tests/slow/test_network_faults.py tries all of them."""
 
 
-def test_without_faults_every_hsm_is_reachable(tgw: NetLab, vpn: NetLab) -> None:
-    for lab in (tgw, vpn):
-        assert {verdict for verdict, _ in lab.explained().values()} == {NetVerdict.REACHABLE}
-        assert lab.probed() == WELL
+@pytest.mark.parametrize("network", LAB_NETWORKS)
+def test_every_hsm_is_reachable_until_a_fault_blocks_it(network: str, lab_with) -> None:
+    lab = lab_with(network)
+    assert {verdict for verdict, _ in lab.explained().values()} == {NetVerdict.REACHABLE}
+    assert lab.probed() == WELL
+
+    name, code = BLOCKING_FAULTS[network]
+    fault = lab.inject(name)
+    explained = {zone: (verdict, code in codes) for zone, (verdict, codes) in lab.explained().items()}
+    probed = lab.probed()
+    lab.clear(fault)
+    assert explained == dict.fromkeys(ZONES, (NetVerdict.BLOCKED, True))
+    assert probed == dict.fromkeys(ZONES, ProbeAnswer.TIMED_OUT)
 
 
 def test_hsmctl_hides_the_secrets_in_descriptions_of_vpn_tunnels(vpn: NetLab) -> None:
