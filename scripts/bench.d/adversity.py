@@ -1,8 +1,8 @@
 """A check of 32 HSMs of which one is frozen, one dies, one dribbles its bytes and one is slow beyond the deadline.
 
-    scripts/bench adversity [SECONDS]    the deadline, 10 by default; HSMCTL_LAB_HOME is a running lab of 32 HSMs
+    scripts/bench adversity [SECONDS [KEYS]]    a deadline of 10 s and 200 seed keys by default
 
-It must answer within a second of the deadline, with 28 HSMs read and exit code 6. Faults are cleared in the end.
+It must answer within a second of the deadline, with 28 HSMs read and exit code 6.
 """
 
 import json
@@ -12,38 +12,43 @@ import subprocess
 import sys
 import threading
 import time
-from pathlib import Path
 
-HSMCTL = str(Path(__file__).resolve().parents[2] / ".venv" / "bin" / "hsmctl")
+from measuring import HSMCTL, ScratchLab, scratch_lab
+
 PORT = 2223
 
 
-def main() -> None:
-    seconds = float(sys.argv[1]) if len(sys.argv) > 1 else 10.0
-    hsms = json.loads(hsmctl("hsm", "list", "-o", "json").stdout)["data"]
-    names = [hsm["hsm_id"] for hsm in hsms]
-    frozen, killed, dribbling, slow = names[:4]
-    address = next(hsm["address"] for hsm in hsms if hsm["hsm_id"] == dribbling)
-    try:
-        inject("node-frozen", frozen)
-        inject("node-slow", slow, "--seconds", str(int(seconds * 3)))
-        dribble = listen(address)
-        replicas = [word for name in names if name != dribbling for word in ("--replica", name)]
-        replicas += ["--replica", f"{dribbling}=tls:127.0.0.1:{dribble}"]
-        threading.Timer(0.7, inject, ("node-killed", killed)).start()
+def main(seconds: int = 10, keys: int = 200) -> None:
+    with scratch_lab() as lab:
+        lab.up(hsms=32, azs=4, seed_keys=keys)
+        replicas = troubled(lab, seconds)
+        command = [HSMCTL, "sync", "check", "--timeout", f"{seconds}s", "-o", "json"]
+        command += [f"--replica={replica}" for replica in replicas]
+        killing = threading.Timer(0.7, inject, (lab, "node-killed", replicas[0]))
+        killing.start()
         began = time.perf_counter()
-        ran = hsmctl("sync", "check", "--deadline", f"{seconds:g}s", "-o", "json", *replicas)
+        ran = subprocess.run(command, env=os.environ | lab.env, capture_output=True, text=True, check=False)
         took = time.perf_counter() - began
-    finally:
-        hsmctl("lab", "fault", "clear", "--all")
+        killing.join()
+    if ran.returncode not in (0, 1, 6):
+        sys.exit(f"hsmctl sync check: exit {ran.returncode}: {ran.stderr.strip()}")
     data = json.loads(ran.stdout)["data"]
     mute = {replica["name"]: replica["error"] for replica in data["replicas"] if replica["keys"] is None}
-    print(f"{len(names)} HSMs, deadline {seconds:g} s: {data['says']} (exit {ran.returncode}, goal 6)")
-    read = len(names) - len(mute)
-    print(f"  answered after {took:.1f} s as a whole process (goal {seconds + 1:g}); {read} read (goal 28)")
+    print(f"{len(replicas)} HSMs, deadline {seconds} s: {data['says']} (exit {ran.returncode}, goal 6)")
+    read = len(replicas) - len(mute)
+    print(f"  answered after {took:.1f} s as a whole process (goal {seconds + 1}); {read} read (goal 28)")
     for name, why in mute.items():
         print(f"  {name}: {why}")
     print(f"  false accusations: {len(data['differences'])}")
+
+
+def troubled(lab: ScratchLab, seconds: int) -> list[str]:
+    """Make three HSMs frozen, slow and dribbling; returns all as values of --replica, a healthy one first."""
+    *healthy, frozen, slow, dribbling = lab.data("hsm", "list")
+    inject(lab, "node-frozen", frozen["hsm_id"])
+    inject(lab, "node-slow", slow["hsm_id"], "--seconds", str(3 * seconds))
+    relayed = f"{dribbling['hsm_id']}=tls:127.0.0.1:{listen(dribbling['address'])}"
+    return [*(hsm["hsm_id"] for hsm in (*healthy, frozen, slow)), relayed]
 
 
 def listen(address: str) -> int:
@@ -71,16 +76,9 @@ def pass_on(one: socket.socket, other: socket.socket) -> None:
         return
 
 
-def inject(kind: str, hsm: str, *more: str) -> None:
-    hsmctl("lab", "fault", "inject", kind, "--hsm", hsm, *more)
-
-
-def hsmctl(*words: str) -> subprocess.CompletedProcess[str]:
-    ran = subprocess.run([HSMCTL, *words], env={**os.environ, "HSMCTL_CONTEXT": "lab"}, capture_output=True, text=True)
-    if ran.returncode not in (0, 1, 6):
-        sys.exit(f"hsmctl {' '.join(words[:4])}: {ran.stderr.strip()}")
-    return ran
+def inject(lab: ScratchLab, kind: str, hsm: str, *more: str) -> None:
+    lab.output("lab", "fault", "inject", kind, "--hsm", hsm, *more)
 
 
 if __name__ == "__main__":
-    main()
+    main(*map(int, sys.argv[1:]))

@@ -15,7 +15,9 @@ static const word ATTRIBUTES[] = {
     0x000, 0x102, 0x003, /* the least */
     0x001, 0x002, 0x103, 0x165, 0x162, 0x164, 0x163, 0x170, 0x172, 0x171, 0x104, 0x105, 0x108, 0x10A, 0x106, 0x107,
     0x10C, 0x210, 0x086, 0x202, 0x180, 0x181, 0x120, 0x122, 0x090, 0x100, 0x161};
-enum { COUNT = sizeof ATTRIBUTES / sizeof *ATTRIBUTES, LEAST = 3, CLASS = 0, KEY_TYPE = COUNT - 2 };
+enum { COUNT = sizeof ATTRIBUTES / sizeof *ATTRIBUTES, LEAST = 3, CLASS = 0, ENCRYPT = 13, SIGN = 15, KEY_TYPE = COUNT - 2 };
+enum { PRIVATE_KEY = 3, SECRET_KEY = 4, CKK_RSA = 0x00, CKK_AES = 0x1F };
+enum { SHA256_RSA_PKCS = 0x040, ECDSA = 0x1041, AES_ECB = 0x1081, AES_CMAC = 0x108A, AES_KEY_WRAP = 0x2109 };
 
 static void *library;
 
@@ -46,14 +48,42 @@ static word slot_of(const char *label)
     exit(2);
 }
 
-static void use(word session, word key, word class, word type)
+static char input[32], output[ROOM];
+
+static void apply(const char *start, const char *function, word session, word key, word mechanism_type)
 {
-    static char input[32], output[ROOM];
-    word secret = class == 4, mechanism[3] = {secret ? 0x1081 : type ? 0x1041 : 0x040}, length = ROOM;
-    if (class < 3)
+    word mechanism[3] = {mechanism_type}, length = ROOM;
+    must(start, call(start, session, mechanism, key, 0, 0));
+    must(function, call(function, session, input, sizeof input, output, &length));
+}
+
+/* Wraps a new AES session key. */
+static void wrap(word session, word key)
+{
+    word class = SECRET_KEY, type = CKK_AES, mechanism[3] = {AES_KEY_WRAP}, length = ROOM, wrapped;
+    unsigned char no = 0, yes = 1;
+    attribute template[] = {{0x000, &class, sizeof class}, {0x001, &no, 1}, {0x100, &type, sizeof type},
+                            {0x103, &yes, 1}, {0x162, &yes, 1}, {0x011, input, sizeof input}};
+    word (*wrap_key)(word, word *, word, word, char *, word *) = dlsym(library, "C_WrapKey");
+    must("C_CreateObject", call("C_CreateObject", session, template, sizeof template / sizeof *template, &wrapped, 0));
+    must("C_WrapKey", wrap_key(session, mechanism, key, wrapped, output, &length));
+    must("C_DestroyObject", call("C_DestroyObject", session, (void *)wrapped, 0, 0, 0));
+}
+
+/* Uses a key in the way that its attributes permit, with the mechanism of hsmctl/agent/proof.py. */
+static void use(word session, word key, char values[COUNT][ROOM])
+{
+    word class = *(word *)values[CLASS], type = *(word *)values[KEY_TYPE];
+    if (class == PRIVATE_KEY)
+        apply("C_SignInit", "C_Sign", session, key, type == CKK_RSA ? SHA256_RSA_PKCS : ECDSA);
+    else if (class != SECRET_KEY)
         return;
-    must("the start of a use", call(secret ? "C_EncryptInit" : "C_SignInit", session, mechanism, key, 0, 0));
-    must("a use", call(secret ? "C_Encrypt" : "C_Sign", session, input, sizeof input, output, &length));
+    else if (*values[ENCRYPT])
+        apply("C_EncryptInit", "C_Encrypt", session, key, AES_ECB);
+    else if (*values[SIGN])
+        apply("C_SignInit", "C_Sign", session, key, AES_CMAC);
+    else
+        wrap(session, key);
 }
 
 static word read_all(word session)
@@ -75,7 +105,7 @@ static word read_all(word session)
             template[k] = (attribute){ATTRIBUTES[k], buffer[k], ROOM};
         get(session, handles[i], template, asked);
         if (uses)
-            use(session, handles[i], *(word *)buffer[CLASS], *(word *)buffer[KEY_TYPE]);
+            use(session, handles[i], buffer);
     }
     return total;
 }
