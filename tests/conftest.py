@@ -9,6 +9,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+pytest_plugins = ["slow.plugin"]
+
 settings.register_profile("random", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False)
 settings.register_profile("hsmctl", settings.get_profile("random"), derandomize=True, database=None)
 settings.load_profile("hsmctl")

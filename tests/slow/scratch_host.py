@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import sys
 from collections.abc import Callable, Iterator
@@ -11,8 +12,11 @@ from functools import wraps
 from pathlib import Path
 
 from support.forked_runs import ANY, hsmctl, own_lab, require, shell
+from support.unavailable import Unavailable
 
 PROGRAM = Path(__file__).with_name("scratch-host")
+_SECONDS = 3600
+"""The time limit of a whole test; each of its commands has its own."""
 
 
 def on_scratch_host(test: Callable[..., None]) -> Callable[..., None]:
@@ -23,17 +27,26 @@ def on_scratch_host(test: Callable[..., None]) -> Callable[..., None]:
         if "SCRATCH_HOST" in os.environ:
             test(**parameters)
             return
-        assert os.geteuid() == 0, "this test must run as root"
-        require("ip", "iproute2")
-        systemd = parameters.get("init") == "systemd"
-        if systemd:
+        _require_namespaces()
+        host = [str(PROGRAM)]
+        if parameters.get("init") == "systemd":
             require("systemctl", "systemd")
+            host.append("--systemd")
         name = os.environ["PYTEST_CURRENT_TEST"].removesuffix(" (call)")
-        pytest = [sys.executable, "-m", "pytest", "-q", "-m", "slow", "-p", "no:cacheprovider", name]
-        command = shlex.join([str(PROGRAM), *["--systemd"] * systemd, "env", "TMPDIR=/run", *pytest])
-        shell(f"cd {shlex.quote(str(PROGRAM.parents[2]))} && {command}")
+        options = ["-q", "-rs", "-m", "slow", "-p", "no:cacheprovider", f"--seed={parameters.get('seed', 0)}"]
+        command = shlex.join([*host, "env", "TMPDIR=/run", sys.executable, "-m", "pytest", *options, name])
+        report = shell(f"cd {shlex.quote(str(PROGRAM.parents[2]))} && {command}", seconds=_SECONDS).stdout
+        if skipped := re.search(r"(?m)^SKIPPED \[1\] \S+ (.+)", report):
+            raise Unavailable(skipped[1])
+        assert "1 passed" in report, report
 
     return moved
+
+
+def _require_namespaces() -> None:
+    require("ip", "iproute2")
+    if os.geteuid() != 0 or not succeeds("unshare --mount --net --pid --fork true"):
+        raise Unavailable("a scratch host needs root, with the right to create Linux namespaces")
 
 
 @contextmanager
@@ -60,7 +73,13 @@ def lab_with_ca() -> Iterator[None]:
 
 def libraries() -> list[str]:
     """The installed libraries through which OpenSSL can use a token."""
-    return ["pkcs11-engine", *["pkcs11-provider"] * succeeds("ls /usr/lib/*/ossl-modules/pkcs11.so")]
+    if provider_is_installed():
+        return ["pkcs11-engine", "pkcs11-provider"]
+    return ["pkcs11-engine"]
+
+
+def provider_is_installed() -> bool:
+    return any(Path("/usr/lib").glob("*/ossl-modules/pkcs11.so"))
 
 
 def succeeds(line: str) -> bool:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from support.forked_runs import CLIENT, Operator, data, hsmctl, own_lab, shell
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cli_keys")]
 PASSWORD = "a-new-password"
 
 

@@ -19,7 +19,8 @@ FUZZER = Path(__file__).with_name("fuzzer.py")
 
 @pytest.mark.parametrize("name", PARSERS)
 def test_no_input_breaks_a_parser(name: str, scale: float, pytestconfig: pytest.Config) -> None:
-    assert find_spec("atheris"), "atheris is missing: .venv/bin/pip install -e '.[fuzz]'"
+    if not find_spec("atheris"):
+        pytest.skip("atheris is not installed (.venv/bin/pip install -c scripts/constraints.txt -e '.[fuzz]')")
     folder, seconds = pytestconfig.rootpath / "build" / "fuzz" / name, math.ceil(60 * scale)
     command = shlex.join([sys.executable, str(FUZZER), name, str(seconds), str(folder)])
     ended = shell(command, ANY, seconds=seconds + 300)

@@ -8,7 +8,7 @@ import boto3
 import pytest
 from support.forked_runs import ANY, data, own_lab, shell
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("iam_fixes")]
 RULES = " ".join(f"--rule IA-{number:02}" for number in range(1, 11))
 
 

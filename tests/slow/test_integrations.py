@@ -14,7 +14,7 @@ from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
-from slow.scratch_host import lab_with_ca, libraries, on_scratch_host, succeeds
+from slow.scratch_host import lab_with_ca, on_scratch_host, provider_is_installed, succeeds
 from support.forked_runs import CLIENT, data, hsmctl, require, shell
 
 pytestmark = pytest.mark.slow
@@ -63,11 +63,21 @@ PACKAGES = {
     "tomcat": ("/usr/share/tomcat10/bin/catalina.sh", "tomcat10"),
 }
 """A program of each product, and Debian's packages for it."""
+INITS = ("sysv", "systemd")
+either_init = pytest.mark.parametrize("init", INITS)
+needs_provider = pytest.mark.skipif(
+    "PKCS11_PROVIDER" not in os.environ and not provider_is_installed(),
+    reason="Debian 12 has no package pkcs11-provider (set PKCS11_PROVIDER to the path of its pkcs11.so)",
+)
 SERVERS = [
-    *((product, library) for product in ("nginx", "apache") for library in ("pkcs11-engine", "pkcs11-provider")),
-    ("haproxy", "pkcs11-provider"),
+    *((product, "pkcs11-engine", init) for product in ("nginx", "apache") for init in INITS),
+    *(
+        pytest.param(product, "pkcs11-provider", init, marks=needs_provider)
+        for product in ("nginx", "apache", "haproxy")
+        for init in INITS
+    ),
+    ("tomcat", "sunpkcs11", "systemd"),
 ]
-either_init = pytest.mark.parametrize("init", ["sysv", "systemd"])
 
 
 @pytest.fixture(autouse=True)
@@ -77,15 +87,10 @@ def _lab() -> Iterator[None]:
         yield
 
 
-@pytest.mark.parametrize(
-    ("product", "library", "init"),
-    [*((*server, init) for server in SERVERS for init in ("sysv", "systemd")), ("tomcat", "sunpkcs11", "systemd")],
-)
+@pytest.mark.parametrize(("product", "library", "init"), SERVERS)
 @on_scratch_host
 def test_a_server_is_set_up_renewed_and_removed(product: str, library: str, init: str) -> None:
     require(*PACKAGES[product])
-    missing = "apt-get install pkcs11-provider (Debian 13), or set PKCS11_PROVIDER to its pkcs11.so"
-    assert library in (*libraries(), "sunpkcs11"), f"{library} is missing: {missing}"
     bare = files()
     upstream = "" if product == "tomcat" else "--upstream 127.0.0.1:8000"
     hsmctl(f"integration apply web --product {product} --library {library} {SITE} {upstream}")

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from support.forked_runs import ANY, Operator, data, hsmctl, own_lab, shell
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("key_and_user_faults")]
 KEY = "pin-block-004"
 KEY_FAULTS = ("key-missing", "key-sole", "key-different", "key-attribute")
 USER_FAULTS = {

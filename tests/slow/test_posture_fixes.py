@@ -14,7 +14,7 @@ from support.posture.weaknesses import UNMADE, WEAKNESSES, commands
 
 from hsmctl.posture.rules.judge import EVERY_RULE
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("posture_fixes")]
 UNINITIALIZED = EVERY_RULE["AV-10"].fix
 MOST_STEPS = 8
 NUMBERS = count()

@@ -25,6 +25,7 @@ from functools import cache
 from pathlib import Path
 
 from recorded import server
+from support.unavailable import Unavailable
 
 ANY = range(-64, 256)
 """Accepts every exit code."""
@@ -112,8 +113,8 @@ def shell(
 
 
 def require(program: str, package: str) -> None:
-    found = shutil.which(program, path=f"{os.environ['PATH']}:/usr/sbin:/sbin")
-    assert found, f"{program} is missing: apt-get install {package}"
+    if not shutil.which(program, path=f"{os.environ['PATH']}:/usr/sbin:/sbin"):
+        raise Unavailable(f"{program} is not installed (apt-get install {package})")
 
 
 def start(work: Callable[[], int], operator: Operator | None = None, seconds: float = _SECONDS) -> Callable[[], Ended]:

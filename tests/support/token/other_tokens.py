@@ -12,6 +12,7 @@ from pathlib import Path
 
 from support.forked_runs import ANY, require, shell
 from support.token.softhsm_token import MODULE
+from support.unavailable import Unavailable
 
 PIN = "98765432"
 Entry = Mapping[str, str | Mapping[str, str]]
@@ -111,7 +112,8 @@ def entry_text(context: str, name: str, entry: Entry) -> str:
 
 def _library(file: str, package: str) -> str:
     found = [path for pattern in ("*", "*/nss", "*/pkcs11") for path in Path("/usr/lib").glob(f"{pattern}/{file}")]
-    assert found, f"{file} is missing: apt-get install {package}"
+    if not found:
+        raise Unavailable(f"{file} is not installed (apt-get install {package})")
     return str(found[0])
 
 

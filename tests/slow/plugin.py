@@ -1,0 +1,56 @@
+"""What pytest does differently for slow tests: it skips those that this machine cannot run, and says so at the end."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+
+import pytest
+from support.unavailable import Unavailable
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_setup(item):
+    return (yield from _skipped_if_unavailable(item))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item):
+    return (yield from _skipped_if_unavailable(item))
+
+
+def _skipped_if_unavailable(item):
+    try:
+        return (yield)
+    except Unavailable as lacking:
+        if item.get_closest_marker("slow"):
+            pytest.skip(str(lacking))
+        raise
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_terminal_summary(terminalreporter, config):
+    result = yield
+    if "slow" in config.option.markexpr and not config.option.collectonly:
+        terminalreporter.section("what did not run")
+        for line in list(_left_out(terminalreporter, config)) or ["Nothing: every chosen test ran."]:
+            terminalreporter.line(line)
+    return result
+
+
+def _left_out(reporter, config) -> Iterator[str]:
+    files_by_reason = defaultdict(Counter)
+    for report in reporter.stats.get("skipped", ()):
+        reason = report.longrepr[2].removeprefix("Skipped: ")
+        files_by_reason[reason][report.fspath.rpartition("/")[2]] += 1
+    for reason, files in files_by_reason.items():
+        tests = ", ".join(f"{count} of {file}" for file, count in sorted(files.items()))
+        yield f"{tests}: {reason}"
+
+    outcomes = ("passed", "failed", "error", "skipped")
+    ended = {report.nodeid for outcome in outcomes for report in reporter.stats.get(outcome, ())}
+    chosen = reporter._session.testscollected
+    if len(ended) < chosen:
+        yield f"{chosen - len(ended)} of {chosen} tests: the run ended early"
+    if (scale := config.getoption("scale")) < 1:
+        yield f"About {1 - scale:.0%} of the repetitions: --scale={scale:g}"
