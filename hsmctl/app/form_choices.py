@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, first
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.settings import Context
 from hsmctl.token.rules.cloudhsm import CloudHsm
@@ -47,6 +47,9 @@ _USUAL_SIZES = {KeyKind.RSA: ("2048", "3072", "4096"), KeyKind.GENERIC: ("256", 
 
 def choice_words(field: Field, value: str) -> tuple[str, str]:
     """The name of a choice and its meaning. Another command's option of the same name may mean something else."""
+    for pick in field.picks:
+        if pick.value == value:
+            return pick.title, pick.meaning
     known = _NAMES.get(field.name, {})
     if not value:
         return "Default", field.usual if field.name == "mode" else ""
@@ -63,7 +66,7 @@ def narrowed(form: Form, values: FieldValues, cluster: Cluster | None, *, lab: b
         fields["via"] = _only(fields["via"], (each for each in fields["via"].choices if each != "lab-node"))
     if form.path == ("key", "generate"):
         kinds = [kind for kind in KeyKind if any(values.get("replica", ())) or _generates(cluster, kind, lab=lab)]
-        kind = next((KeyKind(each) for each in values.get("kind", ())), kinds[0])
+        kind = KeyKind(first(values, "kind") or kinds[0])
         sizes = _USUAL_SIZES.get(kind, SIZES[kind])
         purposes = purposes_of(kind)
         label = "Curve" if kind is KeyKind.EC else "Size"

@@ -11,15 +11,20 @@ from hsmctl.cli.parameters import current_names, overrides_check
 
 _PREPOSITIONS = frozenset(("by", "for", "from", "in", "into", "on", "only", "to", "with"))
 """Options that read well only in a command line; the label is the name of what they take."""
+_ACRONYMS = "aad arn aws az ca cidr csr der hkdf hsm iam id ip iv kms mac mfa mgf oaep ui url vpc"
 _WORDS: Mapping[str, str] = {
-    **{word: word.upper() for word in ("aad", "aws", "az", "ca", "csr", "der", "hkdf", "hsm", "id", "ip", "iv")},
-    **{word: word.upper() for word in ("kms", "mfa", "mgf", "oaep")},
+    **{word: word.upper() for word in _ACRONYMS.split()},
+    "alg": "algorithm",
     "attr": "attributes",
+    "azs": "AZs",
     "bundle": "approval file",
     "cert": "certificate",
+    "cronjob": "CronJob",
     "hsms": "HSMs",
     "kid": "key ID",
     "kind": "type",
+    "max": "maximum",
+    "min": "minimum",
     "mtls": "mTLS",
     "now": "skip the wait",
     "out": "output file",
@@ -28,6 +33,59 @@ _WORDS: Mapping[str, str] = {
     "zone": "AZ",
     "zones": "AZs",
 }
+_LABELS: Mapping[tuple[str, str], str] = {
+    ("admin_key", "admin-key"): "Admin's MFA key",
+    ("benches", "benches"): "Benchmarks",
+    ("ca", "ca"): "CA certificate",
+    ("ca_key_out", "ca-key-out"): "New CA key file",
+    ("ca_token", "ca-on"): "CA token",
+    ("client", "client"): "Client host",
+    ("csr_folder", "csr-out"): "Folder for CSRs",
+    ("every", "every"): "Interval",
+    ("hsm_type", "type"): "HSM type",
+    ("lost_region", "region"): "Lost region",
+    ("networks", "from"): "Source CIDR or VPC",
+    ("no_reach", "no-reach"): "Skip the network",
+    ("peers", "admit"): "Allow from",
+    ("self_signed", "self-signed"): "Self-signed",
+    ("sync_every", "sync-every"): "Sync interval",
+    ("temporary", "temporary"): "Temporary cluster",
+    ("terms", "terms"): "Filter",
+}
+"""By the name of a parameter and of its option, where the option is no label."""
+_TITLES: Mapping[str, str] = {
+    "backup drill": "Test a restore",
+    "backup release": "Let a backup expire",
+    "backup restore": "Undelete backup",
+    "client add": "Add client host",
+    "client install-ca": "Install the CA on a client host",
+    "cluster init csr": "Get the cluster's CSR",
+    "cluster init run": "Initialize cluster",
+    "cluster init sign": "Sign the cluster's CSR",
+    "cluster init submit": "Submit the cluster's certificate",
+    "cluster init verify": "Verify the HSM's hardware",
+    "cluster up": "New cluster",
+    "cluster what-if": "Simulate an outage",
+    "key bench": "Benchmark",
+    "key cert export": "Export certificate",
+    "key cert import": "Import certificate",
+    "key cert list": "List certificates",
+    "key csr": "Create CSR",
+    "key data-key decrypt": "Decrypt data key",
+    "key data-key generate": "Generate data key",
+    "key decrypt": "Decrypt file",
+    "key encrypt": "Encrypt file",
+    "key issue": "Issue certificate",
+    "key mac": "Compute MAC",
+    "key selfsign": "Create self-signed certificate",
+    "key set": "Set key attributes",
+    "key sign": "Sign file",
+    "key verify": "Verify signature",
+    "user change-password": "Change password",
+    "user mfa enrol": "Enrol MFA key",
+    "user mfa remove": "Remove MFA key",
+}
+"""For commands whose words make no title."""
 _VERBS = frozenset(
     "abandon activate add apply configure connect copy create delete derive disable disconnect enable export generate "  # noqa: SIM905
     "import modify remove rename repair replace replicate restore retain rotate scale share tag undelete unlock "
@@ -39,6 +97,8 @@ _THINGS = frozenset(("backup", "client", "cluster", "hsm", "integration", "key",
 
 def form_title(path: Sequence[str]) -> str:
     """The title of a command's form."""
+    if title := _TITLES.get(" ".join(path)):
+        return title
     *noun, verb = path
     return _spelled(" ".join((verb, *noun) if verb in _VERBS and path[0] in _THINGS else path))
 
@@ -47,6 +107,9 @@ def field_label(parameter: click.Parameter) -> str:
     """The label of a parameter's field."""
     name = str(parameter.name)
     option = current_names(parameter)[-1].lstrip("-")
+    is_flag = isinstance(parameter, click.Option) and parameter.is_flag
+    if (name, option) in _LABELS and not (is_flag and option == "ca"):
+        return _LABELS[name, option]
     if option in _PREPOSITIONS:
         kind = (parameter.metavar or name).lower()
         own = {"to": f"target {kind}", "from": f"source {kind}", "by": f"wrapping {kind}", "on": "HSM or token"}

@@ -21,7 +21,7 @@ from hsmctl.app.root import MODULES, complaint
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.output import Output
-from hsmctl.cli.parameters import current_names, is_rare
+from hsmctl.cli.parameters import Completed, OutputPath, current_names, is_rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, Shared, Verb
 
@@ -136,7 +136,9 @@ def _field(parameter: click.Parameter) -> Field:
         name=str(parameter.name),
         option=current_names(parameter)[-1] if option else "",
         spellings=tuple(parameter.opts) if option else (),
-        kind=FieldKind.FLAG if flag else _kind(parameter.type),
+        kind=FieldKind.FLAG if flag else _kind(parameter),
+        takes=_takes(parameter),
+        written=isinstance(parameter.type, OutputPath),
         help=says,
         choices=choices,
         required=parameter.required or reads,
@@ -156,7 +158,15 @@ def _wrong_with(parameter: click.Parameter, value: str) -> str:
     return ""
 
 
-def _kind(kind: click.ParamType[object]) -> FieldKind:
-    if isinstance(kind, click.Choice):
+def _kind(parameter: click.Parameter) -> FieldKind:
+    if isinstance(parameter.type, click.Choice):
         return FieldKind.CHOICE
-    return FieldKind.FILE if isinstance(kind, click.Path) else FieldKind.TEXT
+    if isinstance(parameter.type, click.Path) or parameter.metavar in ("FILE", "FOLDER"):
+        return FieldKind.FILE
+    return FieldKind.TEXT
+
+
+def _takes(parameter: click.Parameter) -> str:
+    if isinstance(parameter.type, Completed):
+        return parameter.type.kind
+    return parameter.metavar or ""

@@ -33,7 +33,7 @@ class Completed(click.types.StringParamType):
     """Text for which the shell offers names of one kind, such as those of clusters."""
 
     def __init__(self, kind: str) -> None:
-        self._kind = kind
+        self.kind = kind
 
     def shell_complete(
         self,
@@ -42,7 +42,7 @@ class Completed(click.types.StringParamType):
         incomplete: str,
     ) -> list[CompletionItem]:
         """The names that begin with what was typed."""
-        return ctx.ensure_object(Session).complete(ctx, self._kind, incomplete)
+        return ctx.ensure_object(Session).complete(ctx, self.kind, incomplete)
 
 
 class OutputPath(click.Path):

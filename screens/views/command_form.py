@@ -10,19 +10,19 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 import click
+from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.picks import LISTED, argument_kind
+from hsmctl.screens.forms.registry import layout_for
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
-from hsmctl.screens.state.completion import paths
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.views.plan_change import CANCELLED, PLAN_SECONDS, changes_allowed, confirm_and_apply, run_covered
 from hsmctl.screens.views.unavailable_command import is_undeclared
-from hsmctl.screens.widgets.field_list import FieldList
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.window import TextWindow
 
-from hsmctl.app.form_choices import narrowed, with_context
-from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, command_line
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, command_line, first
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, ContextKind
@@ -147,7 +147,6 @@ def _refusal(form: Form, why: str) -> UsageError:
     return UsageError(" ".join(form.path), f"{why[:1].lower()}{why[1:]}".rstrip("."), "press : and ↑ to correct it")
 
 
-_NEW_LABELS = frozenset(("key", verb) for verb in ("generate", "import", "unwrap", "derive", "rename"))
 _APPROVAL = "bundle"
 """The field with the file of a quorum approval."""
 
@@ -225,26 +224,34 @@ class _FormRun:
 
     async def ask(self, typed: FieldValues, *, at_once: bool = False, refused: UsageError | None = None) -> None:
         """Show the form, and again with the same values if its plan is cancelled."""
-        suggest = partial(field_completion, self.screen, self.form)
+        layout = await self.window.wait(call(partial(layout_for, self._situation(typed), at_once=at_once)))
+        if layout is None:
+            return
         allowed = None
         if self.form.changes:
             allowed = partial(changes_allowed, self.session, self.window)
-        form_window = FormWindow(
-            self.form,
-            self.filled,
-            self._run,
-            fields=lambda form: FieldList(form, typed, suggest=suggest, narrow=self._narrow, remark=self._remark()),
-            begin=context_options(self.session.connection.context),
-            about=self.about,
-            at_once=at_once,
-            refused=refused,
-            allowed=allowed,
-        )
-        answer = await self.window.ask(form_window)
-        if not isinstance(answer, FormAnswer) or answer.plan is None:
-            self._finish(answer)
-        elif not await self._confirm(answer.plan, form_window.filled):
-            await self.ask(form_window.filled)
+        while True:
+            form_window = FormWindow(
+                self.form,
+                self.filled,
+                self._run,
+                layout=layout,
+                typed=typed,
+                begin=context_options(self.session.connection.context),
+                about=self.about,
+                at_once=at_once,
+                refused=refused,
+                allowed=allowed,
+            )
+            answer = await self.window.ask(form_window)
+            if not isinstance(answer, FormAnswer) or answer.plan is None:
+                self._finish(answer)
+                return
+            if await self._confirm(answer.plan, form_window.filled):
+                return
+            typed = form_window.entered
+            at_once = False
+            refused = None
 
     async def _confirm(self, plan: Plan, values: FieldValues) -> bool:
         secret_names = {field.name for field in self.form.fields if field.secret}
@@ -252,34 +259,32 @@ class _FormRun:
         line = command_line(self.form, public_values, context_options(self.session.connection.context))
         return await confirm_and_apply(self.screen, self.window, lambda: plan, line)
 
-    def _narrow(self, form: Form, values: FieldValues) -> Form:
-        name = next(iter({**values, **self.filled}.get("cluster", ())), "")
-        form = with_context(form, self.session.connection.context)
-        cluster = None
-        if name:
-            cluster = self.session.fleet.cluster(name)
-        return narrowed(form, values, cluster, lab=self.session.conveniences.hsms_are_tokens)
-
-    def _remark(self) -> Callable[[Field, str], Spans]:
-        """Return a function that says whether a listed key has the label that a new one is to get."""
-        taken: frozenset[str] = frozenset()
-        if self.form.path in _NEW_LABELS:
-            taken = frozenset(self.screen.arguments(ArgumentKind.KEY))
-
-        def remark(field: Field, value: str) -> Spans:
-            if not (field.name == "label" and value and taken):
-                return ()
-            if value in taken:
-                return sign(Mark.BAD), (" A key with this label exists", TextRole.PLAIN)
-            return sign(Mark.REPORTED), (" No listed key has this label", TextRole.MUTED)
-
-        return remark
+    def _situation(self, typed: FieldValues) -> Situation:
+        screen = self.screen
+        fleet = self.session.fleet
+        selected = screen.table.marked_items
+        if not selected and screen.table.current is not None:
+            selected = (screen.table.current,)
+        kinds = {argument_kind(self.form, field) for field in self.form.fields}
+        if self.form.field("label"):
+            kinds.add(ArgumentKind.KEY)
+        return Situation(
+            form=self.form,
+            connection=self.session.connection,
+            cluster=fleet.cluster(first({**typed, **self.filled}, "cluster")) or screen.cluster,
+            clusters=fleet.clusters or (),
+            filled=self.filled,
+            typed=typed,
+            selected=selected,
+            rows=screen.table.rows.items,
+            listed={kind: screen.arguments(kind) for kind in LISTED if kind in kinds},
+        )
 
     def _run(self, values: FieldValues) -> FormAnswer:
         from hsmctl.app import forms
 
         app = self.screen.hsmctl_app
-        app.approval_file = next(iter(values.get(_APPROVAL, ())), "") or app.approval_file
+        app.approval_file = first(values, _APPROVAL) or app.approval_file
         return forms.fill(self.session.connection, self.form, values)
 
     def _finish(self, answer: FormAnswer | Future[FormAnswer] | None) -> None:
@@ -333,47 +338,3 @@ def _lines(output: Iterable[str]) -> Iterable[Spans]:
             yield sign(mark), (line[1:], TextRole.PLAIN)
         else:
             yield ((line, TextRole.PLAIN),)
-
-
-def argument_kind(form: Form, field: Field) -> ArgumentKind:
-    """Return the kind of argument that a field takes."""
-    if field.kind is FieldKind.FILE or field.name == "bundle":
-        return ArgumentKind.PATH
-    if field.name in ("name", "user", "admin") and form.path[0] in ("user", "quorum"):
-        return ArgumentKind.USER
-    return _KIND_BY_FIELD.get(field.name, ArgumentKind.NOTHING)
-
-
-def field_completion(screen: BaseScreen, form: Form, field: Field) -> Callable[[str], Sequence[str]]:
-    """Return a function that completes the field with known values or file names."""
-    takes = argument_kind(form, field)
-    if takes is ArgumentKind.PATH:
-        return paths
-    candidates = screen.arguments(takes)
-
-    def complete(typed: str) -> Sequence[str]:
-        return tuple(candidate for candidate in candidates if candidate.startswith(typed))
-
-    return complete
-
-
-_KIND_BY_FIELD = {
-    "cluster": ArgumentKind.CLUSTER,
-    "hsm": ArgumentKind.HSM,
-    "hsms": ArgumentKind.HSM,
-    "zones": ArgumentKind.ZONE,
-    "client": ArgumentKind.CLIENT,
-    "key": ArgumentKind.KEY,
-    "keys": ArgumentKind.KEY,
-    "by": ArgumentKind.KEY,
-    "label": ArgumentKind.KEY,
-    "key_id": ArgumentKind.KEY_ID,
-    "host": ArgumentKind.CLIENT,
-    "backup": ArgumentKind.BACKUP,
-    "from_backup": ArgumentKind.BACKUP,
-    "on": ArgumentKind.TOKEN,
-    "replica": ArgumentKind.TOKEN,
-    "source": ArgumentKind.TOKEN,
-    "target": ArgumentKind.TOKEN,
-    "ca_token": ArgumentKind.TOKEN,
-}

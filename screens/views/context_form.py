@@ -6,7 +6,6 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from hsmctl.screens.state.context_completion import completed, completion_form
-from hsmctl.screens.widgets.field_list import FieldList
 from hsmctl.screens.widgets.form_window import FormWindow
 from textual.message import Message
 
@@ -46,6 +45,5 @@ def ask_for_context(screen: DataScreen, other_contexts: OtherContexts) -> None:
             app.post_message(ContextCompleted(connections[-1]))
 
     form = completion_form(context)
-    proposed = {field.name: (field.default,) for field in form.fields if field.default}
     note = f"The configuration is {path}. It holds no passwords."
-    app.push_screen(FormWindow(form, {}, complete, fields=lambda form: FieldList(form, proposed), note=note), go_on)
+    app.push_screen(FormWindow(form, {}, complete, note=note), go_on)

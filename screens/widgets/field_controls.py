@@ -12,7 +12,7 @@ from textual.message import Message
 from textual.widgets import Checkbox, RadioButton, RadioSet
 
 MOST_CHOICES = 7
-"""With more choices, a field is a drop-down list."""
+"""With more choices, a field is a text with a list to pick from."""
 
 
 class Option(NamedTuple):
@@ -55,7 +55,10 @@ class Check(Checkbox):
 
 
 class Choice(RadioSet):
-    """A few choices, all visible. Left and right choose at once; a letter chooses the next that begins with it."""
+    """A few choices, all visible. Left and right choose at once; a letter chooses the next that begins with it.
+
+    In a column, up and down move a cursor and space or enter choose, so that passing through changes nothing.
+    """
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("down", "app.focus_next", "next field", show=False),
@@ -70,6 +73,42 @@ class Choice(RadioSet):
         super().__init__(*self._buttons, compact=True)
         self.options = tuple(options)
         self.value = value
+        self._cursor: str | None = None
+        """The choice that the cursor is on, if that is not the chosen one."""
+
+    @property
+    def across(self) -> bool:
+        """Whether the choices stand side by side."""
+        return self.has_class("-across")
+
+    def move(self, by: int) -> bool:
+        """Move the cursor in a column; returns False if it leaves the choices."""
+        values = [option.value for option in self.options]
+        if self.across:
+            return False
+        index = by - 1
+        if self._under_cursor in values:
+            index = values.index(self._under_cursor) + by
+        if not 0 <= index < len(values):
+            return False
+        self._cursor = values[index]
+        self._draw()
+        return True
+
+    def take(self) -> None:
+        """Choose what the cursor is on."""
+        if self._under_cursor != self.value:
+            self.choose(self._under_cursor)
+
+    @property
+    def _under_cursor(self) -> str:
+        return self.value if self._cursor is None else self._cursor
+
+    def on_blur(self) -> None:
+        """Put the cursor back on what is chosen."""
+        if self._cursor is not None:
+            self._cursor = None
+            self._draw()
 
     def offer(self, options: Sequence[Option], value: str) -> None:
         """Show other choices."""
@@ -80,6 +119,7 @@ class Choice(RadioSet):
 
     def choose(self, value: str) -> None:
         """Take a choice, as the user does."""
+        self._cursor = None
         self.value = value
         self._draw()
         self.post_message(self.Chosen())
@@ -102,8 +142,11 @@ class Choice(RadioSet):
         self.choose(self._following[-min(2, len(self.options))].value)
 
     def action_toggle_button(self) -> None:
-        """Take the next choice."""
-        self.action_next_button()
+        """Take the choice that the cursor was moved to, or else the next one."""
+        if self._cursor is None:
+            self.action_next_button()
+        else:
+            self.choose(self._cursor)
 
     def on_key(self, event: Key) -> None:
         """Take the next choice that begins with a letter; h and l are left and right if none does."""
@@ -153,6 +196,7 @@ class Choice(RadioSet):
                 if button.display:
                     option = options[index]
                     button.value = option.value == self.value
+                    button.set_class(option.value == self._under_cursor, "-cursor")
                     note = option.meaning
                     if option.default and option.value != self.value:
                         note += " (default)"

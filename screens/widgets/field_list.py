@@ -1,16 +1,16 @@
-"""The fields of a command: a label and an input for each, the rare ones folded under Advanced."""
+"""The fields of a form: a label and an input for each, the rare ones folded under Advanced."""
 
 from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import ClassVar
 
-from hsmctl.screens.state.completion import Completion
 from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, Option
 from hsmctl.screens.widgets.glyph import Spans, TextRole, content, sign
-from rich.text import Text
+from hsmctl.screens.widgets.picker import Picker
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -18,19 +18,18 @@ from textual.containers import HorizontalGroup, VerticalGroup
 from textual.content import Content
 from textual.events import DescendantBlur, DescendantFocus
 from textual.message import Message
-from textual.widgets import Collapsible, Input, Select, Static
+from textual.widgets import Collapsible, Input, Static
 
 from hsmctl.app.form_choices import choice_words
-from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Layout, settled
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import printable
 
-Control = Input | Choice | Check | Select[str]
+Control = Picker | Choice | Check
 _LABEL_WIDTH = 12
 """Smallest width of the labels."""
-_MOST_COMPLETIONS = 8
-"""Largest number of completions shown."""
+_SETTLING_ROUNDS = 5
+"""How often the layout is asked after a change, because what it changes may change further fields."""
 
 
 class FieldList(VerticalGroup):
@@ -38,9 +37,10 @@ class FieldList(VerticalGroup):
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("tab", "complete", "complete, or next field", show=False, priority=True),
-        Binding("down", "move(1)", "next field", show=False, priority=True),
-        Binding("up", "move(-1)", "previous field", show=False, priority=True),
+        Binding("down", "move(1)", "down", show=False, priority=True),
+        Binding("up", "move(-1)", "up", show=False, priority=True),
         Binding("enter", "enter", "next field", show=False, priority=True),
+        Binding("escape", "close_list", "close the list", show=False, priority=True),
     ]
 
     class Changed(Message):
@@ -53,47 +53,40 @@ class FieldList(VerticalGroup):
     class Finished(Message):
         """Enter was pressed in the last field."""
 
-    def __init__(
-        self,
-        form: Form,
-        typed: FieldValues,
-        *,
-        suggest: Callable[[Field], Callable[[str], Sequence[str]]] = lambda _: lambda _: (),
-        narrow: Callable[[Form, FieldValues], Form] = lambda form, _: form,
-        remark: Callable[[Field, str], Spans] = lambda *_: (),
-    ) -> None:
-        """`typed` are the first values.
-
-        `suggest` returns the completion of a field, `narrow` the form with the choices that fit the values, and
-        `remark` what to say below a value.
-        """
+    def __init__(self, layout: Layout, known: FieldValues, typed: FieldValues) -> None:
+        """`known` and `typed` are the first values; the layout decides which of them are shown."""
         super().__init__()
-        self._full_form = form
-        self._narrow = narrow
-        self._remark = remark
-        self.form = narrow(form, typed)
-        self._fields = sorted(self.form.fields, key=_required_first)
-        self._completions = {field.name: Completion(suggest(field)) for field in self._fields}
-        self.controls = {field.name: _control(field, typed.get(field.name)) for field in self._fields}
-        self._labels = {field.name: Static(_label(field), classes="label") for field in self._fields}
-        self._notes = {field.name: Static(classes="note") for field in self._fields}
-        self._rare = [field for field in self._fields if field.rare and not any(typed.get(field.name, ()))]
-        self._first_texts = self._texts
+        self._arrange = layout
+        self._known = known
+        given = {**known, **typed}
+        self.form = settled(layout, given)
+        fields = self.form.fields
+        self.controls = {field.name: _control(field, given.get(field.name)) for field in fields}
+        self._labels = {field.name: Static(_label(field), classes="label") for field in fields}
+        self._notes = {field.name: Static(classes="note") for field in fields}
+        self._rows = {field.name: self._row(field) for field in fields}
+        texts = self._texts
+        self._rare = [field.name for field in fields if field.rare and texts[field.name] in ("", field.preset)]
+        self._fold = Collapsible(*(self._rows[name] for name in self._rare), collapsed_symbol="►", expanded_symbol="▼")
+        self._first_texts = texts
 
     @property
-    def values(self) -> FieldValues:
-        """The values now; an option that is at its default has none.
+    def entered(self) -> FieldValues:
+        """What the fields that are shown hold, to open the form with again.
 
         Raises:
             UsageError: a quotation mark is not closed.
         """
-        values_by_name: dict[str, tuple[str, ...]] = {}
-        for field in self.form.fields:
-            values = _values(field, self.controls[field.name])
-            if field.option and values == (field.default,):
-                values = ()
-            values_by_name[field.name] = values
-        return values_by_name
+        return {field.name: _values(field, self.controls[field.name]) or ("",) for field in self.form.shown}
+
+    @property
+    def values(self) -> FieldValues:
+        """The values for the command.
+
+        Raises:
+            UsageError: a quotation mark is not closed.
+        """
+        return self.form.arguments({**self._known, **self.entered})
 
     @property
     def edited(self) -> bool:
@@ -102,80 +95,103 @@ class FieldList(VerticalGroup):
 
     @property
     def help(self) -> str:
-        """The completions, or the help of the field with the cursor."""
+        """The help of the field with the cursor."""
         field = self._current_field
-        if field is None:
+        if field is None or field.kind is FieldKind.FLAG:
             return ""
-        if beginning := self._to_complete(field):
-            matches = list(self._completions[field.name].offer(beginning))
-            if matches and matches != [beginning]:
-                if len(matches) > _MOST_COMPLETIONS:
-                    matches = [*matches[:_MOST_COMPLETIONS], "…"]
-                return "tab completes: " + "  ".join(matches)
-        if field.kind is FieldKind.FLAG:
-            text = "Space sets it."
-        else:
-            text = field.help.replace(" Can be repeated.", "")
+        text = field.help.replace(" Can be repeated.", "").replace("; can be repeated", "")
         if field.several:
             text += " Separate several with spaces."
         return text.strip()
 
+    @property
+    def keys(self) -> Sequence[str]:
+        """The keys of the field with the cursor, each with what it does."""
+        control = self.screen.focused
+        if isinstance(control, Check):
+            return "↑↓ move", "space tick"
+        if isinstance(control, Choice):
+            return "↑↓ move", "←→ choose" if control.across else "space choose"
+        if not (isinstance(control, Picker) and control.has_list):
+            return ("↑↓ move",)
+        if control.matches:
+            return "↑↓ move", "enter pick", "type to filter"
+        if control.field.kind is FieldKind.FILE:
+            return "↑↓ move", "→ browse", "tab complete"
+        return "↑↓ move", "→ list"
+
     def compose(self) -> ComposeResult:
         """The usual fields, then the rare ones."""
-        yield from self._rows([field for field in self._fields if field not in self._rare])
+        self._show_rows()
+        yield from (row for name, row in self._rows.items() if name not in self._rare)
         if self._rare:
-            names = " · ".join(field.label for field in self._rare)
-            fold = Collapsible(*self._rows(self._rare), collapsed_symbol="►", expanded_symbol="▼")
-            fold.set_reactive(Collapsible.title, "Advanced")
-            fold._title.label = Content.assemble("Advanced  ", (names, ".role--muted"))
-            yield fold
+            yield self._fold
+
+    def on_mount(self) -> None:
+        """Show what there is to say about the first values."""
+        self._update_notes()
 
     def focus_missing(self) -> bool:
         """Put the cursor into the first field that needs a value; returns whether there is one."""
         texts = self._texts
-        missing = [field for field in self._fields if field.required and not texts[field.name]]
+        missing = [field for field in self.form.shown if field.required and not texts[field.name]]
         if missing:
             self.screen.set_focus(self.controls[missing[0].name])
         return bool(missing)
 
+    def take_pick(self) -> None:
+        """Take the entry under the cursor of an open list."""
+        if isinstance(self.screen.focused, Picker):
+            self.screen.focused.take()
+        self._follow_layout()
+
     def check_action(self, action: str, _: tuple[object, ...]) -> bool:
-        """Leave the keys to an open drop-down list, and enter to what it opens."""
-        if any(isinstance(control, Select) and control.expanded for control in self.controls.values()):
-            return False
-        if action == "enter":
-            return self._current_field is not None and not isinstance(self.screen.focused, Select)
-        return True
+        """Leave enter to Advanced, and escape to the window unless a list was opened."""
+        focused = self.screen.focused
+        if action == "close_list":
+            return isinstance(focused, Picker) and focused.list_was_used
+        return action != "enter" or self._current_field is not None
+
+    def action_close_list(self) -> None:
+        """Close the list of the current field."""
+        if isinstance(self.screen.focused, Picker):
+            self.screen.focused.close()
 
     def action_move(self, by: int) -> None:
-        """Go to the next or the previous field."""
+        """Move in the list of the current field, and from its end to the next or the previous field."""
+        control = self.screen.focused
+        if isinstance(control, Picker | Choice) and control.move(by):
+            return
         if by > 0:
             self.screen.focus_next()
         else:
             self.screen.focus_previous()
 
     def action_enter(self) -> None:
-        """Go to the next field; after the last one that is not folded, say so."""
-        usual = [field for field in self._fields if field not in self._rare]
-        last_names = [field.name for field in (*usual[-1:], *self._rare[-1:])]
-        if self._current_field and self._current_field.name in last_names:
+        """Take what the cursor is on and go to the next field; after the last one that is not folded, say so."""
+        control = self.screen.focused
+        if isinstance(control, Choice):
+            control.take()
+        elif isinstance(control, Picker) and not control.take():
+            return
+        self._follow_layout()
+        shown = [field.name for field in self.form.shown]
+        usual = [name for name in shown if name not in self._rare]
+        rare = [name for name in shown if name in self._rare]
+        if self._current_field and self._current_field.name in (*usual[-1:], *rare[-1:]):
             self.post_message(self.Finished())
         else:
-            self.action_move(1)
+            self.screen.focus_next()
 
     def action_complete(self) -> None:
         """Complete the typed text; if there is nothing to complete, go to the next field."""
-        field = self._current_field
         control = self.screen.focused
-        if field and isinstance(control, Input):
-            beginning = self._to_complete(field)
-            if beginning and (completed := self._completions[field.name].next(beginning)) is not None:
-                control.value = control.value.removesuffix(beginning) + completed
-                control.cursor_position = len(control.value)
-                return
-        self.action_move(1)
+        if not (isinstance(control, Picker) and control.complete()):
+            self.screen.focus_next()
 
     @on(DescendantFocus)
     @on(DescendantBlur)
+    @on(Picker.Moved)
     def _moved(self) -> None:
         for name, label in self._labels.items():
             label.set_class(self.controls[name].has_focus_within, "-current")
@@ -185,54 +201,65 @@ class FieldList(VerticalGroup):
     @on(Input.Changed)
     @on(Choice.Chosen)
     @on(Check.Changed)
-    @on(Select.Changed)
     def _changed(self, event: Message) -> None:
         event.stop()
-        self._update_choices()
+        self._follow_layout()
         self._update_notes()
         self.post_message(self.Changed(edited=True))
 
-    def _update_choices(self) -> None:
-        """Offer the choices that fit the other fields now. A field that was left at its default follows it."""
-        old_form = self.form
-        self.form = self._narrow(self._full_form, {name: (text,) for name, text in self._texts.items() if text})
-        for old, field in zip(old_form.fields, self.form.fields, strict=True):
-            control = self.controls[field.name]
-            if old != field and isinstance(control, Choice):
-                still_chosen = control.value in field.choices and control.value != old.default
-                value = control.value if still_chosen else field.default
-                control.offer(_options(field, value), value)
-                self._labels[field.name].update(_label(field))
-        if self.form != old_form:
-            self._update_choices()
+    def _follow_layout(self) -> None:
+        """Show the fields and choices that fit the values now."""
+        for _ in range(_SETTLING_ROUNDS):
+            old_form = self.form
+            with suppress(UsageError):  # a quotation mark is still open
+                self.form = self._arrange({**self._known, **self.entered})
+            if self.form == old_form:
+                return
+            for old, field in zip(old_form.fields, self.form.fields, strict=True):
+                if old != field:
+                    _refit(self.controls[field.name], old, field)
+                if (old.label, old.required) != (field.label, field.required):
+                    self._labels[field.name].update(_label(field))
+            self._show_rows()
+
+    def _show_rows(self) -> None:
+        for rare in (False, True):
+            fields = [field for field in self.form.fields if (field.name in self._rare) == rare]
+            width = max([_LABEL_WIDTH, *(len(field.label) + 4 for field in fields)])
+            for field in fields:
+                self._labels[field.name].styles.width = width
+                self._rows[field.name].display = not field.hidden
+        names = " · ".join(field.label for field in self.form.shown if field.name in self._rare)
+        self._fold.display = bool(names)
+        self._fold.set_reactive(Collapsible.title, "Advanced")
+        self._fold._title.label = Content.assemble("Advanced  ", (names, ".role--muted"))
 
     def _update_notes(self) -> None:
-        """Say below each text what is wrong with it. A file's name is not wrong while it is being typed."""
-        for field in self._fields:
-            control = self.controls[field.name]
+        for field in self.form.shown:
             note = self._notes[field.name]
-            if isinstance(control, Input):
-                spans = self._note_for(field, control)
-                new_content = content([spans])
-                if note.content != new_content:
-                    note.update(new_content, layout=False)
-                    note.set_class(bool(spans), "-said")
+            spans = self._note_for(field)
+            new_content = content([spans])
+            if note.content != new_content:
+                note.update(new_content, layout=False)
+                note.set_class(bool(spans), "-said")
 
-    def _note_for(self, field: Field, control: Input) -> Spans:
-        typing_a_path = field.kind is FieldKind.FILE and control.has_focus
-        if field.secret or field.several or typing_a_path:
-            return self._remark(field, "")
-        value = "".join(_values(field, control))
-        if value and (complaint := field.check(value)):
-            return sign(Mark.BAD), (f" {complaint}", TextRole.PLAIN)
-        return self._remark(field, value)
+    def _note_for(self, field: Field) -> Spans:
+        """Say what is wrong with a value. A name from a list is not wrong while it is being typed."""
+        control = self.controls[field.name]
+        if isinstance(control, Picker) and not (field.secret or field.several):
+            is_picking = control.has_focus and control.has_list
+            value = "".join(_values(field, control))
+            if value and not is_picking and (complaint := field.check(value)):
+                return sign(Mark.BAD), (f" {complaint}", TextRole.PLAIN)
+        if field.remark is None:
+            return ()
+        mark, text = field.remark
+        return sign(mark), (f" {text}", TextRole.PLAIN if mark is Mark.BAD else TextRole.MUTED)
 
-    def _rows(self, fields: Sequence[Field]) -> Iterator[HorizontalGroup]:
-        width = max([_LABEL_WIDTH, *(len(field.label) + 4 for field in fields)])
-        for field in fields:
-            self._labels[field.name].styles.width = width
-            inputs = VerticalGroup(self.controls[field.name], self._notes[field.name])
-            yield HorizontalGroup(self._labels[field.name], inputs, classes="field")
+    def _row(self, field: Field) -> HorizontalGroup:
+        control = self.controls[field.name]
+        inputs = VerticalGroup(*_with_list(control), self._notes[field.name])
+        return HorizontalGroup(self._labels[field.name], inputs, classes="field")
 
     @property
     def _texts(self) -> dict[str, str]:
@@ -243,61 +270,71 @@ class FieldList(VerticalGroup):
         """The field with the cursor."""
         return next((field for field in self.form.fields if self.controls[field.name] is self.screen.focused), None)
 
-    def _to_complete(self, field: Field) -> str:
-        """Return the part to complete: the last of several values."""
-        control = self.controls[field.name]
-        if field.secret or not isinstance(control, Input):
-            return ""
-        if field.several:
-            return control.value.rpartition(" ")[2]
-        return control.value
 
-
-def _required_first(field: Field) -> int:
-    """Order the fields: required texts, required choices, then the optional ones."""
-    if not field.required:
-        return 2
-    if field.choices:
-        return 1
-    return 0
+def _with_list(control: Control) -> Iterator[Control | Static]:
+    yield control
+    if isinstance(control, Picker) and control.has_list:
+        yield control.pick_list
 
 
 def _label(field: Field) -> Content:
     """Return the label, with a star if a value must be given."""
-    if field.required and not field.default:
+    if field.required and not field.default and not (field.choices and field.suggested):
         return Content.assemble(field.label, (" *", ".role--warn"))
     return Content(field.label)
 
 
-def _control(field: Field, typed: Sequence[str] | None) -> Control:
+def _control(field: Field, given: Sequence[str] | None) -> Control:
     """Make the input for a field, with its first value."""
-    if typed and field.several:
-        typed_text = shlex.join(typed)
+    if not given:
+        text = field.preset
+    elif field.several:
+        text = shlex.join(filter(None, given))
     else:
-        typed_text = "".join(typed or ())
+        text = "".join(given)
     if field.kind is FieldKind.FLAG:
-        return Check(Content(field.help.removesuffix(".")), bool(typed_text), compact=True)
-    value = typed_text or field.default
-    if field.kind is FieldKind.CHOICE and not field.several:
-        options = _options(field, value)
-        if len(field.choices) <= MOST_CHOICES:
-            return Choice(options, value)
-        listed = [
-            (Text(printable(f"{option.name}  {option.meaning}".strip())), option.value)
-            for option in options
-            if option.value
-        ]
-        return Select(listed, prompt=field.usual or "Choose", value=value or Select.NULL, compact=True)
-    hint = field.usual or " ".join(field.choices)
-    if not hint and not field.required:
-        hint = "optional"
-    return Input(value, hint, password=field.secret, compact=True, select_on_focus=False)
+        return Check(_box_text(field), bool(text), compact=True)
+    if field.kind is FieldKind.CHOICE and not field.several and len(field.choices) <= MOST_CHOICES:
+        value = text or field.preset
+        return Choice(_options(field, value), value)
+    picker = Picker(field, text)
+    picker.placeholder = _placeholder(field)
+    return picker
+
+
+def _refit(control: Control, old: Field, field: Field) -> None:
+    """Give an input what its field offers now. A value that was left as it was offered follows the offer."""
+    untouched = _text(control) == old.preset
+    if isinstance(control, Choice):
+        value = control.value
+        if untouched or value not in field.choices:
+            value = field.preset
+        control.offer(_options(field, value), value)
+    elif isinstance(control, Check):
+        control.label = _box_text(field)
+        if untouched:
+            control.value = bool(field.preset)
+    else:
+        control.field = field
+        control.placeholder = _placeholder(field)
+        if untouched and field.preset != old.preset:
+            control.suggest(field.preset)
+
+
+def _box_text(field: Field) -> Content:
+    return Content(field.help.removesuffix("."))
+
+
+def _placeholder(field: Field) -> str:
+    if field.usual or field.required:
+        return field.usual
+    return "optional"
 
 
 def _options(field: Field, value: str) -> list[Option]:
     """Return the choices. One that was typed after `:` is among them, so that the command can say what is wrong."""
     choices = list(field.choices)
-    if not (field.default or field.required):
+    if not (field.preset or field.required):
         choices.insert(0, "")
     if value:
         choices.append(value)
@@ -311,9 +348,7 @@ def _options(field: Field, value: str) -> list[Option]:
 def _text(control: Control) -> str:
     if isinstance(control, Check):
         return "yes" if control.value else ""
-    if isinstance(control.value, str):
-        return control.value
-    return ""  # a drop-down list in which nothing is chosen
+    return control.value
 
 
 def _values(field: Field, control: Control) -> tuple[str, ...]:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
-from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar, cast
 
@@ -25,7 +24,7 @@ from textual.containers import VerticalGroup
 from textual.screen import ModalScreen
 from textual.widgets import Button, Static
 
-from hsmctl.app.form_fields import FieldKind, FieldValues, Form, FormAnswer, command_line
+from hsmctl.app.form_fields import FieldValues, Form, FormAnswer, Layout, command_line
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 
@@ -57,7 +56,8 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
         filled: FieldValues,
         run: Callable[[FieldValues], FormAnswer],
         *,
-        fields: Callable[[Form], FieldList] = lambda form: FieldList(form, {}),
+        layout: Layout | None = None,
+        typed: FieldValues | None = None,
         begin: Sequence[str] = (),
         about: Sequence[Spans] = (),
         at_once: bool = False,
@@ -65,7 +65,7 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
         allowed: Callable[[], Awaitable[bool]] | None = None,
         note: str = "",
     ) -> None:
-        """`filled` are known values that are not asked for; `fields` makes the inputs for the others.
+        """`filled` are the values that the screen knows and `typed` the first ones; `layout` says what is asked.
 
         `run` is called on a thread, if `allowed` agrees. `begin` are options before the noun in the shell command;
         `about` is shown above the fields. `at_once` runs the command without waiting for a key; `refused` is the error
@@ -73,7 +73,6 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
         """
         super().__init__()
         self._form = form
-        self._known_values = dict(filled)
         self._run = run
         self._context_options = begin
         self._about = tuple(about)
@@ -83,11 +82,13 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
         self._pending_answer: Future[FormAnswer] | None = None
         self._warned_of_discarding = False
         self._at_once = at_once
-        self._fields = fields(replace(form, fields=tuple(field for field in form.fields if field.name not in filled)))
+        self._fields = FieldList(layout or (lambda _: form), filled, typed or {})
+        self._frame = Frame(self._fields.form.title, ())
+        self._outcome = Static(classes="outcome")
         self._help = Static(classes="help")
         self._line = Static(classes="line")
         self._message = Static(classes="wrong")
-        verb = form.title.split()[0]
+        verb = self._fields.form.title.split()[0]
         if form.plans:
             button_label = "Review plan"
         elif verb.lower() == form.path[-1]:
@@ -108,19 +109,20 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
         Raises:
             UsageError: a quotation mark is not closed.
         """
-        return {**self._known_values, **self._fields.values}
+        return self._fields.values
+
+    @property
+    def entered(self) -> FieldValues:
+        """What the fields hold, to open the form with again."""
+        return self._fields.entered
 
     def compose(self) -> ComposeResult:
         """Description and fields; below them, always in sight, help, the shell command and two buttons."""
-        keys = ["↑↓ field"]
-        if any(field.kind is FieldKind.CHOICE for field in self._fields.form.fields):
-            keys.append("←→ choose")
-        keys += [f"^j {str(self._run_button.label).lower()}", "esc cancel"]
-        with Frame(self._form.title, keys):
-            yield Static(content([((self._form.help, TextRole.PLAIN),), *self._about]), classes="about")
+        with self._frame:
+            yield Static(content([((self._fields.form.help, TextRole.PLAIN),), *self._about]), classes="about")
             yield self._fields
             buttons = answers(Button("Cancel", id="cancel", compact=True), self._run_button)
-            yield VerticalGroup(self._help, self._line, self._message, buttons, classes="foot")
+            yield VerticalGroup(self._help, self._outcome, self._line, self._message, buttons, classes="foot")
 
     def on_mount(self) -> None:
         """Put the cursor in the first field that still needs a value."""
@@ -136,6 +138,7 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
     def action_send(self) -> None:
         """Run the command, unless it is already running."""
         if not self.has_class(COVER):
+            self._fields.take_pick()
             self.add_class(COVER, update=False)
             self.send()
 
@@ -151,6 +154,7 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
     async def send(self) -> None:
         """Run the command on a thread and show its error, if any."""
         try:
+            self._fields.form.check(self.entered)
             if self._allowed and not await self._allowed():
                 self._show_message(Mark.ATTENTION, "Changes are not allowed; nothing was changed")
                 return
@@ -178,6 +182,10 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
             self._message.display = False
         self._draw()
 
+    def on_descendant_focus(self) -> None:
+        """Name the keys of a button, too."""
+        self._draw()
+
     @on(FieldList.Finished)
     def _finished(self) -> None:
         self.set_focus(self._run_button)
@@ -195,16 +203,20 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
         self._message.update(content([(sign(mark), (f" {text}", TextRole.PLAIN))]))
 
     def _draw(self) -> None:
-        """Show the help of the current field, and the same command for a shell, without secrets."""
+        """Show the help and keys of the current field, the note, and the same command for a shell, without secrets."""
+        submit = f"^j {str(self._run_button.label).lower()}"
+        self._frame.name_keys([*self._fields.keys, submit, "esc cancel"])
+        outcome = self._fields.form.note
+        self._outcome.update(content([((line, TextRole.STRONG),) for line in outcome.splitlines()]))
+        self._outcome.set_class(bool(outcome), "-said")
         self._help.update(content([((self._fields.help, TextRole.MUTED),)]), layout=False)
         if self._note:
             self._line.update(content([((self._note, TextRole.MUTED),)]))
             return
         secret = {field.name for field in self._form.fields if field.secret}
-        fields = tuple(self._fields.form.field(field.name) or field for field in self._form.fields)
         try:
             public_values = {name: values for name, values in self.filled.items() if name not in secret}
-            line = command_line(replace(self._form, fields=fields), public_values, self._context_options)
+            line = command_line(self._form, public_values, self._context_options)
         except UsageError as error:
             line = str(error)
         self._line.update(content([(("$ ", TextRole.MUTED), (line, TextRole.ACCENT))]))

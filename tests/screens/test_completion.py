@@ -45,7 +45,7 @@ async def test_a_field_completes_keys_seen_files_and_ids(tmp_path: Path) -> None
         await stage.enter("wrap")
         by = await _focus(stage, "by")
         await stage.pilot.press(*"tls")
-        await stage.sees("tls-1  tls-2")
+        await stage.sees("► tls-1", "  tls-2")
         await stage.pilot.press("tab", "tab")
         assert by.value == "tls-2"
         out = await _focus(stage, "out")
@@ -94,7 +94,7 @@ async def test_a_command_that_was_sent_off_goes_on_counts_and_is_answered(
     async with _at_keys(World()) as stage:
         await stage.enter("generate")
         await stage.sees("Label *")
-        await stage.pilot.press("ctrl+j")
+        await stage.pilot.press("k", "ctrl+j")
         assert slow.began.wait(10)
         if seconds > 1:
             await stage.pilot.press("escape")

@@ -11,7 +11,6 @@ from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.views.key import KEYS
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.screens.widgets.field_controls import Choice
-from hsmctl.screens.widgets.field_list import FieldList
 from hsmctl.screens.widgets.form_window import FormWindow
 from support.screens.stage import Stage, opened, staged
 from support.world import World, aes
@@ -70,7 +69,7 @@ def test_what_was_typed_for_a_command_that_refuses_is_asked_again() -> None:
 async def test_no_field_runs_into_what_it_is_called(tmp_path: Path) -> None:
     async with staged(World().hsmctl(folder=tmp_path)) as stage:
         form, typed = forms.form(("cluster", "init", "sign")), {"ca_passphrase_file": ["secret"]}
-        stage.app.push_screen(FormWindow(form, {}, lambda _: FormAnswer(), fields=lambda it: FieldList(it, typed)))
+        stage.app.push_screen(FormWindow(form, {}, lambda _: FormAnswer(), typed=typed))
         await stage.sees_line("CA passphrase file     secret")
 
 
@@ -102,7 +101,7 @@ async def test_a_key_is_made_with_what_was_corrected() -> None:
         await stage.enter("generate")
         await stage.sees("key generate", "$ hsmctl --lab key generate")
         await _fill(stage, label="db-kek-000")
-        await stage.sees("× A key with this label exists")
+        await stage.sees("▲ A key with this label exists")
         await stage.sees_line("$ hsmctl --lab key generate aes cluster-a2b3c4d5e6f --label db-kek-000")
         await stage.pilot.press("ctrl+j")
         await stage.sees_line("×", "is already in use")

@@ -1,0 +1,72 @@
+"""The form of a job: which fields of a command it shows, under which labels, and what it offers in them.
+
+A job is a function from the `Situation` to a `Layout`, listed in `registry.py` under its command. It runs once, on a
+thread, so it may ask AWS or a token. Its layout runs after every key and must not wait for anything:
+
+    def sign(situation: Situation) -> Layout:
+        form = situation.form
+
+        def layout(values: FieldValues) -> Form:
+            file = replace(form["file"], label="File to sign")
+            out = replace(form["out"], label="Signature", suggested=f"{first(values, 'file')}.sig")
+            return replace(form, title="Sign a file", fields=(file, out))
+
+        return layout
+
+Every layout of a job has the same fields in the same order; one that does not fit the others is `hidden`. A field that
+the job leaves out is not asked, and has the value that the screen filled in, if any.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from hsmctl.screens.state.command import ArgumentKind
+
+from hsmctl.app.form_fields import FieldValues, Form, Layout
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.settings import Context
+from hsmctl.connection import Connection
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Situation:
+    """What is known when a form opens."""
+
+    form: Form
+    """The generated form, with all fields of the command."""
+    connection: Connection
+    cluster: Cluster | None = None
+    clusters: Sequence[Cluster] = ()
+    filled: FieldValues = field(default_factory=dict)
+    """What the screen has filled in."""
+    typed: FieldValues = field(default_factory=dict)
+    """What was typed after `:`, or comes with a fix."""
+    selected: Sequence[object] = ()
+    """The marked rows of the screen's list, or the selected one."""
+    rows: Sequence[object] = ()
+    """All rows of the screen's list."""
+    listed: Mapping[ArgumentKind, Sequence[str]] = field(default_factory=dict)
+    """The keys, users, HSMs and tokens that the screen knows."""
+
+    @property
+    def context(self) -> Context:
+        """The settings in use; those of the cluster, if there is one."""
+        if self.cluster:
+            return self.connection.context_of(self.cluster)
+        return self.connection.context
+
+
+Job = Callable[[Situation], Layout]
+
+
+def with_typed_fields(layout: Layout, situation: Situation) -> Layout:
+    """Add the fields that were typed after `:` although the job does not ask for them, so that nothing is dropped."""
+
+    def complete(values: FieldValues) -> Form:
+        form = layout(values)
+        missing = [name for name in situation.typed if not form.field(name) and name not in form.fixed]
+        return replace(form, fields=(*form.fields, *(situation.form[name] for name in missing)))
+
+    return complete

@@ -1,0 +1,107 @@
+"""What can be picked in a field: client hosts, backups, AZs, clusters, and what the screen lists."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.state.command import ArgumentKind
+
+from hsmctl.app.form_fields import Field, FieldKind, Form, Pick
+from hsmctl.aws.cluster import Backup, BackupState, Cluster
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.settings import Context
+from hsmctl.base.text_format import age, counted
+
+_KINDS: Mapping[str, ArgumentKind] = {
+    "backup": ArgumentKind.BACKUP,
+    "client": ArgumentKind.CLIENT,
+    "CLIENT": ArgumentKind.CLIENT,
+    "BACKUP": ArgumentKind.BACKUP,
+    "ID|ARN": ArgumentKind.BACKUP,
+    "cluster": ArgumentKind.CLUSTER,
+    "hsm": ArgumentKind.HSM,
+    "key": ArgumentKind.KEY,
+    "replica": ArgumentKind.TOKEN,
+    "TOKEN": ArgumentKind.TOKEN,
+    "REGION": ArgumentKind.REGION,
+    "USER": ArgumentKind.USER,
+    "ZONE": ArgumentKind.ZONE,
+}
+"""By what a field takes."""
+LISTED = (ArgumentKind.HSM, ArgumentKind.KEY, ArgumentKind.TOKEN, ArgumentKind.REGION, ArgumentKind.USER)
+"""The kinds whose values come from the screen."""
+
+
+def argument_kind(form: Form, field: Field) -> ArgumentKind:
+    """Return the kind of value that a field takes."""
+    if field.kind is FieldKind.FILE:
+        return ArgumentKind.PATH
+    if field.name in ("name", "user", "admin") and form.path[0] in ("user", "quorum"):
+        return ArgumentKind.USER
+    if field.name == "backup":
+        return ArgumentKind.BACKUP
+    return _KINDS.get(field.takes, ArgumentKind.NOTHING)
+
+
+def with_picks(situation: Situation) -> Form:
+    """Return the form with what can be picked in each field that is asked for. It may ask AWS for backups."""
+    form = situation.form
+    fields = []
+    for field in form.fields:
+        if field.kind is FieldKind.TEXT and field.name not in situation.filled:
+            fields.append(replace(field, picks=_picks(situation, argument_kind(form, field))))
+        else:
+            fields.append(field)
+    return replace(form, fields=tuple(fields))
+
+
+def _picks(situation: Situation, kind: ArgumentKind) -> tuple[Pick, ...]:
+    if kind is ArgumentKind.CLIENT:
+        return host_picks(situation.context)
+    if kind is ArgumentKind.ZONE and situation.cluster:
+        return zone_picks(situation.cluster)
+    if kind is ArgumentKind.BACKUP:
+        return backup_picks(situation)
+    if kind is ArgumentKind.CLUSTER:
+        return tuple(Pick(cluster.cluster_id, meaning=cluster.name) for cluster in situation.clusters)
+    return tuple(Pick(value) for value in situation.listed.get(kind, ()))
+
+
+def host_picks(context: Context) -> tuple[Pick, ...]:
+    """Return the client hosts of a context, each with its address and its identity in AWS."""
+    picks = []
+    for client in context.clients:
+        facts = dict.fromkeys(fact for fact in (client.host, client.source) if fact and fact != client.name)
+        picks.append(Pick(client.name, meaning=" · ".join(facts)))
+    return tuple(picks)
+
+
+def zone_picks(cluster: Cluster) -> tuple[Pick, ...]:
+    """Return the AZs in which the cluster has a subnet, each with its number of HSMs."""
+    hsms = cluster.hsms_by_zone()
+    return tuple(Pick(zone, meaning=counted(len(hsms[zone]), "HSM")) for zone in sorted(cluster.subnets))
+
+
+def backup_picks(situation: Situation) -> tuple[Pick, ...]:
+    """Return the region's backups that fit the command, newest first. If AWS does not list them, an ID can be typed."""
+    fitting = BackupState.READY
+    if situation.form.path == ("backup", "restore"):
+        fitting = BackupState.PENDING_DELETION
+    try:
+        backups = situation.connection.aws.plane.backups()
+    except HsmctlError:
+        return ()
+    newest_first = sorted(backups, key=lambda backup: str(backup.created), reverse=True)
+    return tuple(backup_pick(situation, backup) for backup in newest_first if backup.state is fitting)
+
+
+def backup_pick(situation: Situation, backup: Backup) -> Pick:
+    """Return a backup with its cluster and its age."""
+    names = {cluster.cluster_id: cluster.name for cluster in situation.clusters}
+    cluster_id = backup.cluster_id or backup.source_cluster
+    facts = [names.get(cluster_id) or cluster_id]
+    if backup.created:
+        facts.append(f"{backup.created:%Y-%m-%d %H:%M}, {age(situation.connection.clock.now(), backup.created)} old")
+    return Pick(backup.backup_id, meaning=" · ".join(filter(None, facts)))

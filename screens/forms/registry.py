@@ -1,0 +1,26 @@
+"""The jobs that have a form of their own, by their command."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from hsmctl.screens.forms.generated import generated
+from hsmctl.screens.forms.job import Job, Situation, with_typed_fields
+from hsmctl.screens.forms.picks import with_picks
+
+from hsmctl.app.form_fields import Layout
+
+JOBS: Mapping[tuple[str, ...], Job] = {}
+
+
+def layout_for(situation: Situation, *, at_once: bool = False) -> Layout:
+    """Return the layout of a command's form; runs on a thread.
+
+    A command that runs `at_once` gets the generated form, so that no suggestion is added to what was typed.
+    """
+    situation = replace(situation, form=with_picks(situation))
+    job = JOBS.get(situation.form.path)
+    if job is None or at_once:
+        return generated(situation)
+    return with_typed_fields(job(situation), situation)

@@ -1,0 +1,240 @@
+"""A text field with a list below it: things to pick from, or the files of a folder. Typing filters the list."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+
+from hsmctl.screens.state.completion import Completion, paths
+from hsmctl.screens.widgets.glyph import Spans, TextRole, content
+from textual.events import Click, Focus
+from textual.message import Message
+from textual.widgets import Input, Static
+
+from hsmctl.app.form_fields import Field, FieldKind, Pick
+
+_ROWS = 7
+"""Largest number of entries in sight."""
+_PARENT = "../"
+
+
+class PickList(Static):
+    """The list of a picker. It lies over the fields below."""
+
+    def __init__(self, picker: Picker) -> None:
+        super().__init__()
+        self._picker = picker
+        self._top = 0
+        self.display = False
+
+    def show(self, picks: Sequence[Pick], cursor: int | None) -> None:
+        """Show the entries around the cursor; without entries, nothing."""
+        self.display = bool(picks)
+        if not picks:
+            return
+        row = cursor or 0
+        self._top = max(min(self._top, row), row - _ROWS + 1)
+        in_sight = picks[self._top : self._top + _ROWS]
+        width = max(len(pick.title) for pick in in_sight) + 2
+        lines: list[Spans] = []
+        for index, pick in enumerate(in_sight, self._top):
+            if index == cursor:
+                name = (f"► {pick.title:{width}}", TextRole.HEADING)
+            else:
+                name = (f"  {pick.title:{width}}", TextRole.PLAIN)
+            lines.append((name, (pick.meaning, TextRole.MUTED)))
+        self.border_subtitle = ""
+        if len(picks) > _ROWS:
+            self.border_subtitle = f"{self._top + 1}-{self._top + len(in_sight)} of {len(picks)}"
+        self.update(content(lines))
+
+    def on_click(self, event: Click) -> None:
+        """Take the entry that was clicked."""
+        if offset := event.get_content_offset(self):
+            self._picker.take(self._top + offset.y)
+
+
+class Picker(Input):
+    """The input of every field that takes text. Its list opens with →, while typing, and where a value is missing."""
+
+    class Moved(Message):
+        """The list has opened or closed."""
+
+    def __init__(self, field: Field, value: str) -> None:
+        super().__init__(value, password=field.secret, compact=True, select_on_focus=False)
+        self.field = field
+        self.pick_list = PickList(self)
+        self.matches: Sequence[Pick] = ()
+        """The entries of the list; none while it is closed."""
+        self.list_was_used = False
+        """Whether the list is open because of a key, and not just because the value is missing."""
+        self._cursor: int | None = None
+        self._listed_for = value
+        self._completion = Completion(self._beginning_with)
+
+    @property
+    def has_list(self) -> bool:
+        """Whether there is anything to pick."""
+        return self._takes_files or bool(self.field.offered)
+
+    @property
+    def _takes_files(self) -> bool:
+        return self.field.kind is FieldKind.FILE
+
+    @property
+    def _word(self) -> str:
+        """The part of the text that the list is about: the last of several values."""
+        if self.field.several:
+            return self.value.rpartition(" ")[2]
+        return self.value
+
+    def suggest(self, text: str) -> None:
+        """Show a text that was not typed."""
+        self._listed_for = text
+        self.value = text
+        self.cursor_position = len(text)
+
+    def on_focus(self, _: Focus) -> None:
+        """Let typing replace a suggestion, and show what can be picked for a missing value."""
+        if self.value and self.value == self.field.suggested:
+            self.call_next(self.select_all)
+        elif self.field.required and not self.value:
+            self._show(self._matching(""))
+
+    def on_blur(self) -> None:
+        """Close the list."""
+        self.close()
+
+    def on_input_changed(self) -> None:
+        """Filter the list by what was typed. A file's name may be a new one, so no file is preselected."""
+        if self.value == self._listed_for or not (self.has_focus and self.has_list):
+            return
+        word = self._word
+        matches = self._matching(word)
+        if [pick.value for pick in matches] == [word]:
+            matches = ()
+        cursor = None
+        if word and matches and not self._takes_files:
+            cursor = 0
+        self._show(matches, cursor, used=True)
+
+    def action_cursor_right(self, select: bool = False) -> None:  # noqa: FBT001, FBT002 - Textual's
+        """At the end of the text, open the whole list, or the folder under its cursor."""
+        if select or self.selection.end < len(self.value) or not self.has_list:
+            super().action_cursor_right(select)
+        elif self._cursor is not None:
+            self.take()
+        else:
+            self.cursor_position = len(self.value)
+            self._show_all()
+
+    def move(self, by: int) -> bool:
+        """Move the cursor of the list; returns False if it leaves the list."""
+        cursor = by - 1
+        if self._cursor is not None:
+            cursor = self._cursor + by
+        if not 0 <= cursor < len(self.matches):
+            return False
+        self._show(self.matches, cursor, used=True)
+        return True
+
+    def take(self, index: int | None = None) -> bool:
+        """Take the entry under the cursor, if any; returns whether the value is complete, which a folder is not."""
+        if index is None:
+            index = self._cursor
+        if index is None or index >= len(self.matches):
+            return True
+        picked = self.matches[index].value
+        if self._takes_files and picked.endswith("/"):
+            self._enter_folder(picked)
+            return False
+        self._replace_word(picked)
+        self.close()
+        return not self.field.several
+
+    def complete(self) -> bool:
+        """Take the entry that was moved to, or complete the text as a shell does; returns whether the text changed."""
+        before = self.value
+        if self._cursor:
+            self.take()
+        elif self._word and before != self.field.suggested:
+            completed = self._completion.next(self._word)
+            if completed is None:
+                self.take()
+            else:
+                self._replace_word(completed)
+                self.close()
+                if self._takes_files and completed.endswith("/"):
+                    self._show_all()
+        return self.value != before
+
+    def close(self) -> None:
+        """Close the list."""
+        self._show(())
+
+    def _enter_folder(self, folder: str) -> None:
+        """List another folder. A file that is to be written keeps its name."""
+        name = ""
+        if self.field.written and self.field.suggested:
+            name = self._word.rpartition("/")[2]
+        if name != self.field.suggested.rpartition("/")[2]:
+            name = ""
+        self._replace_word(_without_parent(folder) + name)
+        self._show_all()
+
+    def _replace_word(self, word: str) -> None:
+        if self.field.several and " " in word:
+            word = shlex.quote(word)
+        self.suggest(self.value.removesuffix(self._word) + word)
+
+    def _show_all(self) -> None:
+        if self._takes_files:
+            folder, slash, _ = self._word.rpartition("/")
+            self._show(self._matching(folder + slash), used=True)
+            return
+        if self.field.several and self._word in {pick.value for pick in self.field.offered}:
+            self.suggest(f"{self.value} ")
+        values = [pick.value for pick in self.field.offered]
+        cursor = 0
+        if self._word in values:
+            cursor = values.index(self._word)
+        self._show(self.field.offered, cursor, used=True)
+
+    def _show(self, matches: Sequence[Pick], cursor: int | None = None, *, used: bool = False) -> None:
+        self._listed_for = self.value
+        if matches or self.matches:
+            self.matches = matches
+            self._cursor = cursor
+            self.list_was_used = used and bool(matches)
+            self.pick_list.show(matches, cursor)
+            self.post_message(self.Moved())
+
+    def _matching(self, word: str) -> Sequence[Pick]:
+        """Return the entries that contain the word, those that begin with it first."""
+        if self._takes_files:
+            return _files(word)
+        wanted = word.lower()
+        matches = [pick for pick in self.field.offered if wanted in f"{pick.value} {pick.name} {pick.meaning}".lower()]
+        return sorted(matches, key=lambda pick: (pick.value != word, not pick.value.startswith(word)))
+
+    def _beginning_with(self, word: str) -> Sequence[str]:
+        if self._takes_files:
+            return paths(word)
+        return [pick.value for pick in self.field.offered if pick.value.startswith(word)]
+
+
+def _files(typed: str) -> Sequence[Pick]:
+    """Return the files that begin with this path; for a whole folder, also the one above it."""
+    folder = typed[: typed.rfind("/") + 1]
+    names = list(paths(typed))
+    if typed == folder and folder != "/":
+        names.append(folder + _PARENT)
+    return [Pick(name, name.removeprefix(folder)) for name in names]
+
+
+def _without_parent(folder: str) -> str:
+    """Shorten `a/b/../` to `a/`."""
+    parts = folder.split("/")
+    if folder.endswith(f"/{_PARENT}") and parts[-3] not in ("", ".", "..", "~"):
+        return "".join(f"{part}/" for part in parts[:-3])
+    return folder
