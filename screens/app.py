@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, ClassVar, cast
 
 from hsmctl.screens.signals import handle_signals
 from hsmctl.screens.state.background_threads import call, start
-from hsmctl.screens.state.command_list import FLEET, HSM, INITIALIZATION, OVERVIEW
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.command_list import FLEET, HSM, INITIALIZATION, KEY, OVERVIEW, SYNC, TOKENS
+from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.other_contexts import OtherContexts
 from hsmctl.screens.state.session_group import (
     ALL,
@@ -107,10 +107,22 @@ class HsmctlApp(SessionApp):
         return next(screen for screen in reversed(self.screen_stack) if isinstance(screen, BaseScreen))
 
     def go(self, noun: str, cluster: Cluster | None, item: str = "") -> None:
-        """Show a screen, with the row or HSM `item`."""
+        """Show a screen, with the row or HSM `item`. Without a cluster, Keys and Sync are the current token's."""
+        token = self.current_screen.token or self.last_token
+        if cluster is None and token and noun in (KEY.name, SYNC.name):
+            self.go_to_token(noun, token)
+            return
+        if noun == FLEET.name and not self.sessions.uses_aws:
+            noun = TOKENS.name
         self._visit(Location(noun, cluster, item or None))
         if item:
             self.current_screen.table.select_when_listed(item)
+        elif noun == TOKENS.name and token:
+            self.current_screen.table.select_when_listed(token.identity)
+
+    def go_to_token(self, noun: str, token: ShownToken) -> None:
+        """Show the keys of a token, or the comparison of its context's tokens."""
+        self._visit(Location(noun, token.cluster, None, token))
 
     def update_header(self) -> None:
         """Redraw the header and the key line of the current screen."""
@@ -239,6 +251,7 @@ class HsmctlApp(SessionApp):
             self.uninstall_screen(screen)
             await screen.remove()
         self._cluster_id = ""
+        self.last_token = None
         self._start_on = OVERVIEW.name
         self.sessions = open_sessions(opened, self.changed.publish)
         self.show_fleet()
@@ -260,6 +273,10 @@ class HsmctlApp(SessionApp):
         self._cluster_id = ""
         if location.cluster and target is not fleet_screen:
             self._cluster_id = location.cluster.cluster_id
+        if target is fleet_screen:
+            self.last_token = None
+        elif location.token or location.cluster:
+            self.last_token = location.token
         if target is source:
             return
         self._previous_location = source.location
@@ -279,16 +296,19 @@ class HsmctlApp(SessionApp):
 
         Screens are kept with their data and cursor, so that switching tabs asks nothing again. Those of HSMs are not.
         """
-        from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+        from hsmctl.screens.views.cluster_screen import ClusterOrTokenScreen
 
-        noun, cluster, item = location
+        noun, cluster, item, token = location
         if noun == FLEET.name:
             return cast("BaseScreen", self.screen_stack[0])
         session = self.session
         if cluster:
             session = self.sessions.of(cluster) or session
         screen_type = screen_class(noun)
-        needs_cluster = issubclass(screen_type, ClusterBaseScreen)
+        if token and noun in (KEY.name, SYNC.name):
+            key = f"{screen_type.__name__} {id(token.session)} token {token.name}"
+            return self._kept_screen(key, noun, lambda: screen_type(token.session, token))
+        needs_cluster = issubclass(screen_type, ClusterOrTokenScreen)
         if needs_cluster and cluster is None:
             self.notify(f"Select a cluster first, or type :{noun} NAME", severity="warning", markup=False)
             return None
@@ -300,19 +320,22 @@ class HsmctlApp(SessionApp):
             arguments.append(cluster)
             if cluster:
                 key += f" {cluster.cluster_id}"
-        if key in self._screens_by_key:
-            return self._screens_by_key[key]
-        if noun == HSM.name:
-            arguments.append(item or "")
-        screen: BaseScreen = screen_type(*arguments)
-        screen.noun = noun
         if noun != HSM.name:
-            self._screens_by_key[key] = screen
-            self.install_screen(screen, key)
+            return self._kept_screen(key, noun, lambda: screen_type(*arguments))
+        screen: BaseScreen = screen_type(*arguments, item or "")
+        screen.noun = noun
         return screen
 
+    def _kept_screen(self, key: str, noun: str, make: Callable[[], BaseScreen]) -> BaseScreen:
+        if key not in self._screens_by_key:
+            screen = make()
+            screen.noun = noun
+            self._screens_by_key[key] = screen
+            self.install_screen(screen, key)
+        return self._screens_by_key[key]
+
     def _open_first_screen(self, _: object) -> None:
-        """Open the only cluster as soon as it is known, unless the user is going elsewhere."""
+        """Open the only cluster when it is known, or without AWS the tokens, unless the user is going elsewhere."""
         clusters = self.sessions.fleet.clusters
         if not self._start_on or clusters is None:
             return
@@ -322,9 +345,15 @@ class HsmctlApp(SessionApp):
         screen = self.current_screen
         is_typing = bool(screen.query("CommandLine, FilterLine"))
         going_elsewhere = len(self.screen_stack) > 1 or is_typing or screen.navigation.leaves_later
-        if is_only_cluster and not going_elsewhere:
+        if going_elsewhere or (self.sessions.uses_aws and not is_only_cluster):
+            return
+        if is_only_cluster:
             self.go(noun, clusters[0])
-            self._previous_location = None
+        elif len(self.sessions.tokens) == 1:
+            self.go_to_token(KEY.name, self.sessions.tokens[0])
+        else:
+            self.go(TOKENS.name, None)
+        self._previous_location = None
 
     @on(FormOpened)
     def _form_opened(self, event: FormOpened) -> None:

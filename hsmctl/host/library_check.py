@@ -14,6 +14,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Denied, Unreachable, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.settings import Context
+from hsmctl.base.settings_tokens import is_cloudhsm_library, names_aws
 from hsmctl.host.approval import LoginGate
 from hsmctl.host.io.host_files import HostFiles, parse_configuration
 from hsmctl.host.io.trusted_ca import check_trusted_ca, read_trusted_ca
@@ -22,7 +23,6 @@ from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import not_served, serving
 from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, parse_address
 from hsmctl.token.login import Login
-from hsmctl.token.replicas import is_cloudhsm_library, names_aws
 from hsmctl.token.rules.replica import Replica
 
 if TYPE_CHECKING:

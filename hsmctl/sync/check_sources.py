@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings import Context
-from hsmctl.token.replicas import is_cloudhsm_library, names_aws
+from hsmctl.base.settings_tokens import is_cluster_token, names_aws
 
 
 def has_evidence(context: Context) -> bool:
@@ -18,7 +18,7 @@ def has_evidence(context: Context) -> bool:
         return False
     if not context.tokens or names_aws(context):
         return True
-    return any(token.cluster or is_cloudhsm_library(token.module) for token in context.tokens)
+    return any(map(is_cluster_token, context.tokens))
 
 
 def compares_tokens(context: Context, cluster_id: str | None) -> bool:

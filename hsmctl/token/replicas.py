@@ -10,6 +10,7 @@ from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.base.settings_hints import toml_hint
+from hsmctl.base.settings_tokens import is_cloudhsm_library
 from hsmctl.token.rules.replica import Replica
 
 LAB_PORT = 2223
@@ -69,16 +70,6 @@ def cluster_tokens(context: Context, cluster_id: str) -> tuple[Replica, ...]:
         hint = toml_hint("add a token for it", "name", "module", f'cluster = "{cluster_id}"', table="tokens")
         raise Unreachable(f"cannot read the keys of {cluster_id}", why, hint)
     return tuple(replicas)
-
-
-def is_cloudhsm_library(module: str) -> bool:
-    """Whether the path of a PKCS#11 library is that of Client SDK 5, by its file name."""
-    return "cloudhsm" in module.rpartition("/")[2]
-
-
-def names_aws(context: Context) -> bool:
-    """Whether the context says where its clusters are. One that has only tokens works without AWS."""
-    return bool(context.clusters or context.account_id or context.region or context.profile)
 
 
 def _address(entry: TokenEntry) -> str:

@@ -52,6 +52,20 @@ def check_options(line: str, connection: Connection) -> tuple[str, CheckOptions]
     )
 
 
+def token_check_options(line: str, connection: Connection) -> CheckOptions | None:
+    """Return the options for a comparison of the context's tokens; None without arguments.
+
+    Raises:
+        HsmctlError: the arguments are wrong, or concern a cluster.
+    """
+    if not line:
+        return None
+    parsed = _parsed(line)
+    if any(parsed.params[name] for name in ("cluster", "via", "client")):
+        raise UsageError(f"check {line}", "tokens are compared here, not a cluster", "use --deep or --timeout")
+    return check_options(line, connection)[1]
+
+
 def _parsed(line: str) -> click.Context:
     parser = click.Command("check", params=[option for option in check_sync.params if option.name in _ACCEPTED_OPTIONS])
     try:

@@ -14,7 +14,7 @@ from hsmctl.screens.state.completion import paths
 from textual.binding import Binding, BindingType
 
 if TYPE_CHECKING:
-    from hsmctl.screens.state.context_session import ContextSession
+    from hsmctl.screens.state.context_session import ContextSession, ShownToken
 
     from hsmctl.aws.cluster import Cluster
 
@@ -30,12 +30,17 @@ class CommandTarget(Protocol):
     def cluster(self) -> Cluster | None:
         """Its cluster, if it has one."""
 
+    @property
+    def token(self) -> ShownToken | None:
+        """Its token, if it is about one."""
+
 
 class ArgumentKind(StrEnum):
     """The kind of argument that a command takes after `:`."""
 
     NOTHING = ""
     CLUSTER = "cluster"
+    CLUSTER_OR_TOKEN = "cluster or token"  # noqa: S105 - what it takes, not a secret
     HSM = "hsm"
     OPERATION = "operation"
     THEME = "theme"
@@ -67,8 +72,20 @@ def always(_: CommandTarget) -> bool:
 
 
 def has_readable_keys(screen: CommandTarget) -> bool:
-    """Whether the screen's cluster is in a state in which its keys can be checked."""
-    return screen.cluster is not None and screen.cluster.state.in_service
+    """Whether the keys of the screen's cluster can be checked in its state, or those of its token compared."""
+    if screen.cluster:
+        return screen.cluster.state.in_service
+    return screen.token is not None and has_several_tokens(screen)
+
+
+def has_several_tokens(screen: CommandTarget) -> bool:
+    """Whether the context has tokens to compare."""
+    return len(screen.session.connection.context.tokens) > 1
+
+
+def uses_aws(screen: CommandTarget) -> bool:
+    """Whether the context has more than tokens."""
+    return screen.session.uses_aws
 
 
 def about_cluster(screen: CommandTarget) -> bool:

@@ -13,6 +13,7 @@ from hsmctl.screens.state.command import (
     has_client_host,
     has_readable_keys,
     in_lab,
+    uses_aws,
 )
 
 
@@ -21,27 +22,36 @@ def _screen(name: str, label: str, key: str, shows: str, *aliases: str) -> UiCom
 
 
 def _of_cluster(name: str, label: str, key: str, shows: str, *aliases: str) -> UiCommand:
-    return _screen(name, label, key, shows, *aliases)._replace(takes=ArgumentKind.CLUSTER)
+    return _screen(name, label, key, shows, *aliases)._replace(takes=ArgumentKind.CLUSTER, available=uses_aws)
+
+
+def _of_cluster_or_token(name: str, label: str, key: str, shows: str) -> UiCommand:
+    return _screen(name, label, key, shows)._replace(takes=ArgumentKind.CLUSTER_OR_TOKEN)
 
 
 FLEET = _screen("fleet", "Clusters", "0", "show all clusters, the worst first", "clusters")
 OVERVIEW = _of_cluster("overview", "Overview", "1,v", "show whether all is well with a cluster")
 CLUSTER = _of_cluster("cluster", "HSMs", "2", "list a cluster's HSMs", "hsms")
-KEY = _of_cluster("key", "Keys", "3,K", "browse a cluster's keys")
-SYNC = _of_cluster("sync", "Sync", "4,s", "show whether every HSM has every key and user")
+KEY = _of_cluster_or_token("key", "Keys", "3,K", "browse the keys of a cluster or token")
+SYNC = _of_cluster_or_token("sync", "Sync", "4,s", "show whether every HSM or token has every key")
 NET = _of_cluster("net", "Network", "5,n", "show which client can reach which HSM", "network")
 USER = _of_cluster("user", "Users", "6,u", "list a cluster's users and quorum settings")
 BACKUPS = _of_cluster("backups", "Backups", "7", "list a cluster's backups", "backup")
 TIMELINE = _of_cluster("timeline", "Events", "8,t", "show what happened to a cluster and who did it", "events")
 MORE = UiCommand(name="more", help="list the other screens", key="9")
 TABS = (OVERVIEW, CLUSTER, KEY, SYNC, NET, USER, BACKUPS, TIMELINE, MORE)
+TOKENS = _screen("token", "Tokens", "P", "list the PKCS#11 tokens, and open their keys", "tokens")
+TOKEN_TABS = (TOKENS, KEY, SYNC, MORE)
+"""The tabs of a token that belongs to no cluster."""
 
 ATTENTION = _screen("attention", "Problems", "exclamation_mark", "list all problems and their fixes", "problems")
-HSM = _screen("hsm", "HSM", "H", "show one HSM: plots, audit log and network")._replace(takes=ArgumentKind.HSM)
+HSM = _screen("hsm", "HSM", "H", "show one HSM: plots, audit log and network")._replace(
+    takes=ArgumentKind.HSM, available=uses_aws
+)
 INITIALIZATION = _of_cluster("ceremony", "Initialization", "I", "create a cluster, or finish the selected one", "init")
 OPERATION = _screen("operation", "Operations", "x", "show changes and their progress")
 POSTURE = _of_cluster("posture", "Posture", "A", "check a cluster and its AWS account as an auditor does")
-KMS = _screen("kms", "KMS", "M", "show KMS key stores, their keys, and imported keys")
+KMS = _screen("kms", "KMS", "M", "show KMS key stores, their keys, and imported keys")._replace(available=uses_aws)
 RECOVERY = _of_cluster("recovery", "Recovery", "R", "show restore tests, capacity, and what an AZ outage would mean")
 INTEGRATION = _screen("integration", "Integrations", "W", "check the servers and programs that use keys")
 TEAM = _screen("team", "Team", "", "show the shared state and who holds which lock")
@@ -51,6 +61,7 @@ LAB = _screen("lab", "Lab", "L", "show the lab; inject faults, play scenarios").
 OTHER_SCREENS = (
     FLEET,
     ATTENTION,
+    TOKENS,
     HSM,
     INITIALIZATION,
     OPERATION,
@@ -107,6 +118,10 @@ EVIDENCE = UiCommand(
     takes=ArgumentKind.BUNDLE,
     available=about_cluster,
 )
+COMPARE = form_command("diff", "compare the keys of two clusters or tokens", "sync", "diff", changes=False)._replace(
+    label="compare two"
+)
+RESET_LOGIN = form_command("reset_login", "clear hsmctl's failed-login guard", "login", "reset", changes=False)
 SORT = UiCommand(name="sort", help="sort by the next column, or by the named one", key="o", takes=ArgumentKind.COLUMN)
 TURN = UiCommand(name="turn", help="reverse the sort order", key="O")
 HIDE = UiCommand(name="hide", help="hide a column, or show it again", takes=ArgumentKind.COLUMN)

@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 from functools import cached_property, partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.screens.state.arming import Arming
 from hsmctl.screens.state.background_threads import call, stream
@@ -23,6 +23,7 @@ from hsmctl.app.plans import playbook_of
 from hsmctl.base.conveniences import Conveniences
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.settings import ContextKind
+from hsmctl.base.settings_tokens import has_only_tokens
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
     from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
 
     from hsmctl.aws.cluster import Backup, Cluster
+    from hsmctl.base.settings_entries import TokenEntry
     from hsmctl.change.rules.event import Event
     from hsmctl.change.rules.operation import Operation
     from hsmctl.change.rules.plan import Plan
@@ -52,6 +54,30 @@ CHECK_EVERY = timedelta(seconds=60)
 """Age from which a lab cluster is checked again automatically."""
 
 
+class ShownToken(NamedTuple):
+    """A PKCS#11 token with the context that names it."""
+
+    session: ContextSession
+    name: str
+
+    @property
+    def entry(self) -> TokenEntry:
+        """Its settings."""
+        return next(entry for entry in self.session.connection.context.tokens if entry.name == self.name)
+
+    @property
+    def identity(self) -> tuple[str, str]:
+        """The names of context and token."""
+        return self.session.connection.context.name, self.name
+
+    @property
+    def cluster(self) -> Cluster | None:
+        """The cluster that it belongs to, if AWS has listed that."""
+        if self.entry.cluster:
+            return self.session.fleet.cluster(self.entry.cluster)
+        return None
+
+
 class ContextSession:
     """The data, connection and arming of one context and region."""
 
@@ -60,12 +86,17 @@ class ContextSession:
         self.arming = Arming(connection)
         context = connection.context
         self.fleet = FleetState(account=context.account_id or "", region=context.region or "")
+        self.uses_aws = not has_only_tokens(context)
+        """Whether AWS is asked; a context with tokens alone has no cluster to ask about."""
+        self.opened_tokens: set[str] = set()
+        """The names of the tokens that have accepted their PIN here."""
         self._publish = publish
         self.epoch = 0
         """Counts the moments at which everything read before became outdated."""
         self._read_in: dict[str, int] = {}
         """The epoch in which the last reading began: of the status, and of each cluster's keys."""
         self._checking: defaultdict[str, Lock] = defaultdict(Lock)
+        self._checking_tokens = Lock()
         self._last_answer_seconds = 0.0
         """Seconds of the last answer of AWS."""
         self._circumstances: Circumstances | None = None
@@ -88,8 +119,16 @@ class ContextSession:
         """Those of the context."""
         return self.connection.context.conveniences
 
+    @property
+    def tokens(self) -> tuple[ShownToken, ...]:
+        """The context's tokens."""
+        return tuple(ShownToken(self, entry.name) for entry in self.connection.context.tokens)
+
     async def look(self) -> None:
         """Read the clusters from AWS and the holds from this machine."""
+        if not self.uses_aws:
+            self._set_fleet(self.fleet._replace(clusters=(), read_at=self.connection.clock.now()))
+            return
         if self.fleet.reading:
             return
         self._set_fleet(self.fleet._replace(reading=True))
@@ -257,6 +296,30 @@ class ContextSession:
                 cluster, replace(check, waiting_for=frozenset(), running=False, ended=self.connection.clock.now())
             )
 
+    async def check_tokens(self, options: CheckOptions | None = None) -> None:
+        """Compare the context's tokens with each other; results are published as they arrive."""
+        from hsmctl.screens.state.run_sync_check import check_replicas
+
+        if options is None and self.fleet.check(None).running:
+            return
+        async with self._checking_tokens:
+            check = replace(self.fleet.check(None), running=True)
+            nonce = None
+            if options:
+                nonce = options.nonce
+                check = replace(check, options=replace(options, nonce=None))  # later checks must not use the keys
+            self._set_fleet(self.fleet._replace(token_check=check))
+            try:
+                async for latest in check_replicas(self.connection, self.connection.token_replicas(), check, nonce):
+                    check = latest
+                    self._set_fleet(self.fleet._replace(token_check=check))
+                check = replace(check, error=None)
+            except HsmctlError as error:
+                check = replace(check, error=error)
+            finally:
+                check = replace(check, waiting_for=frozenset(), running=False, ended=self.connection.clock.now())
+                self._set_fleet(self.fleet._replace(token_check=check))
+
     async def _checked(
         self, cluster: Cluster, check: SyncCheck, options: CheckOptions | None
     ) -> AsyncIterator[SyncCheck]:
@@ -407,6 +470,10 @@ def _with_run_at(runs: tuple[RunningChange, ...], index: int, run: RunningChange
 
 def _unfinished(connection: Connection) -> tuple[UnfinishedWork, ...]:
     """Read interrupted operations and what drills left, on a thread."""
+    from hsmctl.status.rules.unfinished import of_interrupted
     from hsmctl.status.unfinished import UnfinishedWorkFinder
 
-    return connection.use(UnfinishedWorkFinder).read(STATUS_SECONDS)
+    finder = connection.use(UnfinishedWorkFinder)
+    if has_only_tokens(connection.context):  # the journal also has the work of other contexts, which needs AWS
+        return tuple(of_interrupted(operation) for operation in finder.interrupted() if not operation.plan.account)
+    return finder.read(STATUS_SECONDS)

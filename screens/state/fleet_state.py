@@ -35,6 +35,8 @@ class FleetState(NamedTuple):
     """How long AWS took to answer, if it was slow twice in a row."""
     checks: Mapping[str, SyncCheck] = _NONE
     """By cluster id."""
+    token_check: SyncCheck | None = None
+    """The comparison of the context's tokens with each other, once one has begun."""
     holds: Mapping[str, Hold] = _NONE
     """By cluster id: clusters from which nothing may be deleted."""
     holds_error: HsmctlError | None = None
@@ -82,10 +84,12 @@ class FleetState(NamedTuple):
             return True
         return any(cluster.cluster_id not in self.statuses or self.check(cluster).running for cluster in self.clusters)
 
-    def check(self, cluster: Cluster) -> SyncCheck:
-        """Return the last check of a cluster, or an empty one."""
+    def check(self, cluster: Cluster | None) -> SyncCheck:
+        """Return the last check of a cluster, or an empty one; without a cluster, that of the context's tokens."""
         from hsmctl.screens.state.sync_check import SyncCheck
 
+        if cluster is None:
+            return self.token_check or SyncCheck()
         return self.checks.get(cluster.cluster_id, SyncCheck())
 
     def cluster(self, name: str) -> Cluster | None:

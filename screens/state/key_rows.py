@@ -80,6 +80,8 @@ class KeySync(NamedTuple):
 
 
 _UNCHECKED = KeySync(Mark.UNPROVEN, "sync not checked", "No sync check has seen it yet")
+NOT_COMPARED = KeySync(Mark.REPORTED, "no findings", "")
+"""A token outside a cluster need not have the keys of any other, so its keys lack nothing until they are compared."""
 
 
 class KeyRow(NamedTuple):
@@ -154,6 +156,15 @@ def list_keys(connection: Connection, cluster: Cluster, check: SyncCheck) -> Lis
     )
 
 
+def list_token_keys(connection: Connection, name: str) -> Listing:
+    """List the keys on one token of the context.
+
+    Raises:
+        HsmctlError: it did not answer.
+    """
+    return connection.use(Keys).list([connection.token(name)], seconds=_LISTING_SECONDS)
+
+
 def read_reports(connection: Connection, replica: Replica) -> Reports:
     """Ask cloudhsm-cli for owners, sharing and quorum values.
 
@@ -172,13 +183,19 @@ def lint_mark(violation: Violation) -> Mark:
 
 
 def key_rows(
-    connection: Connection, cluster: Cluster, listing: Listing, check: SyncCheck, reports: Reports | None
+    connection: Connection, cluster: Cluster | None, listing: Listing, check: SyncCheck, reports: Reports | None
 ) -> KeyRows:
     """Join the listing with the last check and with cloudhsm-cli's reports. Keys that only other HSMs have count."""
-    keys = (*listing.inventory.keys, *_elsewhere(listing, check))
+    keys = listing.inventory.keys
+    hsm_ids: list[str] = []
+    unchecked = NOT_COMPARED
+    if cluster:
+        keys = (*keys, *_elsewhere(listing, check))
+        hsm_ids = [hsm.hsm_id for hsm in cluster.hsms]
+    if cluster or listing.replica.cluster_id:
+        unchecked = _UNCHECKED
     now = connection.clock.now()
-    names = [listing.replica.name, *(hsm.hsm_id for hsm in cluster.hsms)]
-    origins = connection.use(KeyLinter).origins(listing.replica, names)
+    origins = connection.use(KeyLinter).origins(listing.replica, [listing.replica.name, *hsm_ids])
     ages = {}
     if origins and not isinstance(origins, Doubt):
         ages = ages_of(keys, origins, now)
@@ -192,7 +209,7 @@ def key_rows(
     if check.complete and check.report:
         compared = {row.identity: row for row in check.report.rows}
         replica_names = [reading.replica.name for reading in check.report.readings]
-    compared_hsms = set(replica_names) <= {hsm.hsm_id for hsm in cluster.hsms}
+    compared_hsms = set(replica_names) <= set(hsm_ids)
     noun = "HSM" if compared_hsms else "token"
     sync_by_cells: dict[tuple[Cell, ...], KeySync] = {}  # most keys have the same cells
 
@@ -201,14 +218,14 @@ def key_rows(
             if row.cells not in sync_by_cells:
                 sync_by_cells[row.cells] = _of_comparison(row, replica_names, noun)
             # Tokens that agree say nothing about the HSMs behind them.
-            if compared_hsms or sync_by_cells[row.cells].differs:
+            if compared_hsms or unchecked is NOT_COMPARED or sync_by_cells[row.cells].differs:
                 return sync_by_cells[row.cells]
         checked_report = _only_report(key, checked_reports)
         if evidence and checked_report:
             return _of_report(checked_report) or _of_coverage(checked_report, evidence)
         if report:
-            return _of_report(report) or _UNCHECKED
-        return _UNCHECKED
+            return _of_report(report) or unchecked
+        return unchecked
 
     def row_of(group: KeyGroup) -> KeyRow:
         halves = group.key, *group.public
@@ -284,7 +301,7 @@ def _of_comparison(row: ComparedKey, names: Sequence[str], noun: str) -> KeySync
         says = f"Could not read {having(Cell.UNREADABLE)}"
         return KeySync(Mark.UNREADABLE, f"unknown on {counted(unread, noun)}", says, f"Read from the other {noun}s")
     how = {Cell.PROVED: "Value verified", Cell.REPORTED: "Fingerprints compared"}.get(row.worst, "Metadata compared")
-    return _everywhere(len(names), how)
+    return _everywhere(len(names), how, noun)
 
 
 def _of_report(report: ReportedKey) -> KeySync | None:
@@ -313,9 +330,9 @@ def _of_coverage(report: ReportedKey, evidence: ClusterEvidence) -> KeySync:
     return KeySync(Mark.UNREADABLE, "unknown on some HSMs", says, "Reported by cloudhsm-cli")
 
 
-def _everywhere(hsms: int, source: str) -> KeySync:
-    if hsms > 1:
-        where = f"all {hsms} HSMs"
+def _everywhere(count: int, source: str, noun: str = "HSM") -> KeySync:
+    if count > 1:
+        where = f"all {count} {noun}s"
     else:
-        where = "the only HSM"
+        where = f"the only {noun}"
     return KeySync(Mark.REPORTED, f"on {where}", f"On {where}", source)

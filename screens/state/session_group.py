@@ -10,7 +10,7 @@ from dataclasses import replace
 from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.other_contexts import OtherContexts
 
@@ -107,8 +107,30 @@ class SessionGroup:
         if fleet.answered and self._problems[0] is not fleet:
             from hsmctl.screens.state.cluster_problems import all_problems
 
-            self._problems = fleet, all_problems(fleet)
+            self._problems = fleet, all_problems(fleet._replace(unread=(*fleet.unread, *self._token_problems())))
         return self._problems[1]
+
+    def _token_problems(self) -> Iterable[Problem]:
+        """Yield what comparisons of tokens have found. Where there are clusters, their checks name the same."""
+        for session in self.members:
+            check = session.fleet.token_check
+            if check and check.judgement and not session.fleet.clusters:
+                yield from check.judgement.problems
+
+    @property
+    def uses_aws(self) -> bool:
+        """Whether any context has more than tokens."""
+        return bool(self.closed) or any(session.uses_aws for session in self.members)
+
+    @property
+    def tokens(self) -> tuple[ShownToken, ...]:
+        """The tokens of all contexts; each once, however many regions of its context are shown."""
+        by_identity: dict[tuple[str, str], ShownToken] = {}
+        for session in self.members:
+            for token in session.tokens:
+                if token.cluster or token.identity not in by_identity:
+                    by_identity[token.identity] = token
+        return tuple(by_identity.values())
 
     def of(self, cluster: Cluster) -> ContextSession | None:
         """Return the context that the cluster belongs to. If two show the same cluster, the first."""

@@ -22,6 +22,8 @@ def argument_values(screen: DataScreen, takes: ArgumentKind) -> Sequence[str]:
             return sorted(screen.hsmctl_app.available_themes, key=lambda name: (not name.startswith("hsmctl"), name))
         case ArgumentKind.CLUSTER:
             return sorted(_clusters(screen))
+        case ArgumentKind.CLUSTER_OR_TOKEN:
+            return sorted({*_clusters(screen), *(token.name for token in screen.hsmctl_app.sessions.tokens)})
         case ArgumentKind.HSM:
             if screen.cluster:
                 return sorted(hsm.hsm_id for hsm in screen.cluster.hsms)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings
 from hsmctl.screens.state.command_list import COMMON, SYNC
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.views import table_commands
 from hsmctl.screens.views.command_menu import CommandMenu
@@ -23,6 +23,7 @@ from hsmctl.screens.views.navigation import Navigation
 from hsmctl.screens.views.reloader import Reloader
 from hsmctl.screens.views.row_filter import RowFilter
 from hsmctl.screens.views.screen_bars import ScreenBars
+from hsmctl.screens.views.unavailable_command import why_refused
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.header import KeyLine
 from hsmctl.screens.widgets.panel import Area
@@ -37,6 +38,13 @@ if TYPE_CHECKING:
     from hsmctl.screens.views.own_data import OwnData
 
     from hsmctl.app.form_fields import FieldValues, Form
+
+
+def token_values(form: Form, name: str) -> dict[str, Sequence[str]]:
+    """Return the field by which a key command names the token that has the key, with this name."""
+    if form.path[0] not in ("key", "token"):
+        return {}
+    return {field: (name,) for field in ("on", "replica", "source") if form.field(field)}
 
 
 class BaseScreen(DataScreen):
@@ -150,11 +158,14 @@ class BaseScreen(DataScreen):
         return self.cluster_values(form)
 
     def cluster_values(self, form: Form) -> FieldValues:
-        """Return the cluster and the selected HSM, as far as the form takes them."""
-        if self.cluster is None:
-            return {}
-        ids = {"cluster": self.cluster.cluster_id, "hsm": self.hsm_id, "hsms": self.hsm_id}
-        return {name: (value,) for name, value in ids.items() if value and form.field(name)}
+        """Return the cluster, the selected HSM and the token, as far as the form takes them."""
+        values: dict[str, Sequence[str]] = {}
+        if self.cluster:
+            ids = {"cluster": self.cluster.cluster_id, "hsm": self.hsm_id, "hsms": self.hsm_id}
+            values |= {name: (value,) for name, value in ids.items() if value and form.field(name)}
+        if self.token:
+            values |= token_values(form, self.token.name)
+        return values
 
     def form_subject(self, form: Form) -> Sequence[Spans]:  # noqa: ARG002 - for the screens that have something to tell
         """Return text that names what the form will change."""
@@ -165,14 +176,21 @@ class BaseScreen(DataScreen):
         await self.runner.perform(command, argument)
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
-        """Tell Textual whether the command of a key can be used now."""
+        """Tell Textual whether the command of a key can be used now. The key of a screen always answers."""
         if action == "run" and self.is_mounted:
-            return self.menu.named(str(parameters[0])).runs(self)
+            command = self.menu.named(str(parameters[0]))
+            return command.noun or command.runs(self)
         return True
 
     async def action_run(self, name: str) -> None:
         """Run the command of a key."""
-        await self.perform(self.menu.named(name))
+        await self._perform_or_refuse(self.menu.named(name))
+
+    async def _perform_or_refuse(self, command: UiCommand) -> None:
+        if command.noun and (why := why_refused(command, self)):
+            self.warn(why)
+        else:
+            await self.perform(command)
 
     def action_form(self, name: str, arguments: str = "") -> None:
         """Open the form of a shell command."""
@@ -277,6 +295,9 @@ class BaseScreen(DataScreen):
 
     def action_check(self, arguments: str = "") -> None:
         """Check the cluster now. With arguments, which are those of `sync check`, the Sync tab shows the result."""
+        if self.token and not self.cluster:
+            self.check_tokens(self.token, arguments)
+            return
         if not arguments:
             if self.cluster:
                 self.hsmctl_app.check(self.cluster)
@@ -286,7 +307,7 @@ class BaseScreen(DataScreen):
         try:
             name, options = check_options(arguments, self.session.connection)
         except HsmctlError as error:
-            self.warn(f"{error}; {error.hint.replace('hsmctl sync check --deep', ':check --deep')}")
+            self._refuse_check(error)
             return
         cluster = self.cluster
         if name:
@@ -295,6 +316,20 @@ class BaseScreen(DataScreen):
             self.hsmctl_app.check(cluster, options)
         self.navigation.go(SYNC.name, name)
 
+    def check_tokens(self, token: ShownToken, arguments: str) -> None:
+        """Compare a token with the others of its context. The arguments are those of `sync check`."""
+        from hsmctl.screens.state.check_arguments import token_check_options
+
+        try:
+            options = token_check_options(arguments, token.session.connection)
+        except HsmctlError as error:
+            self._refuse_check(error)
+        else:
+            self.hsmctl_app.check_tokens(token.session, options)
+
+    def _refuse_check(self, error: HsmctlError) -> None:
+        self.warn(f"{error}; {error.hint.replace('hsmctl sync check --deep', ':check --deep')}")
+
     @on(HandedOver)
     async def _handed_over(self, event: HandedOver) -> None:
         self._handover.waiting = event
@@ -302,7 +337,7 @@ class BaseScreen(DataScreen):
 
     @on(KeyLine.Chosen)
     async def _clicked(self, event: KeyLine.Chosen) -> None:
-        await self.perform(event.command)
+        await self._perform_or_refuse(event.command)
 
     @on(CommandLine.Entered)
     async def _entered(self, event: CommandLine.Entered) -> None:

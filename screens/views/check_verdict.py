@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 
 from hsmctl.screens.state.cluster_problems import check_mark, hsm_marks, hsm_problem, replica_mark
+from hsmctl.screens.state.context_session import ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.sync_check import SyncCheck
@@ -123,6 +124,17 @@ def result_words(check: SyncCheck) -> str:
     if report.verdict == _NO_DIFFERENCE:
         return "no differences" if report.scope.full else "visible keys agree"
     return str(report.verdict)
+
+
+def token_status(token: ShownToken) -> tuple[Mark, str] | None:
+    """Return what the last comparison of tokens says of one; None if it was not compared."""
+    check = token.session.fleet.check(None)
+    if check.judgement is None or not check.complete:
+        return None
+    mark = replica_mark(token.name, check)
+    if reason := check.judgement.reasons.get(token.name):
+        return mark, reason
+    return mark, _note(check, token.name)
 
 
 def hsm_tiles(cluster: Cluster, fleet: FleetState) -> list[Tile]:

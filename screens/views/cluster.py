@@ -20,6 +20,7 @@ from hsmctl.screens.state.command_list import (
     RELEASE,
     REMOVE,
     REPLACE,
+    RESET_LOGIN,
 )
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.mark_rank import rank
@@ -65,7 +66,7 @@ def _total_if_number(word: str) -> str:
 
 FORMS = (
     form_command("scale", "set the number of HSMs", "cluster", "scale")._replace(shorthand=_total_if_number),
-    form_command("reset_login", "allow refused PINs to be tried again", "login", "reset", changes=False),
+    RESET_LOGIN,
     form_command("modify", "change backup retention or HSM type", "cluster", "modify"),
     form_command("delete_cluster", "delete the cluster; it must have no HSM", "cluster", "delete"),
 )

@@ -1,4 +1,4 @@
-"""The base of all screens about one cluster."""
+"""The base of all screens about one cluster or one token."""
 
 from __future__ import annotations
 
@@ -6,9 +6,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import BACKUPS, OVERVIEW, TABS
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.command_list import BACKUPS, OVERVIEW, TABS, TOKENS
+from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.views import hold
 from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.widgets.table import Table
@@ -16,30 +17,48 @@ from hsmctl.screens.widgets.table import Table
 from hsmctl.aws.cluster import Cluster
 
 
-class ClusterBaseScreen(BaseScreen):
-    """A screen with a summary, a table and details of one cluster."""
+class ClusterOrTokenScreen(BaseScreen):
+    """A screen with a summary, a table and details of one cluster or one token."""
 
     has_verdict = True
 
-    def __init__(self, session: ContextSession, cluster: Cluster, table: Table[Any]) -> None:
-        self._cluster = cluster
+    def __init__(self, session: ContextSession, subject: Cluster | ShownToken, table: Table[Any]) -> None:
+        self._subject = subject
         super().__init__(session, table)
 
     @property
-    def cluster(self) -> Cluster:
-        """The cluster as last seen."""
-        return self.session.fleet.cluster(self._cluster.cluster_id) or self._cluster
+    def cluster(self) -> Cluster | None:
+        """The cluster as last seen; for a token, the one that it belongs to."""
+        if isinstance(self._subject, ShownToken):
+            return self._subject.cluster
+        return self.session.fleet.cluster(self._subject.cluster_id) or self._subject
+
+    @property
+    def token(self) -> ShownToken | None:
+        """The token that the screen was opened for."""
+        if isinstance(self._subject, ShownToken):
+            return self._subject
+        return None
+
+    @property
+    def check(self) -> SyncCheck:
+        """The last check of the cluster, or else of the context's tokens."""
+        return self.session.fleet.check(self.cluster)
 
     @property
     def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
-        """The cluster, and the screen if it has no tab."""
-        cluster_crumb = (cluster_name(self.cluster), OVERVIEW)
+        """The cluster or token, and the screen if it has no tab."""
+        crumbs = []
+        if self.cluster:
+            crumbs.append((cluster_name(self.cluster), OVERVIEW))
+        if self.token:
+            crumbs.append((self.token.name, TOKENS))
         visible_tabs: Sequence[UiCommand] = TABS
         if self.has_class("-narrow"):
             visible_tabs = TABS[: TABS.index(BACKUPS)]
         if self.opened_by in visible_tabs:
-            return (cluster_crumb,)
-        return (cluster_crumb, *super().crumbs)
+            return crumbs
+        return (*crumbs, *super().crumbs)
 
     async def action_hold(self, reason: str = "") -> None:
         """Hold the cluster: refuse to delete anything from it."""
@@ -48,3 +67,16 @@ class ClusterBaseScreen(BaseScreen):
     async def action_release(self, reason: str = "") -> None:
         """Release the hold."""
         await hold.release(self, reason)
+
+
+class ClusterBaseScreen(ClusterOrTokenScreen):
+    """A screen that only a cluster has."""
+
+    def __init__(self, session: ContextSession, cluster: Cluster, table: Table[Any]) -> None:
+        self._cluster = cluster
+        super().__init__(session, cluster, table)
+
+    @property
+    def cluster(self) -> Cluster:
+        """The cluster as last seen."""
+        return super().cluster or self._cluster

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, cast
 
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.command_list import COMMON, FILTER, HELP, LINE, NOUNS, OPEN
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.views.session_app import SessionApp
 from hsmctl.screens.widgets.banner import Banner
@@ -58,11 +58,12 @@ def screen_of_problem(problem: Problem) -> str:
 
 
 class Location(NamedTuple):
-    """A screen by name, with its cluster and its selected row."""
+    """A screen by name, with its cluster or token and its selected row."""
 
     noun: str
     cluster: Cluster | None
     item: Hashable
+    token: ShownToken | None = None
 
 
 class DataScreen(Screen[None]):
@@ -126,6 +127,11 @@ class DataScreen(Screen[None]):
         return None
 
     @property
+    def token(self) -> ShownToken | None:
+        """The screen's token, or the selected one."""
+        return None
+
+    @property
     def selected_id(self) -> str | None:
         """The id of the selected item."""
         return None
@@ -140,7 +146,7 @@ class DataScreen(Screen[None]):
     @property
     def location(self) -> Location:
         """What leads back here."""
-        return Location(self.noun, self.cluster, self.table.current_identity)
+        return Location(self.noun, self.cluster, self.table.current_identity, self.token)
 
     @property
     def opened_by(self) -> UiCommand:

@@ -1,8 +1,8 @@
-"""All clusters with the worst first, their problems, and details of the selected one."""
+"""All clusters with the worst first, the tokens beside them, their problems, and details of the selected one."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Hashable, Iterable
 from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.screens.state.command import UiCommand, needs_initialization
@@ -13,11 +13,13 @@ from hsmctl.screens.state.command_list import (
     FILTER,
     FIX,
     INITIALIZATION,
+    KEY,
     MORE,
     NEW,
     OPEN,
     REFRESH,
 )
+from hsmctl.screens.state.context_session import ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import read_last_known
 from hsmctl.screens.state.session_group import SessionGroup
@@ -35,6 +37,8 @@ from textual.app import ComposeResult
 from textual.events import DescendantFocus, ScreenResume
 from textual.geometry import Size
 
+from hsmctl.base.settings_tokens import is_cluster_token
+
 if TYPE_CHECKING:
     from hsmctl.screens.state.last_known import LastKnown
 
@@ -49,7 +53,7 @@ class FleetScreen(OverallScreen):
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, CHECK, CREATE, NEW)
 
     def __init__(self, sessions: SessionGroup) -> None:
-        self.clusters: Table[Cluster] = Table((), lambda cluster: cluster.cluster_id, id="clusters")
+        self.clusters: Table[Cluster | ShownToken] = Table((), _identity, id="clusters")
         connection = sessions.members[0].connection
         self._last_known = _last_known_state(sessions)
         self._problems_panel = ProblemPanel(connection.clock.now, of_several=True)
@@ -65,7 +69,16 @@ class FleetScreen(OverallScreen):
         """The selected cluster, or the cluster of the selected problem."""
         if self._selected_problem:
             return self._selected_problem.cluster
+        if isinstance(self.clusters.current, ShownToken):
+            return None
         return self.clusters.current
+
+    @property
+    def token(self) -> ShownToken | None:
+        """The selected token."""
+        if isinstance(self.clusters.current, ShownToken) and not self._selected_problem:
+            return self.clusters.current
+        return None
 
     @property
     def problem(self) -> Problem | None:
@@ -80,12 +93,18 @@ class FleetScreen(OverallScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """The id of the selected cluster."""
+        """The id of the selected cluster, or the name of the selected token."""
+        if self.token:
+            return self.token.name
         return self.cluster.cluster_id if self.cluster else None
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line."""
+        if self.token:
+            return OPEN._replace(label="keys"), NEW, FILTER, MORE
+        if not self._sessions.uses_aws:
+            return ()
         if self.cluster is None:
             if self.fleet.error:
                 return DESCRIBE, NEW, REFRESH, MORE
@@ -126,6 +145,9 @@ class FleetScreen(OverallScreen):
         now = self.session.connection.clock.now
         if fleet.answered:
             self._show_answers(fleet)
+        elif not self._sessions.uses_aws:
+            self.verdict.draw(lambda room: fleet_empty.opening_tokens_lines(room.width))
+            self.list_panel.entitle("Tokens")
         else:
             self.verdict.draw(lambda room: fleet_empty.waiting_lines(self._last_known, now(), room.width))
             self.clusters.set_empty_text(fleet_empty.last_known_lines(self._last_known))
@@ -136,19 +158,23 @@ class FleetScreen(OverallScreen):
 
     def _show_answers(self, fleet: FleetState) -> None:
         from hsmctl.screens.views.fleet_panels import FleetPanels
-        from hsmctl.screens.views.fleet_table import cluster_columns, fleet_verdict, worst_first
+        from hsmctl.screens.views.fleet_table import fleet_columns, fleet_verdict, worst_first
 
         problems = self._sessions.problems
         now = self.session.connection.clock.now()
+        tokens = [token for token in self._sessions.tokens if not is_cluster_token(token.entry)]
+        error_fills_list = fleet.clusters is None and not tokens
         self._problems_panel.show(
-            [problem for problem in problems if fleet.clusters is not None or problem.error is not fleet.error]
+            [problem for problem in problems if not (error_fills_list and problem.error is fleet.error)]
         )
         self.verdict.draw(lambda room: fleet_verdict(fleet, problems, room.width))
-        if fleet.clusters is not None:
+        self.list_panel.entitle("Clusters and tokens" if tokens else "Clusters")
+        if not error_fills_list:
+            clusters = worst_first(fleet.clusters or (), fleet)
             self.clusters.set_empty_text(fleet_empty.no_cluster_lines(self.session))
-            columns = self.clusters.rows.columns or cluster_columns(self._sessions)
-            self.clusters.show(worst_first(fleet.clusters, fleet), columns)
-            self._figures.draw(FleetPanels(self.clusters.rows.items, fleet, now).lines)
+            columns = self.clusters.rows.columns or fleet_columns(self._sessions)
+            self.clusters.show([*clusters, *tokens], columns)
+            self._figures.draw(FleetPanels(clusters, fleet, now).lines)
         elif fleet.error:
             self.clusters.set_empty_text(list(fleet_empty.aws_error_lines(fleet.error, self.session)))
 
@@ -177,9 +203,11 @@ class FleetScreen(OverallScreen):
         return None
 
     def action_open(self) -> None:
-        """Open the screen about the selected problem, or the selected cluster."""
+        """Open the screen about the selected problem, or the selected cluster or token."""
         if self._selected_problem:
             self.navigation.open_problem(self._selected_problem)
+        elif self.token:
+            self.hsmctl_app.go_to_token(KEY.name, self.token)
         elif self.cluster is None:
             self.action_describe()
         else:
@@ -192,7 +220,10 @@ class FleetScreen(OverallScreen):
             self._moved()
 
     def _detail(self, room: Size) -> Iterable[Spans]:
-        """The HSMs and the facts of the selected cluster."""
+        """The HSMs and the facts of the selected cluster, or where the selected token is."""
+        if self.token:
+            entry = self.token.entry
+            return fact_lines((("module", entry.module), ("label", entry.label), ("host", entry.host)), room.width)
         if self.cluster is None:
             return ()
         from hsmctl.screens.views.check_verdict import hsm_tiles
@@ -205,7 +236,13 @@ class FleetScreen(OverallScreen):
         return [*lines, *fact_lines(cluster_facts(self.cluster), room.width)]
 
 
+def _identity(row: Cluster | ShownToken) -> Hashable:
+    if isinstance(row, ShownToken):
+        return row.identity
+    return row.cluster_id
+
+
 def _last_known_state(sessions: SessionGroup) -> LastKnown | None:
-    if sessions.many:
+    if sessions.many or not sessions.uses_aws:
         return None
     return read_last_known(sessions.members[0].connection)

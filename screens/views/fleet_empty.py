@@ -26,6 +26,11 @@ def waiting_lines(last_known: LastKnown | None, now: datetime, width: int) -> li
     return verdict_lines(Mark.PENDING, "last known", says, width)
 
 
+def opening_tokens_lines(width: int) -> list[Spans]:
+    """Show the verdict of the first frame where AWS is not asked."""
+    return verdict_lines(Mark.PENDING, "loading", "Opening the tokens", width)
+
+
 def last_known_lines(last_known: LastKnown | None) -> Sequence[Spans]:
     """Show the clusters as they were, dimmed."""
     if last_known is None:

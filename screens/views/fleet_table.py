@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from datetime import datetime
+from typing import cast
 
 from hsmctl.screens.state.cluster_problems import cluster_mark, problems_of
 from hsmctl.screens.state.cluster_verdict import Verdict, problem_word
+from hsmctl.screens.state.context_session import ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.state.short_names import cluster_name, region_word, state_word
 from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.screens.views.check_verdict import result_age, result_cell, result_words
+from hsmctl.screens.views.check_verdict import result_age, result_cell, result_words, token_status
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
@@ -36,7 +38,38 @@ def worst_first(clusters: Iterable[Cluster], fleet: FleetState) -> list[Cluster]
     )
 
 
-def cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]:
+def fleet_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster | ShownToken], ...]:
+    """Return the columns for clusters, and for the tokens beside them."""
+    return tuple(map(_with_tokens, _cluster_columns(sessions)))
+
+
+def _with_tokens(column: TableColumn[Cluster]) -> TableColumn[Cluster | ShownToken]:
+    def text(row: Cluster | ShownToken) -> str:
+        if isinstance(row, ShownToken):
+            return _token_cell(column.name, row)[-1][0].strip()
+        return column.text(row)
+
+    def draw(row: Cluster | ShownToken) -> Spans:
+        if isinstance(row, ShownToken):
+            return _token_cell(column.name, row)
+        return column.spans(row)
+
+    return cast("TableColumn[Cluster | ShownToken]", column)._replace(text=text, draw=draw)
+
+
+def _token_cell(heading: str, token: ShownToken) -> Spans:
+    """Draw a cell of a token's row. This list does not log in, so it knows only what a comparison has found."""
+    mark, words = token_status(token) or (Mark.UNPROVEN, "not compared")
+    cells: dict[str, Spans] = {
+        "CLUSTER": (sign(mark), (f" {token.name}", TextRole.STRONG)),
+        "CONTEXT": ((token.session.connection.context.name, TextRole.PLAIN),),
+        "STATE": (("token", TextRole.PLAIN),),
+        "SYNC": ((words, TextRole.MUTED),),
+    }
+    return cells.get(heading, (("", TextRole.MUTED),))
+
+
+def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]:
     """Return the columns. They read the current data each time they are drawn."""
 
     def now() -> datetime:
@@ -101,6 +134,8 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> Verdict:
         return Verdict(problems[0].mark, problem_word(problems[0]), says)
     if fleet.awaited:
         return Verdict(Mark.PENDING, "checking", f"Waiting for {counted(fleet.awaited, 'region')}")
+    if not (clusters or fleet.account):  # AWS was not asked
+        return Verdict(Mark.UNPROVEN, "no cluster", "The context has only tokens; P lists them")
     if not clusters:
         return Verdict(Mark.UNPROVEN, "empty", f"No cluster in account {fleet.account or '–'}, {fleet.region or '–'}")
     if fleet.complete:

@@ -1,4 +1,4 @@
-"""The keys of a cluster, a row for each key or pair, worst first."""
+"""The keys of a cluster or token, a row for each key or pair, worst first."""
 
 from __future__ import annotations
 
@@ -8,13 +8,22 @@ from functools import partial
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.command import ArgumentKind, UiCommand
+from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster
 from hsmctl.screens.state.command_list import CHECK, FILTER, SYNC
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.key_rows import REPORT_SECONDS, KeyRow, KeyRows, key_rows, list_keys, read_reports
+from hsmctl.screens.state.context_session import ContextSession, ShownToken
+from hsmctl.screens.state.key_rows import (
+    REPORT_SECONDS,
+    KeyRow,
+    KeyRows,
+    key_rows,
+    list_keys,
+    list_token_keys,
+    read_reports,
+)
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.sync_check import CheckOptions
-from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.base_screen import token_values
+from hsmctl.screens.views.cluster_screen import ClusterOrTokenScreen
 from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.key_details import key_lines, lint_fix
 from hsmctl.screens.views.own_data import OwnData
@@ -67,7 +76,7 @@ KEYS = (
     MARK_ALL,
     GENERATE,
     USE,
-    _form("import", "import a key or a certificate from a file"),
+    _form("import", "import a key or a certificate from a file", key="i"),
     EXPORT,
     _form("wrap", "export this key, encrypted (wrapped) with another key"),
     _form("unwrap", "import a wrapped key"),
@@ -83,8 +92,8 @@ KEYS = (
     _form("issue", "issue a certificate for a request with this CA key", changes=False),
     _form("set", "change attributes of this key"),
     _form("rename", "change the label of this key"),
-    _form("share", "let other crypto users use the marked keys, or this one"),
-    _form("unshare", "stop sharing the marked keys, or this one"),
+    _form("share", "let other crypto users use the marked keys, or this one")._replace(available=about_cluster),
+    _form("unshare", "stop sharing the marked keys, or this one")._replace(available=about_cluster),
     ROTATE,
     DISABLE,
     _form("enable", "enable the marked keys, or this one"),
@@ -104,6 +113,11 @@ _NO_KEY = (
     (("This user can see no key.", TextRole.STRONG),),
     (("A crypto user sees its own keys, those shared with it, and public keys.", TextRole.MUTED),),
     keycap("+", "Generate a key"),
+)
+_NO_KEY_ON_TOKEN = (
+    (("This token has no keys yet.", TextRole.STRONG),),
+    (),
+    (*keycap("+", "Generate a key"), *keycap("i", "Import a key or certificate")),
 )
 _COUNTS = (
     (Mark.BAD, "failed", (Mark.BAD, Mark.DIFFERENT)),
@@ -218,16 +232,16 @@ def _selected_by_text(row_filter: Filter, row: KeyRow) -> bool:
     return all(row_filter.selects(_filter_cells(variant), _RANDOM_COLUMNS) for variant in variants)
 
 
-class KeyScreen(ClusterBaseScreen):
+class KeyScreen(ClusterOrTokenScreen):
     """The list of keys."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *KEYS, CHECK)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterOrTokenScreen.commands, *KEYS, CHECK)
     reload_seconds = 120.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, USE, EXPORT, ROTATE, DISABLE, DELETE, FILTER)
     split = "-beside"
     own: OwnData[Listing]
 
-    def __init__(self, session: ContextSession, cluster: Cluster) -> None:
+    def __init__(self, session: ContextSession, subject: Cluster | ShownToken) -> None:
         self._rows = KeyRows()
         self._joined: tuple[object, object] = None, None
         """The results of the check that the rows show."""
@@ -237,7 +251,7 @@ class KeyScreen(ClusterBaseScreen):
         self.keys_table: Table[KeyRow] = Table(_COLUMNS, lambda row: (row.key.identity, row.key.material), id="keys")
         self.keys_table.rows.properties = RowProperties(PROPERTIES, _meeting)
         self.own = OwnData(self, "the keys", self._ask, show=self._listed, judge=self._verdict)
-        super().__init__(session, cluster, self.keys_table)
+        super().__init__(session, subject, self.keys_table)
 
     @property
     def reloads_by_itself(self) -> bool:
@@ -263,7 +277,7 @@ class KeyScreen(ClusterBaseScreen):
 
     def show(self) -> None:
         """Show what a new check has found."""
-        check = self.fleet.check(self.cluster)
+        check = self.check
         if not check.running and (check.judgement is not self._joined[0] or check.coverage is not self._joined[1]):
             self._join()
 
@@ -293,7 +307,7 @@ class KeyScreen(ClusterBaseScreen):
     def action_check(self, arguments: str = "") -> None:
         """Check now. A cluster's token hides its HSMs, so there cloudhsm-cli is asked."""
         context = self.session.connection.context
-        if context.tokens and context.clients and not (arguments or self.fleet.check(self.cluster).options):
+        if self.cluster and context.tokens and context.clients and not (arguments or self.check.options):
             self.hsmctl_app.check(self.cluster, CheckOptions(levels=frozenset(EvidenceLevel)))
         else:
             super().action_check(arguments)
@@ -363,8 +377,11 @@ class KeyScreen(ClusterBaseScreen):
             await super().action_fix()
 
     def form_values(self, form: Form) -> FieldValues | None:
-        """Fill in the cluster and the chosen keys."""
+        """Fill in the cluster, the token that was listed, and the chosen keys."""
         values = dict(super().form_values(form) or {})
+        listing = self.own.value
+        if listing and len(self.session.tokens) > 1 and not self.session.conveniences.hsms_are_tokens:
+            values |= token_values(form, listing.replica.name)
         field = form.field("keys") or form.field("key")
         if field is None:
             return values
@@ -415,11 +432,19 @@ class KeyScreen(ClusterBaseScreen):
         return [half for row in self._rows.rows for half in row.halves]
 
     async def _ask(self) -> Listing:
-        ask = partial(list_keys, self.session.connection, self.cluster, self.fleet.check(self.cluster))
+        connection = self.session.connection
+        if isinstance(self._subject, ShownToken):
+            ask = partial(list_token_keys, connection, self._subject.name)
+        else:
+            ask = partial(list_keys, connection, self.cluster or self._subject, self.check)
         return await call(ask, seconds=_LISTING_SECONDS)
 
     def _listed(self, listing: Listing) -> None:
-        self.list_panel.entitle(f"Keys visible to {listing.inventory.user}")
+        if listing.inventory.user:
+            self.list_panel.entitle(f"Keys visible to {listing.inventory.user}")
+        else:
+            self.list_panel.entitle(f"Keys on {listing.replica.name}")
+        self.session.opened_tokens.add(listing.replica.name)
         self._join()
         if self._reported_in != self.session.epoch and listing.replica.cluster_id:
             self._reported_in = self.session.epoch
@@ -438,7 +463,7 @@ class KeyScreen(ClusterBaseScreen):
     async def _join(self) -> None:
         if self.own.value is None:
             return
-        check = self.fleet.check(self.cluster)
+        check = self.check
         reports = None if isinstance(self._reports, HsmctlError) else self._reports
         self._joined = check.judgement, check.coverage
         join = partial(key_rows, self.session.connection, self.cluster, self.own.value, check, reports)
@@ -447,7 +472,7 @@ class KeyScreen(ClusterBaseScreen):
         except HsmctlError as error:
             self.own.error = error
         if not self.own.error:
-            self.keys_table.set_empty_text(_NO_KEY)
+            self.keys_table.set_empty_text(_NO_KEY if self.cluster else _NO_KEY_ON_TOKEN)
         self.keys_table.show(self._rows.rows)
         self.verdict.update()
         self.update_header()
@@ -457,13 +482,16 @@ class KeyScreen(ClusterBaseScreen):
         inventory = listing.inventory
         counts = [(mark, word, sum(rows.marks[row_mark] for row_mark in marks)) for mark, word, marks in _COUNTS]
         (_, _, failed), (_, _, warned), (_, _, unchecked), _ = counts
+        holders = "HSMs" if self.cluster else "tokens"
         if rows.differing:
-            verdict = Mark.BAD, "not in sync", f"The HSMs differ in {counted(rows.differing, 'key')}"
+            verdict = Mark.BAD, "not in sync", f"The {holders} differ in {counted(rows.differing, 'key')}"
         elif failed or warned:
             says = f"{counted(failed + warned, 'key')} did not pass the rules for keys"
             lint_mark = Mark.BAD if failed else Mark.ATTENTION
             verdict = lint_mark, "lint", says
-        elif unchecked and self.fleet.check(self.cluster).running:
+        elif rows.rows and self.cluster is None:
+            verdict = Mark.REPORTED, "passed", self._passed_on_token()
+        elif unchecked and self.check.running:
             verdict = Mark.PENDING, "checking", "Checking that every HSM has every key"
         elif unchecked:
             verdict = Mark.UNPROVEN, "not checked", "Press c to check that every HSM has every key."
@@ -482,9 +510,17 @@ class KeyScreen(ClusterBaseScreen):
             tally = apart(tally, (source,), width)
         return [*verdict_lines(*verdict, width), tally]
 
+    def _passed_on_token(self) -> str:
+        says = f"{counted(len(self._rows.rows), 'key')} passed the rules for keys"
+        if self.check.running:
+            return f"{says}; comparing the tokens"
+        if len(self.session.tokens) > 1 and not self.check.complete:
+            return f"{says}; c compares the tokens"
+        return says
+
     def _detail(self, room: Size) -> list[Spans]:
         row = self.keys_table.current
-        at = self.fleet.check(self.cluster).at
+        at = self.check.at
         if row is None:
             return []
         if isinstance(self._reports, HsmctlError):

@@ -75,7 +75,7 @@ def key_lines(row: KeyRow, width: int, *, checked: str, no_report: str) -> list[
         lines += [heading("Access"), *muted_lines(no_report, width), ()]
     if key.identity.object_class in (ObjectClass.SECRET, ObjectClass.PRIVATE):
         lines += section("Protection", _protection(key), width)
-    if not sync.differs:
+    if sync.says and not sync.differs:
         lines += [heading("Sync"), *note_lines(sign(sync.mark), sync.says, width), *muted_lines(source, width, 3), ()]
     materials = [half.material for half in reversed(row.halves) if half.material]
     if materials:

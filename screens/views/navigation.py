@@ -4,12 +4,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hsmctl.screens.state.command_list import CLUSTER, FLEET, HSM, OPERATION, OVERVIEW
+from hsmctl.screens.state.command_list import CLUSTER, FLEET, HSM, KEY, OPERATION, OVERVIEW, SYNC, TOKENS
 from hsmctl.screens.views.data_screen import DataScreen, screen_of_problem
 
 if TYPE_CHECKING:
+    from hsmctl.screens.state.context_session import ShownToken
+
     from hsmctl.aws.cluster import Cluster
     from hsmctl.status.rules.problem import Problem
+
+_OF_TOKENS = (KEY.name, SYNC.name)
+"""The screens that a token has."""
 
 
 class Navigation:
@@ -30,7 +35,9 @@ class Navigation:
         screen = self._screen
         cluster = self._cluster(name)
         needs_cluster = name or any(command.name == noun and command.takes for command in screen.commands)
-        if cluster is None and needs_cluster and self._clusters_pending:
+        if token := self._token(noun, name):
+            screen.hsmctl_app.go_to_token(noun, token)
+        elif cluster is None and needs_cluster and self._clusters_pending:
             self._postponed = (noun, name)
             screen.notify(f"{noun} opens when AWS has listed the clusters", markup=False)
         elif noun == HSM.name:
@@ -40,6 +47,8 @@ class Navigation:
         elif namesakes := screen.hsmctl_app.sessions.fleet.called(name):
             cluster_ids = ", ".join(namesake.cluster_id for namesake in namesakes)
             screen.warn(f"several clusters are called {name}: {cluster_ids}")
+        elif noun in _OF_TOKENS and screen.hsmctl_app.sessions.tokens:
+            screen.warn(f"there is no cluster or token {name}")
         else:
             screen.warn(f"there is no cluster {name}")
 
@@ -53,11 +62,15 @@ class Navigation:
             self.go(noun, name)
 
     def go_up(self) -> None:
-        """Go from an HSM to all, from a tab to the overview, and from there to all clusters."""
+        """Go from an HSM to all, from a tab to the overview or to all tokens, and from there to all clusters."""
         screen = self._screen
         app = screen.hsmctl_app
         if screen.noun == HSM.name:
             app.go(CLUSTER.name, screen.cluster, screen.hsm_id)
+        elif screen.noun in _OF_TOKENS and screen.token:
+            app.go(TOKENS.name, None)
+        elif screen.noun not in (*_OF_TOKENS, TOKENS.name) and app.last_token:
+            app.go_to_token(KEY.name, app.last_token)
         elif screen.noun != OVERVIEW.name and app.last_cluster:
             app.go(OVERVIEW.name, app.last_cluster)
         else:
@@ -69,6 +82,8 @@ class Navigation:
         noun = screen_of_problem(problem)
         if problem.cluster is None and noun == OPERATION.name:
             app.go(noun, None, problem.about)
+        elif problem.cluster is None and noun == SYNC.name and (token := self._token_with(problem)):
+            app.go_to_token(noun, token)
         elif problem.cluster is None or noun == self._screen.noun:
             self._screen.action_describe()
         elif noun == HSM.name:
@@ -88,6 +103,28 @@ class Navigation:
         if name:
             return screen.session.fleet.cluster(name) or screen.hsmctl_app.sessions.fleet.cluster(name)
         return screen.cluster or screen.hsmctl_app.last_cluster
+
+    def _token(self, noun: str, name: str) -> ShownToken | None:
+        """Return the token whose screen is meant: the named one, unless a cluster has that name, or the current one."""
+        screen = self._screen
+        app = screen.hsmctl_app
+        if noun not in _OF_TOKENS:
+            return None
+        if name:
+            if app.sessions.fleet.called(name):
+                return None
+            return next((token for token in (*screen.session.tokens, *app.sessions.tokens) if token.name == name), None)
+        if token := screen.token or app.last_token:
+            return token
+        if screen.session.uses_aws:
+            return None
+        return screen.session.tokens[0]
+
+    def _token_with(self, problem: Problem) -> ShownToken | None:
+        """Return a token that a problem is about, unless its comparison is shown already."""
+        if self._screen.noun == SYNC.name:
+            return None
+        return next((token for token in self._screen.hsmctl_app.sessions.tokens if token.name in problem.hsms), None)
 
     def _go_to_hsm(self, name: str) -> None:
         """Open the HSM whose id ends like this; without a name, the cluster's worst."""

@@ -21,7 +21,9 @@ class OverallScreen(BaseScreen):
 
     @property
     def session(self) -> ContextSession:
-        """The context and region of the selected cluster; the first ones if there is none."""
+        """The context and region of the selected cluster or token; the first ones if there is none."""
+        if self.token:
+            return self.token.session
         if self.cluster and (session := self._sessions.of(self.cluster)):
             return session
         return self._sessions.members[0]

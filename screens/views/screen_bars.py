@@ -106,7 +106,8 @@ def _state(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
     app = screen.hsmctl_app
     session = screen.session
     sessions = app.sessions
-    yield Part(_problem_count(sessions), ATTENTION)
+    if problem_count := _problem_count(sessions):
+        yield Part(problem_count, ATTENTION)
     if sessions.many and sessions.read < sessions.total:
         yield Part(((f"{sessions.read} of {sessions.total} regions read", TextRole.WARN),), FLEET)
     elif sessions.many and roomy:
@@ -137,8 +138,22 @@ def _problem_count(sessions: SessionGroup) -> Spans:
     if problems := sessions.problems:
         worst = problems[0].mark
         return sign(worst), (f" {counted(len(problems), 'problem')}", role(worst))
+    if not sessions.uses_aws:
+        return _token_state(sessions)
     if sessions.fleet.complete:
         return sign(Mark.REPORTED), (" no problems", TextRole.PLAIN)
     if sessions.fleet.loading:
         return sign(Mark.PENDING), (" checking", TextRole.MUTED)
     return sign(Mark.UNPROVEN), (" keys not checked", TextRole.MUTED)
+
+
+def _token_state(sessions: SessionGroup) -> Spans:
+    """Say whether tokens were compared; of a single token there is nothing to say."""
+    checks = [session.fleet.check(None) for session in sessions.members if len(session.tokens) > 1]
+    if not checks:
+        return ()
+    if any(check.running for check in checks):
+        return sign(Mark.PENDING), (" checking", TextRole.MUTED)
+    if all(check.complete and not check.error for check in checks):
+        return sign(Mark.REPORTED), (" no differences", TextRole.PLAIN)
+    return sign(Mark.UNPROVEN), (" not compared", TextRole.MUTED)

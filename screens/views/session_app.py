@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.screens.state.background_commands import BackgroundCommands
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import keep_last_known
 from hsmctl.screens.state.other_contexts import OtherContexts
@@ -72,6 +72,8 @@ class SessionApp(BaseApp[None]):
         """Refresh interval in seconds; 0 means only by hand."""
         self.background_commands = BackgroundCommands(self, self.update_header, self.look_anew)
         self._cluster_id = ""
+        self.last_token: ShownToken | None = None
+        """The token whose screens were shown last, unless a cluster or all clusters were shown since."""
 
     @property
     @abstractmethod
@@ -81,6 +83,10 @@ class SessionApp(BaseApp[None]):
     @abstractmethod
     def go(self, noun: str, cluster: Cluster | None, item: str = "") -> None:
         """Show a screen, with the row or HSM `item`."""
+
+    @abstractmethod
+    def go_to_token(self, noun: str, token: ShownToken) -> None:
+        """Show the keys of a token, or the comparison of its context's tokens."""
 
     @abstractmethod
     def update_header(self) -> None:
@@ -134,6 +140,10 @@ class SessionApp(BaseApp[None]):
         """Check a cluster in the background."""
         session = self.sessions.of(cluster) or self.session
         self._start(partial(session.check, cluster, options), "check")
+
+    def check_tokens(self, session: ContextSession, options: CheckOptions | None = None) -> None:
+        """Compare the tokens of a context in the background."""
+        self._start(partial(session.check_tokens, options), "check")
 
     def save_preferences(self, preferences: Preferences) -> None:
         """Save these preferences."""

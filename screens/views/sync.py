@@ -16,12 +16,12 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.check_summary import AgreeingKeys
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, FIX, HOLD, RELEASE
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.views import sync_coverage, sync_evidence, sync_matrix
 from hsmctl.screens.views.check_verdict import check_scope, check_verdict
-from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.cluster_screen import ClusterOrTokenScreen
 from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.fix import fix_action
 from hsmctl.screens.views.sync_coverage import Compared
@@ -68,12 +68,19 @@ _MOST_NAMES = 600
 """More names than fit into the largest panel."""
 
 
-class SyncScreen(ClusterBaseScreen):
-    """The last check of a cluster."""
+class SyncScreen(ClusterOrTokenScreen):
+    """The last check of a cluster, or of the tokens of a context."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, CHECK, ALL_KEYS, HOLD, RELEASE, EVIDENCE)
+    commands: ClassVar[tuple[UiCommand, ...]] = (
+        *ClusterOrTokenScreen.commands,
+        CHECK,
+        ALL_KEYS,
+        HOLD,
+        RELEASE,
+        EVIDENCE,
+    )
 
-    def __init__(self, session: ContextSession, cluster: Cluster) -> None:
+    def __init__(self, session: ContextSession, subject: Cluster | ShownToken) -> None:
         self._unfolded = False
         self._searching = False
         self._rows_made_from: tuple[object, ...] = ()
@@ -87,14 +94,9 @@ class SyncScreen(ClusterBaseScreen):
         self._steps_panel = Panel("Next steps", self._steps, id="steps")
         self._top = Area(id="compared", classes="row")
         self.rows: Table[Any] = Table((), _identity, id="matrix")
-        super().__init__(session, cluster, self.rows)
+        super().__init__(session, subject, self.rows)
         self.detail = TintedDetail(id="detail")
         self._evidence_panel = Panel("Evidence", self.detail, id="evidence")
-
-    @property
-    def check(self) -> SyncCheck:
-        """The cluster's last check."""
-        return self.session.fleet.check(self._cluster)
 
     @property
     def data_time(self) -> datetime | None:
@@ -150,11 +152,11 @@ class SyncScreen(ClusterBaseScreen):
         check = self.check
         if shown < total:
             return super().list_note(shown, total)
-        if not check.replicas:
+        if self.cluster and not check.replicas:
             return "cloudhsm-cli" if check.coverage else "from an earlier check"
         if check.through_host:
             return "each HSM through a client host (experimental)"
-        if self.session.conveniences.hsms_are_tokens:
+        if self.cluster and self.session.conveniences.hsms_are_tokens:
             return "read from each HSM, which only the lab allows"
         return "PKCS#11"
 
@@ -188,7 +190,11 @@ class SyncScreen(ClusterBaseScreen):
     def reload(self) -> None:
         """Check again after a change, which may have been the repair. The lab is checked anyway."""
         check = self.check
-        if check.at and self._finding(first=True) and not (self.session.conveniences.free_reads or check.login_refused):
+        if not (check.at and self._finding(first=True)) or check.login_refused:
+            return
+        if self.cluster is None:
+            self.hsmctl_app.check_tokens(self.session)
+        elif not self.session.conveniences.free_reads:
             self.hsmctl_app.check(self.cluster)
 
     async def action_filter(self) -> None:
@@ -252,7 +258,7 @@ class SyncScreen(ClusterBaseScreen):
         if report is None and self.check.complete:
             report = self.check.report
         name = name.strip()
-        if report is None:
+        if report is None or self.cluster is None:
             self.warn("There is no check to save yet. Press c to check.")
         elif not name:
             await self.prompt.open(f"evidence {self.arguments(ArgumentKind.BUNDLE)[0]}")
@@ -270,7 +276,7 @@ class SyncScreen(ClusterBaseScreen):
 
     def _stored(self) -> tuple[CoverageFinding, ...]:
         """What earlier checks and the status found; it is shown until the cluster is checked here."""
-        if self.check.replicas:
+        if self.check.replicas or self.cluster is None:
             return ()
         return tuple(problem.details for problem in self.cluster_problems() if problem.details)
 
@@ -307,6 +313,8 @@ class SyncScreen(ClusterBaseScreen):
         now = self.session.connection.clock.now()
         mark, word, sentence = check_verdict(check)
         nothing_checked = not (check.at or check.error or check.replicas)
+        if nothing_checked and self.cluster is None and not check.running:
+            return verdict_lines(mark, word, self._before_token_check(), room.width)
         if nothing_checked and (finding := self._finding(first=True)):
             mark = finding.severity.mark
             word = "unresolved"
@@ -321,15 +329,27 @@ class SyncScreen(ClusterBaseScreen):
         if check.not_read:
             why = f"Single HSMs were not read, so this is the whole cluster's evidence. {error_text(check.not_read)}"
             lines += note_lines(sign(Mark.ATTENTION), why, room.width)
-        if hold := self.fleet.holds.get(self._cluster.cluster_id):
+        if hold := self.fleet.holds.get(self._cluster_id):
             lines += note_lines(sign(Mark.ATTENTION), f"On hold by {hold.set_by}: {hold.reason}", room.width)
-        elif error := self.fleet.holds_error:
+        elif self.cluster and (error := self.fleet.holds_error):
             lines += note_lines(sign(Mark.UNREADABLE), f"Cannot tell whether it is on hold: {error}", room.width)
         if scope := check_scope(check):
-            if check.replicas and self.session.by_coverage:
+            if check.replicas and self.cluster and self.session.by_coverage:
                 scope += " :check --via login asks the whole cluster."
             lines += wrap_spans((SPACE, (scope, TextRole.MUTED)), room.width)
         return lines
+
+    def _before_token_check(self) -> str:
+        names = [token.name for token in self.session.tokens]
+        if len(names) == 1:
+            return f"The context has only the token {names[0]}, so there is nothing to compare"
+        return f"Press c to check that {listed(names, 4)} have the same keys"
+
+    @property
+    def _cluster_id(self) -> str:
+        if self.cluster:
+            return self.cluster.cluster_id
+        return ""
 
     def _finding(self, *, first: bool = False) -> CoverageFinding | None:
         """The finding of the selected row, or of the first one."""
@@ -339,13 +359,13 @@ class SyncScreen(ClusterBaseScreen):
             row = self.rows.current
         report = self.check.report
         if isinstance(row, ComparedKey) and report:
-            findings = comparison_findings(replace(report, rows=(row,)), self._cluster.cluster_id, "")
+            findings = comparison_findings(replace(report, rows=(row,)), self._cluster_id, "")
             return next((replace(finding, caution=_KEEP) for finding in findings), None)
         return row.finding if isinstance(row, Compared) else None
 
     def _next_steps(self) -> tuple[CoverageFinding | None, Sequence[NextStep]]:
         """The selected finding or else the worst, and its steps. A passed check leaves only a hold to release."""
-        held = self._cluster.cluster_id in self.fleet.holds
+        held = self._cluster_id in self.fleet.holds
         check = self.check
         if finding := self._finding() or self._finding(first=True):
             if steps := finding.with_hold(held=held).steps:
@@ -356,7 +376,7 @@ class SyncScreen(ClusterBaseScreen):
         mark, _, _ = check_verdict(check)
         passed = mark in (Mark.REPORTED, Mark.PROVED)
         if passed and held:
-            return None, (release_step(self._cluster.cluster_id),)
+            return None, (release_step(self._cluster_id),)
         if not passed and check.ended:
             return None, (_CHECK_AGAIN,)
         return None, ()
@@ -383,9 +403,10 @@ class SyncScreen(ClusterBaseScreen):
             self._steps.draw(partial(sync_evidence.option_lines, self._ways_to_check()))
 
     def _ways_to_check(self) -> Sequence[tuple[str, str]]:
-        lab = self.session.conveniences.hsms_are_tokens
-        by_coverage = self.session.by_coverage
-        has_tokens = bool(self.session.connection.context.tokens)
+        of_cluster = self.cluster is not None
+        lab = of_cluster and self.session.conveniences.hsms_are_tokens
+        by_coverage = of_cluster and self.session.by_coverage
+        has_tokens = bool(self.session.tokens) and CHECK.runs(self)
         ways = (
             (":check --via login", "Asks the cluster, as a crypto user. Uses no key.", by_coverage),
             (":check --via each-hsm", "Key matrix through a client host; experimental.", by_coverage),

@@ -6,7 +6,16 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 
 from hsmctl.screens.state import command_list
-from hsmctl.screens.state.command import CommandTarget, UiCommand, always, has_client_host, in_lab, needs_initialization
+from hsmctl.screens.state.command import (
+    CommandTarget,
+    UiCommand,
+    always,
+    has_client_host,
+    has_readable_keys,
+    has_several_tokens,
+    in_lab,
+    needs_initialization,
+)
 from hsmctl.screens.views.registry import commands_by_screen
 
 OWN_WAYS: Mapping[str, UiCommand] = {
@@ -143,6 +152,11 @@ def why_unavailable(command: UiCommand, screen: CommandTarget) -> str:
         return "only in the lab"
     if command.available is has_client_host:
         return "the context has no client host"
+    compares_tokens = command.available is has_readable_keys and screen.token and not screen.cluster
+    if compares_tokens or command.available is has_several_tokens:
+        return "the context has no second token"
+    if not screen.session.uses_aws:
+        return "the context has only tokens, and no cluster"
     if screen.cluster:
         return f"the cluster is {screen.cluster.state.upper()}"
     return "select a cluster first"
@@ -153,6 +167,8 @@ def why_refused(command: UiCommand, screen: CommandTarget) -> str:
     why = why_unavailable(command, screen)
     if not why:
         return ""
+    if command.noun:
+        return f"{command.title} cannot be shown: {why}"
     if command.available(screen):
         return f"{command.name} changes something; {why}"
     return f"{command.name} is not possible; {why}"

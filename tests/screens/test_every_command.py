@@ -18,7 +18,7 @@ from support.screens.stage import Stage, staged
 from support.status.timeline_world import event, logged
 from support.world import CLUSTER, HSMS, World, lab_context
 
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings_entries import ClientEntry, TokenEntry
 
 Seen = str | Callable[[Stage], bool]
 """What is on the screen after the command, or another effect."""
@@ -76,6 +76,7 @@ EVERYWHERE: dict[str, tuple[str, Seen]] = {
     "user": ("", _shows("user")),
     "ceremony": ("", _shows("ceremony")),
     "timeline": ("", _shows("timeline")),
+    "token": ("", "The context has no PKCS#11 token"),
     "kms": ("", _shows("kms")),
     "posture": ("", _shows("posture")),
     "recovery": ("", _shows("recovery")),
@@ -152,6 +153,13 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "alarms": ("", "Alarms from"),
     },
     "kms": {each.name: ("", f"$ hsmctl --lab {' '.join(each.form)}") for each in KMS_FORMS},
+    "token": {
+        "check": ("", _shows("sync")),
+        "diff": ("", "sync diff"),
+        "mechanisms": ("", "manufacturer"),
+        "test_token": ("", "token doctor"),
+        "reset_login": ("", "login reset"),
+    },
     "posture": {},
     "recovery": {
         "manifest": ("", "recovery manifest"),
@@ -197,6 +205,8 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
 @pytest.mark.parametrize("noun", [noun.name for noun in NOUNS])
 async def test_every_command_of_a_screen_does_what_it_says(noun: str, tmp_path: Path) -> None:
     context = replace(lab_context(), clients=(ClientEntry(name="app1", source="10.0.0.7"),))
+    if noun == "token":
+        context = replace(context, tokens=tuple(TokenEntry(name=name, module="/lib/p11.so") for name in "ab"))
     async with staged(_world().hsmctl(context, folder=tmp_path), (120, 40), every=0) as stage:
         screen = await _arrive(stage, noun)
         assert screen.commands[: len(COMMON)] == COMMON

@@ -13,7 +13,12 @@ from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings_entries import TokenEntry
 
-AWS = Context(name="prod", kind=ContextKind.AWS, tokens=(TokenEntry(name="token-a", module="/usr/lib/p11.so"),))
+AWS = Context(
+    name="prod",
+    kind=ContextKind.AWS,
+    region="eu-central-1",
+    tokens=(TokenEntry(name="token-a", module="/usr/lib/p11.so"),),
+)
 
 
 def missing() -> World:

@@ -1,0 +1,53 @@
+"""What a screen reads for each of its rows, in the background: a slow answer delays only its own row."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Hashable
+from datetime import datetime
+from functools import partial
+from typing import TYPE_CHECKING, Generic, TypeVar
+
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.evidence import Failed, Ok, Outcome
+
+if TYPE_CHECKING:
+    from hsmctl.screens.views.data_screen import DataScreen
+
+Data = TypeVar("Data")
+
+
+class RowData(Generic[Data]):
+    """The last answer for each row; it stays until the next one arrives."""
+
+    def __init__(self, screen: DataScreen) -> None:
+        self._screen = screen
+        self.outcomes: dict[Hashable, Outcome[Data]] = {}
+        self.awaited: set[Hashable] = set()
+        self.at: datetime | None = None
+        """When the last answer arrived."""
+        self._again: dict[Hashable, Callable[[], Awaitable[Data]]] = {}
+
+    def read(self, row: Hashable, ask: Callable[[], Awaitable[Data]]) -> None:
+        """Begin to read a row. If it is being read, that answer may be outdated, so it is read once more."""
+        if row in self.awaited:
+            self._again[row] = ask
+            return
+        self.awaited.add(row)
+        # The worker is the app's, so that the screen is not busy: its commands need not wait for a slow row.
+        self._screen.app.run_worker(partial(self._read, row, ask), group="row data")  # type: ignore[arg-type]
+
+    async def _read(self, row: Hashable, ask: Callable[[], Awaitable[Data]]) -> None:
+        screen = self._screen
+        try:
+            self.outcomes[row] = Ok(await ask())
+        except HsmctlError as error:
+            self.outcomes[row] = Failed(error)
+        finally:
+            self.awaited.discard(row)
+            ask_again = self._again.pop(row, None)
+        self.at = screen.session.connection.clock.now()
+        if not screen.is_attached:  # the context was switched
+            return
+        if ask_again:
+            self.read(row, ask_again)
+        screen.update_data(screen.fleet)

@@ -1,0 +1,268 @@
+"""The PKCS#11 tokens of the contexts shown: whether each answers, and the way to its keys."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime
+from functools import partial
+from typing import ClassVar
+
+from hsmctl.screens.state.command import UiCommand, form_command, has_several_tokens
+from hsmctl.screens.state.command_list import CHECK, COMPARE, DESCRIBE, FILTER, KEY, OPEN, RESET_LOGIN, SYNC
+from hsmctl.screens.state.context_session import ContextSession, ShownToken
+from hsmctl.screens.state.hints import error_hint
+from hsmctl.screens.state.session_group import SessionGroup
+from hsmctl.screens.state.token_reader import TokenReader
+from hsmctl.screens.views.check_verdict import check_verdict, token_status
+from hsmctl.screens.views.overall_screen import OverallScreen
+from hsmctl.screens.views.row_data import RowData
+from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.widgets.facts import Fact, finding_lines, section
+from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, role, sign
+from hsmctl.screens.widgets.table import Table
+from textual.geometry import Size
+
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Denied
+from hsmctl.base.evidence import Failed, Ok, value_or
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.text_format import counted
+from hsmctl.token.rules.mechanism import TokenFacts
+
+MECHANISMS = form_command("mechanisms", "list the mechanisms of this token", "token", "show", changes=False)._replace(
+    key="i", at_once=True
+)
+TEST_TOKEN = form_command(
+    "test_token", "test which mechanisms work, with temporary session keys", "token", "doctor", changes=False
+)._replace(key="T", label="test mechanisms")
+_COMPARE_ALL = CHECK._replace(
+    label="compare keys", help="check now that every token has every key", available=has_several_tokens
+)
+_NO_TOKEN: tuple[Spans, ...] = (
+    (("The context has no PKCS#11 token.", TextRole.STRONG),),
+    (("Add one to the configuration file (hsmctl config path), then start hsmctl again:", TextRole.MUTED),),
+    (),
+    (("  [[context.NAME.tokens]]", TextRole.ACCENT),),
+    (('  name = "dev"', TextRole.ACCENT),),
+    (('  module = "/usr/lib/softhsm/libsofthsm2.so"', TextRole.ACCENT),),
+    (('  label = "dev"', TextRole.ACCENT),),
+)
+
+
+class TokensScreen(OverallScreen):
+    """A row for each token."""
+
+    commands: ClassVar[tuple[UiCommand, ...]] = (
+        *OverallScreen.commands,
+        _COMPARE_ALL,
+        COMPARE,
+        MECHANISMS,
+        TEST_TOKEN,
+        RESET_LOGIN,
+    )
+    has_verdict = True
+
+    def __init__(self, sessions: SessionGroup) -> None:
+        self._reader = TokenReader()
+        self._facts: RowData[TokenFacts] = RowData(self)
+        self.tokens: Table[ShownToken] = Table(
+            self._columns(sessions), lambda token: token.identity, id="tokens", empty=_NO_TOKEN
+        )
+        super().__init__(sessions, self.tokens)
+
+    @property
+    def token(self) -> ShownToken | None:
+        """The selected token."""
+        return self.tokens.current
+
+    @property
+    def cluster(self) -> Cluster | None:
+        """The cluster that the selected token belongs to."""
+        if self.token:
+            return self.token.cluster
+        return None
+
+    @property
+    def selected_id(self) -> str | None:
+        """The name of the selected token."""
+        if self.token:
+            return self.token.name
+        return None
+
+    @property
+    def data_time(self) -> datetime | None:
+        """When the last token answered."""
+        return self._facts.at
+
+    @property
+    def current_commands(self) -> tuple[UiCommand, ...]:
+        """The commands in the key line."""
+        if self.token is None:
+            return ()
+        return OPEN._replace(label="keys"), _COMPARE_ALL, MECHANISMS, TEST_TOKEN, DESCRIBE, FILTER
+
+    @property
+    def reloads_by_itself(self) -> bool:
+        """Not after a login was refused."""
+        failures = (outcome for outcome in self._facts.outcomes.values() if isinstance(outcome, Failed))
+        return not any(isinstance(failure.error, Denied) for failure in failures)
+
+    def on_screen_resume(self) -> None:
+        """Read the tokens that were not read yet; a PIN may have been typed meanwhile."""
+        for token in self._sessions.tokens:
+            is_known = token.identity in self._facts.outcomes or token.identity in self._facts.awaited
+            if not is_known:
+                self._read(token)
+        self.show()
+
+    def reload(self) -> None:
+        """Read all tokens again."""
+        for token in self._sessions.tokens:
+            self._read(token)
+
+    def show(self) -> None:
+        """Show the tokens in the order of the configuration."""
+        self.tokens.show(self._sessions.tokens)
+        self.tokens.redraw()
+        self.verdict.draw(self._verdict)
+        self.detail.update()
+
+    def action_refresh(self) -> None:
+        """Read all tokens again, also after a refused PIN."""
+        self._reader.forget_refusals()
+        self.reload()
+
+    def action_open(self) -> None:
+        """Open the keys of the selected token."""
+        if self.token:
+            self.hsmctl_app.go_to_token(KEY.name, self.token)
+
+    def action_check(self, arguments: str = "") -> None:
+        """Compare the tokens of the selected one's context, and show the result."""
+        if self.token:
+            self.check_tokens(self.token, arguments)
+            self.hsmctl_app.go_to_token(SYNC.name, self.token)
+
+    def form_values(self, form: Form) -> FieldValues | None:
+        """Fill in the selected token."""
+        if self.token is None and form.field("on"):
+            self.warn("no token is selected")
+            return None
+        return super().form_values(form)
+
+    def _read(self, token: ShownToken) -> None:
+        if not self._reader.needs_typing(token):
+            self._facts.read(token.identity, partial(self._reader.read, token))
+
+    def _status(self, token: ShownToken) -> tuple[Mark, str]:
+        outcome = self._facts.outcomes.get(token.identity)
+        if isinstance(outcome, Failed):
+            return Mark.UNREADABLE, f"UNKNOWN: {outcome.error.why}"
+        if compared := token_status(token):
+            return compared
+        if outcome:
+            return Mark.REPORTED, "logged in"
+        if token.identity in self._facts.awaited:
+            return Mark.PENDING, "reading"
+        return Mark.UNPROVEN, "not read; enter asks for its PIN"
+
+    def _known(self, token: ShownToken) -> TokenFacts | None:
+        return value_or(self._facts.outcomes.get(token.identity), None)
+
+    def _columns(self, sessions: SessionGroup) -> list[TableColumn[ShownToken]]:
+        def name(token: ShownToken) -> Spans:
+            return sign(self._status(token)[0]), (f" {token.name}", TextRole.STRONG)
+
+        def model(token: ShownToken) -> str:
+            if facts := self._known(token):
+                return facts.model
+            return "–"
+
+        def serial(token: ShownToken) -> str:
+            if facts := self._known(token):
+                return facts.serial
+            return token.entry.serial or "–"
+
+        def status(token: ShownToken) -> Spans:
+            mark, words = self._status(token)
+            if mark.tone is Tone.GOOD:
+                return ((words, TextRole.MUTED),)
+            return ((words, role(mark)),)
+
+        columns = [TableColumn(heading=("TOKEN",), text=lambda token: token.name, draw=name, width=8, grows=True)]
+        if sessions.contexts > 1:
+            columns.append(TableColumn(heading=("CONTEXT",), text=lambda token: token.identity[0], width=8, grows=True))
+        columns.append(TableColumn(heading=("MODEL",), text=model, width=10, grows=True))
+        columns.append(TableColumn(heading=("SERIAL",), text=serial, role=TextRole.MUTED, width=16, from_width=100))
+        columns.append(TableColumn(heading=("HOST",), text=_host, width=8, grows=True))
+        if any(token.entry.cluster for token in sessions.tokens):
+            columns.append(TableColumn(heading=("CLUSTER",), text=_cluster, width=10, grows=True))
+        columns.append(
+            TableColumn(
+                heading=("STATUS",), text=lambda token: self._status(token)[1], draw=status, width=20, fills=True
+            )
+        )
+        return columns
+
+    def _verdict(self, room: Size) -> list[Spans]:
+        tokens = self._sessions.tokens
+        outcomes = [self._facts.outcomes.get(token.identity) for token in tokens]
+        total = counted(len(tokens), "token")
+        if not tokens:
+            return verdict_lines(Mark.UNPROVEN, "empty", "No tokens", room.width)
+        sessions: list[ContextSession] = [token.session for token in tokens]
+        for session in sessions:
+            check = session.fleet.token_check
+            if check and check.judgement and check.judgement.wrong:
+                return verdict_lines(*check_verdict(check), room.width)
+        if failed := sum(isinstance(outcome, Failed) for outcome in outcomes):
+            return verdict_lines(Mark.UNREADABLE, "unknown", f"Could not read {failed} of {total}", room.width)
+        answered = sum(isinstance(outcome, Ok) for outcome in outcomes)
+        if answered == len(tokens):
+            return verdict_lines(Mark.REPORTED, "reachable", f"Logged in to {total}", room.width)
+        if self._facts.awaited:
+            return verdict_lines(Mark.PENDING, "reading", f"Read {answered} of {total}", room.width)
+        says = f"{len(tokens) - answered} of {total} not read: a PIN is asked for when you open its token"
+        return verdict_lines(Mark.UNPROVEN, "not read", says, room.width)
+
+    def _detail(self, room: Size) -> list[Spans]:
+        token = self.token
+        if token is None:
+            return []
+        lines: list[Spans] = []
+        outcome = self._facts.outcomes.get(token.identity)
+        if isinstance(outcome, Failed):
+            lines += finding_lines(Mark.UNREADABLE, str(outcome.error), error_hint(outcome.error), room.width)
+        if facts := self._known(token):
+            lines += section("Token", _reported(facts), room.width)
+        lines += section("Configuration", _configured(token), room.width)
+        return [*lines, keycap("enter", "Open its keys")]
+
+
+def _host(token: ShownToken) -> str:
+    return token.entry.host or "this machine"
+
+
+def _cluster(token: ShownToken) -> str:
+    if token.cluster:
+        return token.cluster.name or token.cluster.cluster_id
+    return token.entry.cluster or "–"
+
+
+def _reported(facts: TokenFacts) -> Iterator[Fact]:
+    yield "Label", facts.label
+    yield "Model", f"{facts.model}, firmware {facts.firmware}"
+    yield "Manufacturer", facts.manufacturer
+    yield "Serial", facts.serial
+    yield "Mechanisms", str(len(facts.mechanisms))
+
+
+def _configured(token: ShownToken) -> Iterator[Fact]:
+    entry = token.entry
+    yield "Module", entry.module
+    yield "Host", _host(token)
+    yield "Cluster", entry.cluster
+    yield "User", entry.user
+    yield "Site", entry.site

@@ -1,0 +1,114 @@
+"""Tokens stand beside clusters, also in a context without AWS, and key commands go to the selected one."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.token_reader import TokenReader
+from hsmctl.screens.views.base_screen import token_values
+from hsmctl.screens.views.key import KEYS
+from support.screens.stage import NEVER, opened, staged
+from support.world import CLUSTER, World, aes, aws_context
+
+from hsmctl.app import forms
+from hsmctl.base.errors import Denied, Unreachable
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings import Context
+from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings_tokens import has_only_tokens
+
+DEV = TokenEntry(name="dev", module="/usr/lib/softhsm/libsofthsm2.so")
+SPARE = replace(DEV, name="spare")
+
+
+class NoAws:
+    """Fails the test at any use of AWS."""
+
+    def identity(self, _) -> NoAws:
+        return self
+
+    def __getattr__(self, name: str):
+        raise AssertionError(f"AWS was asked for {name}")
+
+
+def without_aws(*tokens: TokenEntry):
+    world = World()
+    world.aws = NoAws()
+    world.tokens.held = {"dev": [aes("desk-key"), aes("both")], "spare": [aes("both")]}
+    return world, world.hsmctl(Context(name="soft", tokens=tokens))
+
+
+@pytest.mark.parametrize(
+    ("settings", "only_tokens"),
+    [
+        ({}, True),
+        ({"tokens": ()}, False),
+        ({"region": "eu-central-1"}, False),
+        ({"user": "app"}, False),
+        ({"subnets": {"eu-central-1a": "subnet-1"}}, False),
+        ({"customer_ca": Path("ca.crt")}, False),
+        ({"tokens": (DEV, replace(SPARE, cluster=CLUSTER))}, False),
+        ({"tokens": (replace(DEV, module="/opt/cloudhsm/lib/libcloudhsm_pkcs11.so"),)}, False),
+    ],
+)
+def test_aws_is_left_alone_only_where_no_setting_speaks_of_it(settings, only_tokens) -> None:
+    assert has_only_tokens(replace(Context(tokens=(DEV,)), **settings)) is only_tokens
+
+
+async def test_a_context_with_one_token_opens_on_its_keys_and_never_asks_aws() -> None:
+    _, connection = without_aws(DEV)
+    async with staged(connection, every=NEVER, start_on="overview") as stage:
+        await stage.sees("soft › dev", "desk-key", "2 keys passed the rules for keys")
+        assert "every HSM" not in stage.text
+        await stage.press("n")
+        await stage.sees("Network cannot be shown: the context has only tokens")
+        await stage.press("0")
+        await stage.sees("Logged in to 1 token")
+
+
+async def test_several_tokens_are_listed_compared_and_each_gets_its_own_commands() -> None:
+    _, connection = without_aws(DEV, SPARE)
+    async with staged(connection, (120, 40), every=NEVER, start_on="overview") as stage:
+        await stage.sees_line("spare", "not read; enter asks for its PIN")
+        await stage.press("down", "enter")
+        await stage.sees("soft › spare", "both")
+        assert "desk-key" not in stage.text
+        assert stage.app.current_screen.form_values(forms.form(("key", "delete")))["on"] == ("spare",)
+        await stage.press("s", "c")
+        await stage.sees("spare lacks key desk-key", "1 problem")
+        await stage.press("escape")
+        await stage.sees_line("spare", "lacks desk-key")
+        assert stage.app.current_screen.selected_id == "spare"
+
+
+def test_every_key_command_has_a_field_for_the_token() -> None:
+    for command in KEYS:
+        if command.form:
+            assert list(token_values(forms.form(command.form), "dev").values()) == [("dev",)], command.name
+
+
+async def test_a_token_stands_beside_the_clusters_also_when_aws_does_not_answer() -> None:
+    world = World()
+    world.aws.error = Unreachable("cannot reach STS", "timed out", "check the network")
+    async with opened(world, replace(aws_context(), tokens=(DEV,))) as stage:
+        await stage.sees("Clusters and tokens", "cannot reach STS")
+        await stage.press("enter")
+        await stage.sees("prod › dev", "db-kek-000")
+
+
+async def test_a_pin_that_one_token_refused_is_not_tried_on_another(tmp_path: Path) -> None:
+    pin = tmp_path / "pin"
+    pin.write_text("123456")
+    pin.chmod(0o600)
+    source = Source(SourceKind.FILE, (str(pin),))
+    world, connection = without_aws(replace(DEV, password=source), replace(SPARE, password=source))
+    world.tokens.errors["dev"] = Denied("dev", "wrong PIN", "correct it")
+    dev, spare = ContextSession(connection, lambda _: None).tokens
+    reader = TokenReader()
+    with pytest.raises(Denied, match="wrong PIN"):
+        await reader.read(dev)
+    with pytest.raises(Denied, match="token dev refused the same PIN"):
+        await reader.read(spare)
