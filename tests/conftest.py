@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import gc
 import os
+from contextlib import ExitStack
 
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
+from support import fork_server
+
+from hsmctl.lab_client.io import lab_program
 
 pytest_plugins = ["slow.plugin"]
 
@@ -43,6 +47,12 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "slow: a long scenario; runs only if -m names this marker")
+    if not hasattr(config, "workerinput") and "slow" not in config.option.markexpr:
+        servers = ExitStack()
+        config.add_cleanup(servers.close)
+        servers.enter_context(fork_server.serving(with_moto=bool(config.getoption("numprocesses", None))))
+    if python := os.environ.get(fork_server.VARIABLE):
+        lab_program._PROGRAM = (python, *lab_program._PROGRAM[1:])
 
 
 def pytest_collection_modifyitems(config, items):

@@ -15,6 +15,7 @@ The record is a text of entries with an empty line between:
 Lines with `#` are comments.
 """
 
+import atexit
 import json
 import re
 import shlex
@@ -25,6 +26,7 @@ import xml.etree.ElementTree as ElementTree
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from functools import cache
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -257,15 +259,26 @@ def player(folder: Path, python: str = sys.executable, files: Path | None = FILE
     """A player in a folder with these files and a private key; its lab is gone afterwards."""
     if files:
         shutil.copytree(files, folder, dirs_exist_ok=True)
-    subprocess.run(["openssl", "genrsa", "-out", folder / "approver.pem", "2048"], check=True, capture_output=True)
-    command = [python, str(HERE / "server.py")]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=folder) as server:
-        playing = Player(folder, server, python)
-        try:
-            yield playing
-        finally:
-            playing.run(Entry("hsmctl lab reset --yes"))
-            server.stdin.close()
+    (folder / "approver.pem").touch(0o600)
+    (folder / "approver.pem").write_bytes(_private_key())
+    playing = Player(folder, _server(python), python)
+    try:
+        yield playing
+    finally:
+        playing.run(Entry("hsmctl lab reset --yes"))
+
+
+@cache
+def _private_key() -> bytes:
+    return subprocess.run(["openssl", "genrsa", "2048"], check=True, capture_output=True).stdout
+
+
+@cache
+def _server(python: str) -> subprocess.Popen[str]:
+    """One for all players of this process, because its start takes seconds."""
+    server = subprocess.Popen([python, HERE / "server.py"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    atexit.register(server.communicate)
+    return server
 
 
 def differences(then: Entry, now: Entry) -> dict[str, str]:

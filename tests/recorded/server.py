@@ -40,6 +40,9 @@ def preload() -> None:
             pending += pkgutil.iter_modules(getattr(found, "__path__", []), f"{module.name}.")
     for name in ("cryptography.x509", "hsmctl.__main__"):
         importlib.import_module(name)
+    if python := os.environ.get("TESTS_FORKING_PYTHON"):  # see support/fork_server.py
+        program = sys.modules["hsmctl.lab_client.io.lab_program"]
+        program._PROGRAM = (python, *program._PROGRAM[1:])
     botocore.loaders.create_loader = functools.cache(botocore.loaders.create_loader)  # each reads 10 MB of JSON
     if caches := sys.modules.get("hsmctl.aws.sdk_caches"):
         boto3.setup_default_session(botocore_session=caches.with_shared_caches(botocore.session.Session()))

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from textual.css.stylesheet import Stylesheet
+from support.screens.remembered_styles import remember_styles
+from textual._compositor import Compositor
 from textual.widgets import Input
 
-_PARSED = {}
+_render_update = Compositor.render_update
 
 
 @pytest.fixture(autouse=True)
@@ -17,14 +18,24 @@ def _still(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(autouse=True)
-def _styles_parsed_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Share parsed style sheets between all apps with the same theme, as Textual does within one app."""
-    parse = Stylesheet._parse_rules
+def _remembered_styles(monkeypatch: pytest.MonkeyPatch) -> None:
+    remember_styles(monkeypatch)
 
-    def shared(sheet: Stylesheet, css: str, **options):
-        name = css, frozenset(options.items()), frozenset(sheet._variables.items())
-        if name not in _PARSED:
-            _PARSED[name] = parse(sheet, css, **options)
-        return _PARSED[name]
 
-    monkeypatch.setattr(Stylesheet, "_parse_rules", shared)
+@pytest.fixture(autouse=True)
+def _drawn_when_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Draw the screen only when a test reads it, and when its app ends: the frames in between go to no terminal."""
+
+    def render_update(compositor: Compositor, full: bool = False, **options):
+        if full:
+            return _render_update(compositor, full, **options)
+        compositor._dirty_regions.clear()
+        return None
+
+    monkeypatch.setattr(Compositor, "render_update", render_update)
+
+
+@pytest.fixture
+def every_frame(monkeypatch: pytest.MonkeyPatch, _drawn_when_read: None) -> None:
+    """Draw as in a terminal."""
+    monkeypatch.setattr(Compositor, "render_update", _render_update)

@@ -13,7 +13,7 @@ from support.screens.stage import opened, staged
 from support.world import CLUSTER, World, aes, three_hsms
 
 
-async def test_every_screen_is_drawn_in_60_by_20_and_through_a_storm_of_resizes() -> None:
+async def test_every_screen_is_drawn_in_60_by_20_and_through_a_storm_of_resizes(every_frame) -> None:
     world = World(keys=(aes("鍵🔑-wide"), aes("[/bold]"), aes("\x1b[2J"), aes("plain")))
     async with opened(world, size=(60, 20)) as stage:
         for noun in NOUNS:

@@ -124,3 +124,5 @@ async def staged(
         if settled:
             await stage.settle()
         yield stage
+        if app.is_running and app.screen_stack:
+            _ = stage.text  # the last screen can be drawn

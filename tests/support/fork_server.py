@@ -1,0 +1,171 @@
+"""Starts the lab's programs as forks of processes that have imported them, which saves most of their CPU time.
+
+`serving` writes a stand-in for Python that passes its arguments, streams and signals to such a fork. A lab that a real
+`hsmctl` process starts, and every lab of the slow tests, still runs on new interpreters.
+"""
+
+import atexit
+import fcntl
+import gc
+import importlib
+import marshal
+import os
+import runpy
+import select
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+VARIABLE = "TESTS_FORKING_PYTHON"
+"""Names the stand-in for other processes of the tests."""
+IMPORTS = {
+    "commands": ("hsmctl.lab.__main__", "hsmctl.lab.hsm.program_clone", "hsmctl.lab.hsm.managed_hsm"),
+    "supervisor": ("hsmctl.lab.__main__", "hsmctl.lab.supervisor", "werkzeug.serving", "botocore.session"),
+    "cli": ("hsmctl.lab.client.cloudhsm_cli", "encodings.idna"),
+}
+"""What the server of each program imports. The first is the program itself."""
+MOTO = ("ec2", "s3", "iam", "sts", "logs", "cloudwatch", "secretsmanager", "ssm")
+"""The services that the server of supervisors imports, if enough labs will start to be worth those seconds."""
+
+STAND_IN = """#!{python} -IS
+import _signal, _socket, marshal, posix, sys
+
+words = sys.argv[1:]
+program = None
+if words[:3] == ["-P", "-m", "hsmctl.lab"]:
+    program = "supervisor" if words[3] == "serve" else "commands"
+# The lab knows its other client hosts by their processes, and an isolated client needs its own namespace.
+if words[:3] == ["-P", "-m", "hsmctl.lab.client.cloudhsm_cli"] and "/clients/" not in words[3]:
+    program = "cli" if posix.readlink("/proc/self/ns/mnt") == {namespace!r} else None
+server = _socket.socket(_socket.AF_UNIX, _socket.SOCK_SEQPACKET)
+if not program or server.connect_ex({folder!r} + "/" + program):
+    posix.execv({python!r}, [{python!r}, *words])
+request = marshal.dumps((words[3:], posix.getcwd(), posix.environ, posix.umask(0)))
+streams = b"".join(number.to_bytes(4, sys.byteorder) for number in (0, 1, 2))
+server.sendmsg([request], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, streams)])
+posix.closerange(0, 3)
+child = int(server.recv(16))
+for number in (_signal.SIGHUP, _signal.SIGINT, _signal.SIGTERM):
+    _signal.signal(number, lambda number, _: posix.kill(child, number))
+posix._exit(int(server.recv(16) or 128 + _signal.SIGKILL))
+"""
+
+
+@contextmanager
+def serving(*, with_moto: bool) -> Iterator[None]:
+    """Run the servers for this process and its children."""
+    with tempfile.TemporaryDirectory(prefix="hsmctl-forks-") as folder:
+        python = Path(folder, "python")
+        namespace = str(Path("/proc/self/ns/mnt").readlink())
+        python.write_text(STAND_IN.format(python=sys.executable, folder=folder, namespace=namespace))
+        python.chmod(0o700)
+        command = [sys.executable, "-P", __file__, folder, *(MOTO if with_moto else ())]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True):
+            os.environ[VARIABLE] = str(python)
+            yield
+
+
+def _start_servers(folder: Path, services: list[str]) -> tuple[str, socket.socket]:
+    """Fork a server at the first request for its program; returns only there."""
+    waiting = {}
+    for program in IMPORTS:
+        listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        listener.bind(str(folder / program))
+        listener.listen()
+        waiting[listener] = program
+    while True:
+        listener = _next_request(list(waiting))
+        program = waiting.pop(listener)
+        if not os.fork():
+            _import(program, services)
+            return program, listener
+        listener.close()
+
+
+def _next_request(listeners: list[socket.socket]) -> socket.socket:
+    """Wait for a request; end with the tests, which close standard input."""
+    ready = select.select([0, *listeners], [], [])[0]
+    if 0 in ready:
+        os._exit(0)
+    return ready[0]
+
+
+def _import(program: str, services: list[str]) -> None:
+    for module in IMPORTS[program]:
+        importlib.import_module(module)
+    if program == "supervisor" and services:
+        importlib.import_module("moto.moto_server.werkzeug_app")
+        for service in services:
+            importlib.import_module(f"moto.{service}.urls")
+    del sys.modules[IMPORTS[program][0]]  # it runs again, as __main__
+    gc.freeze()
+
+
+def _serve(listener: socket.socket) -> socket.socket:
+    """Fork for each request; returns only in the forks, with the connection to the stand-in."""
+    while True:
+        client = _next_request([listener]).accept()[0]
+        if not os.fork():
+            listener.close()
+            return client
+        client.close()
+
+
+def _become(client: socket.socket) -> None:
+    """Take over what the stand-in was started with, and end if it is killed."""
+    request, streams, *_ = socket.recv_fds(client, 1 << 17, 3)
+    words, folder, environment, mask = marshal.loads(request)
+    os.setsid()
+    for number, stream in enumerate(streams):
+        os.dup2(stream, number)
+        os.close(stream)
+    sys.stdin = open(0, encoding="utf-8", errors="surrogateescape", closefd=False)  # noqa: SIM115
+    sys.stdout = open(1, "w", encoding="utf-8", errors="surrogateescape", closefd=False)  # noqa: SIM115
+    sys.stderr = open(2, "w", 1, "utf-8", "backslashreplace", closefd=False)  # noqa: SIM115
+    sys.argv[1:] = words
+    os.chdir(folder)
+    os.umask(mask)
+    os.environ.clear()
+    os.environb.update(environment)
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    fcntl.fcntl(client, fcntl.F_SETOWN, os.getpid())
+    fcntl.fcntl(client, fcntl.F_SETFL, os.O_ASYNC)  # the end of the connection sends SIGIO
+    client.send(b"%d" % os.getpid())
+
+
+def _run(module: str) -> int:
+    """Run a module as `python -m` does; returns its exit code."""
+    code = 0
+    try:
+        runpy.run_module(module, run_name="__main__", alter_sys=True)
+    except SystemExit as ended:
+        code = ended.code or 0
+    except Exception:  # noqa: BLE001 (as the interpreter does)
+        sys.excepthook(*sys.exc_info())
+        code = 1
+    threading._shutdown()
+    atexit._run_exitfuncs()
+    with suppress(OSError):
+        sys.stdout.flush()
+    return code
+
+
+def main(folder: str, *services: str) -> None:
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    sys.executable = f"{folder}/python"
+    program, listener = _start_servers(Path(folder), list(services))
+    client = _serve(listener)
+    _become(client)
+    code = _run(IMPORTS[program][0].removesuffix(".__main__"))
+    client.send(b"%d" % code)
+    os._exit(code)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
