@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import subprocess
 from dataclasses import replace
 from pathlib import Path
@@ -10,8 +11,12 @@ import pytest
 from support.command_run import hsmctl
 from support.world import CLUSTER, ENDPOINT, HSMS, World
 
+from hsmctl.app.commands.ui import start_missing_lab
+from hsmctl.app.plans import playbook_of, with_key_check, with_warnings
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
+from hsmctl.cli.output import Output
+from hsmctl.cli.session import Session
 from hsmctl.lab_client.values import LabFault, LabOptions
 
 
@@ -34,6 +39,27 @@ def test_up_narrates_on_standard_error_and_answers_with_time_and_memory(tmp_path
     assert "11.7 / 11.7 / 11.7 MiB (min/median/max)" in ran.out
     assert world.lab.options == LabOptions(hsms=4, seed_keys=3)
     assert [world.lab.equipped] == list(world.plane.held)
+
+
+@pytest.mark.parametrize(
+    ("typed", "has_lab", "starts"), [({"lab": True}, False, True), ({"lab": True}, True, False), ({}, False, False)]
+)
+def test_the_ui_starts_a_lab_only_if_asked_for_one_that_does_not_exist(tmp_path: Path, typed, has_lab, starts) -> None:
+    world = without_lab()
+    if has_lab:
+        (tmp_path / "context.toml").touch()
+    environ = {"HSMCTL_STATE_HOME": str(tmp_path), "HSMCTL_LAB_HOME": str(tmp_path)}
+    session = Session(
+        playbook=playbook_of,
+        with_warnings=with_warnings,
+        with_key_check=with_key_check,
+        out=Output(stdout=io.StringIO(), stderr=io.StringIO(), environ=environ),
+        environ=environ,
+        connect=lambda *_: world.hsmctl(folder=tmp_path),
+        typed=typed,
+    )
+    start_missing_lab(session)
+    assert (world.lab.running, bool(world.lab.equipped)) == (starts, starts)
 
 
 def test_up_empty_makes_no_cluster() -> None:

@@ -5,6 +5,7 @@ import re
 import shlex
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,7 +17,7 @@ import hsmctl
 from hsmctl.app.commands.help import _CHAPTERS
 from hsmctl.app.root import root
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.manual_pages import SECTIONS
+from hsmctl.base.manual_pages import SECTIONS, anchor, manual_text
 from hsmctl.base.settings_values import _CLIENT_KEYS, _KEYS, _TOKEN_KEYS, _UI_KEYS
 from hsmctl.cli.verb import Shared
 from hsmctl.net.rules.finding import FindingCode
@@ -103,11 +104,27 @@ def test_help_lists_every_page() -> None:
 
 
 @pytest.mark.parametrize("name", TEXTS)
-def test_every_link_leads_to_a_file_and_every_topic_exists(name: str) -> None:
+def test_every_link_leads_to_a_heading_and_every_topic_exists(name: str) -> None:
     folder = MANUAL if name in PAGES else MANUAL.parents[1]
-    assert not [link for link in re.findall(r"\]\(([\w./-]+)\)", TEXTS[name]) if not (folder / link).exists()]
+    for file, fragment in re.findall(r"\]\(([\w./-]*)(?:#([\w-]+))?\)", TEXTS[name]):
+        text = (folder / file).read_text() if file else TEXTS[name]
+        assert not fragment or fragment in map(anchor, re.findall(r"(?m)^#+ (.*)", text)), f"{file}#{fragment}"
     known = {*PAGES, *SECTIONS, *root.list_commands(CONTEXT), "schema"}
     assert set(re.findall(r"hsmctl\s+help\s+([a-z][\w-]*)", TEXTS[name])) <= known
+
+
+def test_every_topic_that_a_message_names_exists() -> None:
+    root_folder = MANUAL.parents[1]
+    sources = [path.read_text() for area in ("hsmctl", "screens") for path in (root_folder / area).rglob("*.py")]
+    named = {topic for source in sources for topic in re.findall(r"hsmctl help ([a-z][\w-]*)", source)}
+    assert "runbook" in named
+    assert named <= {*PAGES, *SECTIONS, "schema"}
+
+
+def test_no_example_or_table_stands_twice() -> None:
+    written = "\n".join(text for name, text in PAGES.items() if name not in ("commands", *SECTIONS))
+    blocks = re.findall(r"(?ms)^```\w+\n.*?^```$", written) + re.findall(r"(?m)(?:^\|.*\n)+", written)
+    assert not [block for block, count in Counter(blocks).items() if count > 1]
 
 
 def test_every_check_is_listed() -> None:
@@ -124,7 +141,7 @@ def test_every_variable_is_documented() -> None:
     sources = [path.read_text() for path in Path(hsmctl.__file__).parent.rglob("*.py") if "lab" not in path.parts]
     read = {name for source in sources for name in re.findall(r'"(HSMCTL_[A-Z_]+|NO_COLOR)"', source)}
     assert read
-    assert not [name for name in read if name not in PAGES["environment"]]
+    assert not [name for name in read if name not in manual_text("environment")]
 
 
 @pytest.mark.parametrize("name", TEXTS)

@@ -94,6 +94,7 @@ def noun(
     """Open the terminal UI.
 
     Without a configuration file it first offers to save a context for an AWS profile, or to start the lab.
+    With --lab it starts a lab with the defaults if there is none.
     """
     found = read_ui(config_path(session.environ))
     ui = replace(found, theme=theme or found.theme)
@@ -107,6 +108,7 @@ def noun(
         return _draw(session, file, picture)
     if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout)):
         raise UsageError("ui", "it needs a terminal", "hsmctl status shows problems without one")
+    start_missing_lab(session)
     with _log(folders(session.environ).state_folder) as stream:
         session.log_to(stream)
         if callable(signal.getsignal(signal.SIGINT)):
@@ -116,6 +118,18 @@ def noun(
             if code is not None:
                 return int(code)
         return int(screens.run(session, ui, **shown))
+
+
+def start_missing_lab(session: Session) -> None:
+    """Do what `lab up` does, if --lab is given and there is no lab yet."""
+    if not session.flags.lab or (folders(session.environ).lab_home / "context.toml").exists():
+        return
+    from hsmctl.lab_client.lab import LabRunner
+    from hsmctl.lab_client.values import LabOptions
+
+    session.out.say("Starting the lab; hsmctl lab down stops it.")
+    for line in session.without_context.use(LabRunner).up(LabOptions()):
+        session.out.say(line)
 
 
 def _is_first_start(session: Session) -> bool:
