@@ -65,7 +65,9 @@ def changes(function: Callable[..., int]) -> Callable[..., int]:
             "--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged)."
         ),
         click.option(
-            "--confirm", metavar="XXXXXX", help="Text that confirms the plan, usually the last 6 characters of the id."
+            "--confirm",
+            metavar="XXXXXX",
+            help="Text that confirms the plan, as --dry-run shows it; for an HSM, the end of its cluster's id.",
         ),
         click.option("--dry-run", is_flag=True, help="Show the plan without changing anything."),
     ):

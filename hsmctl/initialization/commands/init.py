@@ -142,7 +142,7 @@ def _named_authority(session: Session, option_values: Mapping[str, object], *, p
     if partly and not ca_sources:
         return {}
     raise UsageError(
-        "no CA given", "a CA is needed to sign the CSR", "--ca-key FILE --ca-cert FILE, or --ca-token NAME"
+        "no CA given", "a CA is needed to sign the CSR", "--ca-key FILE --ca-cert FILE, or --ca-token NAME --ca-key KEY"
     )
 
 
