@@ -5,13 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from hsmctl.screens.forms.compare import compare
 from hsmctl.screens.forms.generated import generated
 from hsmctl.screens.forms.job import Job, Situation, with_typed_fields
 from hsmctl.screens.forms.picks import with_picks
 
 from hsmctl.app.form_fields import Layout
 
-JOBS: Mapping[tuple[str, ...], Job] = {}
+JOBS: Mapping[tuple[str, ...], Job] = {
+    ("sync", "diff"): compare,
+}
 
 
 def layout_for(situation: Situation, *, at_once: bool = False) -> Layout:

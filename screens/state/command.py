@@ -199,6 +199,7 @@ _KEYCAPS = {
     "slash": "/",
     "question_mark": "?",
     "plus": "+",
+    "equals_sign": "=",
     "ctrl+d": "^d",
     "right": "→",
     "escape": "esc",
@@ -243,6 +244,11 @@ def completions(
     return tuple(f"{name} {argument}" for argument in candidates if argument.startswith(rest.strip()))
 
 
-def form_command(name: str, says: str, *path: str, changes: bool = True) -> UiCommand:
+def form_command(name: str, says: str, *path: str, changes: bool = True, label: str = "", key: str = "") -> UiCommand:
     """Make a command that opens the form of a shell command, such as `key generate`."""
-    return UiCommand(name=name, help=says, form=path, changes=changes)
+    return UiCommand(name=name, help=says, form=path, changes=changes, label=label, key=key)
+
+
+def report_command(name: str, says: str, *path: str, label: str = "", key: str = "") -> UiCommand:
+    """Make a command that shows the output of a shell command that only reads, without asking anything first."""
+    return UiCommand(name=name, help=says, form=path, label=label, key=key, at_once=True)

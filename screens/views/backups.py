@@ -10,7 +10,7 @@ from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.cluster_verdict import problem_word
-from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
+from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command, report_command
 from hsmctl.screens.state.command_list import FILTER
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.short_names import listed
@@ -56,6 +56,14 @@ FORMS = (
     form_command("restore_backup", "restore a deleted backup", "backup", "restore"),
     form_command("retain_backup", "keep a backup forever, whatever the cluster's retention is", "backup", "retain"),
     form_command("release_backup", "apply the cluster's retention to a backup again", "backup", "release"),
+    form_command("share_backup", "let other accounts restore a backup", "backup", "share"),
+    form_command("unshare_backup", "stop sharing a backup", "backup", "unshare", label="stop sharing"),
+)
+REPORTS = (
+    report_command(
+        "inspect_backup", "show who a backup is shared with, and whether it can be deleted", "backup", "inspect"
+    ),
+    report_command("all_backups", "list the backups of the region, also of deleted clusters", "backup", "list"),
 )
 _NONE = ((("No backup yet. CloudHSM makes one every day, and when an HSM is added or deleted.", TextRole.MUTED),),)
 
@@ -63,7 +71,7 @@ _NONE = ((("No backup yet. CloudHSM makes one every day, and when an HSM is adde
 class BackupsScreen(ClusterBaseScreen):
     """The backups of one cluster, newest first."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *FORMS)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *FORMS, *REPORTS)
     main_commands: ClassVar[tuple[UiCommand, ...]] = (COPY, DRILL, DELETE, FILTER)
     split = "-beside"
     own: OwnData[Sequence[Backup]]
@@ -119,6 +127,8 @@ class BackupsScreen(ClusterBaseScreen):
 
     def form_values(self, form: Form) -> FieldValues:
         """Fill in the selected backup."""
+        if form.path == ("backup", "list"):
+            return {}
         values = dict(self.cluster_values(form))
         if self.selected_id and form.field("backup"):
             values["backup"] = (self.selected_id,)

@@ -7,7 +7,7 @@ from typing import ClassVar
 
 from hsmctl.screens.state.cluster_problems import hsm_problem, problems_of, worst_hsms_first
 from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict, problem_word
-from hsmctl.screens.state.command import UiCommand, form_command, needs_initialization
+from hsmctl.screens.state.command import UiCommand, form_command, needs_initialization, report_command
 from hsmctl.screens.state.command_list import (
     ADD,
     CHECK,
@@ -68,9 +68,12 @@ FORMS = (
     form_command("scale", "set the number of HSMs", "cluster", "scale")._replace(shorthand=_total_if_number),
     RESET_LOGIN,
     form_command("modify", "change backup retention or HSM type", "cluster", "modify"),
+    form_command("tag", "set tags of the cluster", "cluster", "tag", label="set tags"),
+    form_command("untag", "remove tags from the cluster", "cluster", "untag", label="remove tags"),
     form_command("delete_cluster", "delete the cluster; it must have no HSM", "cluster", "delete"),
 )
 """Forms of `hsmctl cluster` and `hsmctl login`."""
+CAPACITY = report_command("capacity", "show how much of each limit is used", "cluster", "capacity")
 
 
 class ClusterScreen(ClusterBaseScreen):
@@ -85,6 +88,7 @@ class ClusterScreen(ClusterBaseScreen):
         REMOVE,
         REPLACE,
         *FORMS,
+        CAPACITY,
     )
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, ADD, REPLACE, REMOVE, FILTER)
 

@@ -8,7 +8,7 @@ from functools import partial
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster
+from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster, form_command, report_command
 from hsmctl.screens.state.command_list import CHECK, FILTER, SYNC
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.key_rows import (
@@ -21,6 +21,7 @@ from hsmctl.screens.state.key_rows import (
     read_reports,
 )
 from hsmctl.screens.state.mark_rank import rank
+from hsmctl.screens.state.shared_forms import MECHANISMS, TEST_TOKEN
 from hsmctl.screens.state.sync_check import CheckOptions
 from hsmctl.screens.views.base_screen import token_values
 from hsmctl.screens.views.cluster_screen import ClusterOrTokenScreen
@@ -98,12 +99,41 @@ KEYS = (
     DISABLE,
     _form("enable", "enable the marked keys, or this one"),
     DELETE,
+    form_command("import_certificate", "store a certificate on the token", "key", "cert", "import"),
+    form_command(
+        "export_certificate", "write the certificate of this key to a file", "key", "cert", "export", changes=False
+    ),
+    form_command(
+        "data_key",
+        "create a data key, encrypted with this key",
+        "key",
+        "data-key",
+        "generate",
+        changes=False,
+        label="generate data key",
+    ),
+    form_command("decrypt_data_key", "decrypt a data key with this key", "key", "data-key", "decrypt", changes=False),
+    form_command(
+        "inventory", "count the objects by type, or export them as CSV or CBOM", "key", "inventory", changes=False
+    ),
+)
+REPORTS = (
+    report_command("public_values", "show the attributes and public values of this key", "key", "show"),
+    report_command("certificates", "list the certificates with their subjects and expiry", "key", "cert", "list"),
+    report_command(
+        "lint", "list what is weak, unsafe, old or shared too widely", "key", "lint", label="check key rules"
+    ),
+    MECHANISMS,
 )
 _NEEDS = {
     **{use: use for use in ("sign", "verify", "encrypt", "decrypt", "derive")},
     **dict.fromkeys(("mac", "csr", "selfsign", "issue"), "sign"),
+    "data_key": "encrypt",
+    "decrypt_data_key": "decrypt",
 }
 """The commands that use a key, each with the use that the key must allow."""
+_STORE_CERTIFICATE = ("key", "cert", "import")
+"""Its key is picked in the form: the certificate need not be that of the selected key, or of any."""
 _OF_BOTH_HALVES = ("disable", "enable", "delete")
 _LISTING_SECONDS = 180.0
 """Time limit for listing keys, including the time to type a password."""
@@ -235,7 +265,7 @@ def _selected_by_text(row_filter: Filter, row: KeyRow) -> bool:
 class KeyScreen(ClusterOrTokenScreen):
     """The list of keys."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterOrTokenScreen.commands, *KEYS, CHECK)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterOrTokenScreen.commands, *KEYS, CHECK, *REPORTS, TEST_TOKEN)
     reload_seconds = 120.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, USE, EXPORT, ROTATE, DISABLE, DELETE, FILTER)
     split = "-beside"
@@ -349,16 +379,16 @@ class KeyScreen(ClusterOrTokenScreen):
         if row.kind == "secret":
             not_for_its_kind = {"csr", "selfsign", "issue", "sign", "verify"}
         else:
-            not_for_its_kind = {"mac"}
+            not_for_its_kind = {"mac", "data_key", "decrypt_data_key"}
         allowed = [name for name, use in _NEEDS.items() if use in row.uses and name not in not_for_its_kind]
         if "extractable" in row.key.attributes:
             allowed.append("wrap")
         if offers := [offer for offer in self.menu.offers() if offer.command.name in allowed]:
             self.menu.open(f"Use {row.key.identity}", offers)
         elif {"wrap", "unwrap"} & {*row.uses}:
-            self.warn(f"{row.key.identity} only wraps other keys: select one and type :wrap, or type :unwrap")
+            self.warn(f"{row.key.identity} only wraps other keys: select one and press U, or press a for Unwrap")
         else:
-            self.warn(f"{row.key.identity} allows no use; if it was disabled, type :enable")
+            self.warn(f"{row.key.identity} allows no use; if it was disabled, press a for Enable")
 
     async def action_fix(self) -> None:
         """Open the fix of the selected key. A key that differs is never changed from here."""
@@ -383,7 +413,7 @@ class KeyScreen(ClusterOrTokenScreen):
         if listing and len(self.session.tokens) > 1 and not self.session.conveniences.hsms_are_tokens:
             values |= token_values(form, listing.replica.name)
         field = form.field("keys") or form.field("key")
-        if field is None:
+        if field is None or form.path == _STORE_CERTIFICATE:
             return values
         verb = form.path[-1]
         if not self.chosen:
@@ -414,7 +444,7 @@ class KeyScreen(ClusterOrTokenScreen):
 
     def form_subject(self, form: Form) -> Sequence[Spans]:
         """Name the chosen keys in the form."""
-        if not (form.field("keys") or form.field("key")):
+        if not (form.field("keys") or form.field("key")) or form.path == _STORE_CERTIFICATE:
             return ()
         more = len(self.chosen) - _MOST_NAMED
         lines: list[Spans] = [

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.check_summary import AgreeingKeys
-from hsmctl.screens.state.command import ArgumentKind, UiCommand
-from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, FIX, HOLD, RELEASE
+from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster, form_command, report_command
+from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, COMPARE, EVIDENCE, FILTER, FIX, HOLD, RELEASE
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.short_names import listed
@@ -37,6 +37,7 @@ from textual import on
 from textual.app import ComposeResult
 from textual.geometry import Size
 
+from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix
@@ -62,6 +63,24 @@ if TYPE_CHECKING:
     from hsmctl.sync.support_evidence import EvidenceFile
 
 Row = Compared | sync_matrix.Line
+_PAST_CHECKS = report_command("history", "list the checks of the last 7 days", "sync", "history", key="h")
+_COMPARE = COMPARE._replace(key="equals_sign")
+FORMS = (
+    _COMPARE,
+    form_command("repair_key", "make a key's attributes or sharing equal on all HSMs", "sync", "repair")._replace(
+        available=about_cluster
+    ),
+    form_command(
+        "canary", "create a key, wait until every HSM has it, and delete it", "sync", "canary", label="test replication"
+    )._replace(available=about_cluster),
+)
+REPORTS = (
+    _PAST_CHECKS,
+    report_command("summary", "show how often checks passed and how long problems lasted", "sync", "report"),
+    report_command("holds", "list the clusters that are on hold", "sync", "hold", "list")._replace(
+        available=about_cluster
+    ),
+)
 _CHECK_AGAIN = NextStep(StepAction.CHECK, "Check again", "A passed check clears the problem.", "hsmctl sync check")
 _KEEP = "Do not delete any copy of the key, and do not recreate it."
 _MOST_NAMES = 600
@@ -78,6 +97,8 @@ class SyncScreen(ClusterOrTokenScreen):
         HOLD,
         RELEASE,
         EVIDENCE,
+        *FORMS,
+        *REPORTS,
     )
 
     def __init__(self, session: ContextSession, subject: Cluster | ShownToken) -> None:
@@ -128,7 +149,7 @@ class SyncScreen(ClusterOrTokenScreen):
         """The commands in the key line; `f` is named after its step."""
         fix = fix_action(self.selected_fix)
         fold_label = "fold keys" if self._unfolded else "all keys"
-        commands = (CHECK, EVIDENCE, ALL_KEYS._replace(label=fold_label), FILTER)
+        commands = (CHECK, EVIDENCE, ALL_KEYS._replace(label=fold_label), FILTER, _PAST_CHECKS, _COMPARE)
         if fix and fix.line != CHECK.name:
             return FIX._replace(label=fix.title), *commands
         return commands
@@ -196,6 +217,28 @@ class SyncScreen(ClusterOrTokenScreen):
             self.hsmctl_app.check_tokens(self.session)
         elif not self.session.conveniences.free_reads:
             self.hsmctl_app.check(self.cluster)
+
+    def form_values(self, form: Form) -> FieldValues | None:
+        """Fill in the cluster or token, and the key of the selected finding."""
+        values = dict(self.cluster_values(form))
+        own_name = self._cluster_id
+        if self.token:
+            own_name = self.token.name
+        if form.field("first"):
+            values["first"] = (own_name,)
+        if form.field("scope") and self.cluster:
+            values["scope"] = (self.cluster.cluster_id,)
+        finding = self._finding()
+        if form.field("key") and finding and finding.kind is EvidenceKind.KEY:
+            values["key"] = (next(iter(finding.references), finding.name),)
+        return values
+
+    def form_subject(self, form: Form) -> Sequence[Spans]:
+        """Name the key that is to be repaired."""
+        finding = self._finding()
+        if form.field("key") and finding and finding.kind is EvidenceKind.KEY:
+            return [((f"  {finding.name}", TextRole.STRONG),)]
+        return ()
 
     async def action_filter(self) -> None:
         """Search all keys, including those that agree."""

@@ -7,11 +7,12 @@ from datetime import datetime
 from functools import partial
 from typing import ClassVar
 
-from hsmctl.screens.state.command import UiCommand, form_command, has_several_tokens
+from hsmctl.screens.state.command import UiCommand, has_several_tokens
 from hsmctl.screens.state.command_list import CHECK, COMPARE, DESCRIBE, FILTER, KEY, OPEN, RESET_LOGIN, SYNC
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.hints import error_hint
 from hsmctl.screens.state.session_group import SessionGroup
+from hsmctl.screens.state.shared_forms import FAILED_LOGINS, MECHANISMS, TEST_TOKEN
 from hsmctl.screens.state.token_reader import TokenReader
 from hsmctl.screens.views.check_verdict import check_verdict, token_status
 from hsmctl.screens.views.overall_screen import OverallScreen
@@ -31,12 +32,8 @@ from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted
 from hsmctl.token.rules.mechanism import TokenFacts
 
-MECHANISMS = form_command("mechanisms", "list the mechanisms of this token", "token", "show", changes=False)._replace(
-    key="i", at_once=True
-)
-TEST_TOKEN = form_command(
-    "test_token", "test which mechanisms work, with temporary session keys", "token", "doctor", changes=False
-)._replace(key="T", label="test mechanisms")
+_MECHANISMS = MECHANISMS._replace(key="i")
+_TEST = TEST_TOKEN._replace(key="T")
 _COMPARE_ALL = CHECK._replace(
     label="compare keys", help="check now that every token has every key", available=has_several_tokens
 )
@@ -58,8 +55,9 @@ class TokensScreen(OverallScreen):
         *OverallScreen.commands,
         _COMPARE_ALL,
         COMPARE,
-        MECHANISMS,
-        TEST_TOKEN,
+        _MECHANISMS,
+        _TEST,
+        FAILED_LOGINS,
         RESET_LOGIN,
     )
     has_verdict = True
@@ -101,7 +99,7 @@ class TokensScreen(OverallScreen):
         """The commands in the key line."""
         if self.token is None:
             return ()
-        return OPEN._replace(label="keys"), _COMPARE_ALL, MECHANISMS, TEST_TOKEN, DESCRIBE, FILTER
+        return OPEN._replace(label="keys"), _COMPARE_ALL, _MECHANISMS, _TEST, DESCRIBE, FILTER
 
     @property
     def reloads_by_itself(self) -> bool:
@@ -150,6 +148,8 @@ class TokensScreen(OverallScreen):
         if self.token is None and form.field("on"):
             self.warn("no token is selected")
             return None
+        if self.token and form.field("first"):
+            return {"first": (self.token.name,)}
         return super().form_values(form)
 
     def _read(self, token: ShownToken) -> None:

@@ -12,9 +12,10 @@ from typing import ClassVar
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
-from hsmctl.screens.state.command_list import DESCRIBE, FILTER, FIX
+from hsmctl.screens.state.command_list import DESCRIBE, FILTER, FIX, RESET_LOGIN
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.events import event_mark, event_title
+from hsmctl.screens.state.shared_forms import FAILED_LOGINS
 from hsmctl.screens.views.cluster_details import change_lines
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.data_screen import Description
@@ -155,15 +156,24 @@ _USER_COMMANDS = (
     form_command("password", "change this user's password on all HSMs", "user", "change-password"),
     form_command("unlock", "unlock this user by setting a password", "user", "unlock"),
     form_command("repair", "make this user equal on all HSMs", "user", "repair"),
+    form_command("replicate_user", "create this user on the HSMs that lack it", "user", "replicate", label="replicate"),
+    form_command("enable_mfa", "make this user log in with a key, too", "user", "mfa", "enrol", label="enable MFA"),
+    form_command(
+        "disable_mfa", "let this user log in with a password alone", "user", "mfa", "remove", label="disable MFA"
+    ),
     DELETE,
+    FAILED_LOGINS,
+    RESET_LOGIN,
     UiCommand(name="bundle", help="show what a file asks approval for", takes=ArgumentKind.PATH),
     form_command("approve", "approve the request in a file with your key", "quorum", "sign", changes=False),
     form_command("register", "make this admin an approver", "quorum", "register"),
     form_command("set_quorum", "set how many approvals a service needs", "quorum", "set"),
     form_command("drop_tokens", "delete open quorum tokens; they must be requested again", "quorum", "delete"),
 )
-_ABOUT_SELECTED_USER = {("user", verb) for verb in ("change-password", "unlock", "repair", "delete")} | {
-    ("quorum", "register")
+_ABOUT_SELECTED_USER = {("user", verb) for verb in ("change-password", "unlock", "repair", "replicate", "delete")} | {
+    ("user", "mfa", "enrol"),
+    ("user", "mfa", "remove"),
+    ("quorum", "register"),
 }
 """Commands about the selected user."""
 _TROUBLES = {
