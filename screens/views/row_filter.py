@@ -21,7 +21,7 @@ class RowFilter:
         """Show the line, and give it the focus for a new query."""
         screen = self._screen
         if not self.is_open:
-            await screen.mount(FilterLine(), before="KeyLine")
+            await screen.mount(FilterLine(self._screen.table), before="KeyLine")
             screen.run_worker(screen.table.prepare(), group="prepare", exclusive=True)
         for line in screen.query(FilterLine):
             line.begin()

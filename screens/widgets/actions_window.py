@@ -7,8 +7,9 @@ from typing import ClassVar
 
 from hsmctl.screens.state.command import Offer, UiCommand, keycaps
 from hsmctl.screens.state.command_list import COMMON
+from hsmctl.screens.state.menu_search import begins_an_entry, matching
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.glyph import Spans, TextRole
+from hsmctl.screens.widgets.glyph import Spans, TextRole, content
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.window import ReadingWindow
 from textual import on
@@ -16,13 +17,15 @@ from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import Vertical
 from textual.content import Content
-from textual.events import Key
-from textual.widgets import Input
+from textual.events import Key, Paste
+from textual.widgets import Static
 
 from hsmctl.base.text_format import printable
 
 _LEFT_OUT = ("actions", "line", "detail_down", "detail_up", "filter", "more")
 _OF_THE_ROW = ("open", "fix", "describe", "copy", "shell")
+_MOVES = {"j": 1, "k": -1, "g": -1_000, "G": 1_000}
+_NO_MATCH = ((("Nothing matches; backspace shortens the filter.", TextRole.MUTED),),)
 
 
 def menu_of(offers: Sequence[Offer]) -> list[Offer]:
@@ -58,15 +61,23 @@ _COLUMNS: tuple[TableColumn[Offer], ...] = (
 
 
 class ActionsWindow(ReadingWindow):
-    """The menu. Enter, a click or a command's own key runs it; `/` filters."""
+    """The menu. Typing filters it; enter or a click runs the selected entry.
 
-    AUTO_FOCUS = "Table"
+    A command's own key runs it at once, unless that key may be the first letter of a name. Then its entry comes first.
+    """
+
+    AUTO_FOCUS = ""  # this window takes all keys
     BINDINGS: ClassVar[list[BindingType]] = [
-        Binding("escape,q", "dismiss(None)", "close", show=False),
-        Binding("enter", "choose", "run the command", show=False),
-        Binding("slash", "filter", "filter the commands", show=False),
+        Binding("escape", "dismiss(None)", "close", show=False),
+        Binding("enter,ctrl+j", "choose", "run the command", show=False),
+        Binding("backspace", "erase(1)", "delete the last letter", show=False),
+        Binding("ctrl+u,ctrl+w", "erase(1_000)", "remove the filter", show=False),
         Binding("up", "move(-1)", "one row up", show=False),
         Binding("down", "move(1)", "one row down", show=False),
+        Binding("pageup,ctrl+b", "page(-1)", "one page up", show=False),
+        Binding("pagedown,ctrl+f", "page(1)", "one page down", show=False),
+        Binding("home", "move(-1_000)", "first row", show=False),
+        Binding("end", "move(1_000)", "last row", show=False),
     ]
 
     def __init__(self, title: str, offers: Sequence[Offer], run: Callable[[UiCommand], object]) -> None:
@@ -75,45 +86,79 @@ class ActionsWindow(ReadingWindow):
         self._heading = title
         self._offers = offers
         self._run = run
-        self._menu: Table[Offer] = Table(_COLUMNS, lambda offer: offer.command.name, id="actions")
-        self._filter = Input(placeholder="filter", compact=True)
-        self._filter.display = False
+        self._menu: Table[Offer] = Table(_COLUMNS, lambda offer: offer.command.name, id="actions", empty=_NO_MATCH)
+        self._menu.can_focus = False
+        self._filter_line = Static()
+        self._typed: str | None = None
+        """The filter; None until typing begins."""
 
     def compose(self) -> ComposeResult:
         """The filter and the list."""
         with Vertical() as window:
             window.border_title = Content(printable(self._heading))
-            window.border_subtitle = "enter runs · / filters · esc closes"
-            yield self._filter
+            window.border_subtitle = "↑↓ move · enter runs · esc closes"
+            yield self._filter_line
             yield self._menu
 
     def on_mount(self) -> None:
         """List the commands."""
-        self._menu.show(self._offers)
+        self._filter(None)
 
-    @on(Input.Submitted)
     @on(Table.Clicked)
     def action_choose(self) -> None:
         """Run the selected command."""
         self._choose(self._menu.current)
 
-    def action_filter(self) -> None:
-        """Show the filter, and type into it."""
-        self._filter.display = True
-        self.set_focus(self._filter)
+    def action_erase(self, letters: int) -> None:
+        """Shorten the filter."""
+        typed = self._typed or ""
+        self._filter(typed[:-letters] or None)
 
     def action_move(self, by: int) -> None:
-        """Move the cursor while the filter has the focus."""
+        """Move the cursor by rows."""
         self._menu.action_move(by)
 
-    @on(Input.Changed)
-    def _filtered(self, event: Input.Changed) -> None:
-        self._menu.filter_rows(event.value)
+    def action_page(self, by: int) -> None:
+        """Move the cursor by pages."""
+        self._menu.action_page(by)
 
     def on_key(self, event: Key) -> None:
-        """Run the command that has this key."""
-        if not self._filter.display:
-            self._choose(next((offer for offer in self._offers if keycaps(event.key)[0] in offer.keys), None))
+        """Add a letter to the filter, or do what a first key does."""
+        character = event.character if event.is_printable else None
+        if self._typed is None and not begins_an_entry(self._offers, character or ""):
+            self._first_key(event.key, character)
+        elif character:
+            self._filter((self._typed or "") + character)
+
+    def on_paste(self, event: Paste) -> None:
+        """Add the text to the filter."""
+        self._filter((self._typed or "") + " ".join(event.text.split()))
+
+    def _first_key(self, key: str, character: str | None) -> None:
+        """Run the command that has this key; the keys of lists move. Any other character begins the filter."""
+        offer = next((offer for offer in self._offers if keycaps(key)[0] in offer.keys), None)
+        if character == "/":
+            self._filter("")
+        elif character == "q":
+            self.dismiss(None)
+        elif key in _MOVES:
+            self.action_move(_MOVES[key])
+        elif offer:
+            self._choose(offer)
+        elif character:
+            self._filter(character)
+
+    def _filter(self, typed: str | None) -> None:
+        """Show the entries that fit, and select the best."""
+        self._typed = typed
+        line: Spans = ((" Type to filter", TextRole.MUTED),)
+        if typed is not None:
+            line = (" / ", TextRole.KEY), (typed, TextRole.STRONG), ("_", TextRole.ACCENT)
+        self._filter_line.update(content([line]))
+        offers = matching(self._offers, typed or "")
+        self._menu.show(offers)
+        if offers:
+            self._menu.select(offers[0].command.name)
 
     def _choose(self, offer: Offer | None) -> None:
         if offer and offer.why_not:

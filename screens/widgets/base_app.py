@@ -10,7 +10,7 @@ from hsmctl.screens.widgets.glyph import AsciiFilter
 from hsmctl.screens.widgets.key_queue import KeyQueue
 from hsmctl.screens.widgets.theme import DARK, THEMES, mixed_colours
 from textual.app import App
-from textual.events import Event, Key, Paste
+from textual.events import Event, Key, MouseEvent, Paste
 from textual.filter import LineFilter
 from textual.worker import WorkerFailed
 
@@ -48,11 +48,14 @@ class BaseApp(App[Result]):
         return self._exception
 
     async def on_event(self, event: Event) -> None:
-        """Put keys into the queue. One that comes back unused is dropped: another screen may be open by now."""
-        if not isinstance(event, Key | Paste):
+        """Put keys and clicks into the queue. A key that comes back unused is dropped: another screen may be open."""
+        if isinstance(event, Key | Paste):
+            if not event.is_forwarded:
+                await self.key_queue.put(event)
+        elif isinstance(event, MouseEvent) and not event.is_forwarded:
+            await self.key_queue.point(event)
+        else:
             await super().on_event(event)
-        elif not event.is_forwarded:
-            await self.key_queue.put(event)
 
     def panic(self, *renderables: RenderableType) -> None:
         """Exit when Textual cannot read keys: quietly if the terminal is gone, else with Textual's message."""
@@ -82,11 +85,15 @@ class BaseApp(App[Result]):
             filters.append(self._ascii_filter)
         return filters
 
-    async def _deliver(self, event: Key | Paste) -> None:
-        """Run the binding of a key at once; if it has none, send it to the widget with the focus."""
-        self.app_focus = True
-        if not (isinstance(event, Key) and await self._run_binding(event)):
-            await super().on_event(event)
+    async def _deliver(self, event: Key | Paste | MouseEvent) -> None:
+        """Run the binding of a key at once; send all other input to its widget."""
+        if self._exit:  # the screens are being removed
+            return
+        if isinstance(event, Key):
+            self.app_focus = True
+            if await self._run_binding(event):
+                return
+        await super().on_event(event)
 
     async def _run_binding(self, key: Key) -> bool:
         if self.focused and self.focused.check_consume_key(key.key, key.character):

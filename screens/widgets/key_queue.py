@@ -1,7 +1,8 @@
-"""Deliver keys one by one, each after the one before it has had its effect.
+"""Deliver keys and clicks one by one, each after the one before it has had its effect.
 
 Textual sends all keys of a burst to the widget that has the focus when they arrive, and looks up their bindings later.
-Over a slow link, text meant for a window would then reach the screen below it.
+Over a slow link, text meant for a window would then reach the screen below it, and a double click would close
+two windows.
 """
 
 from __future__ import annotations
@@ -16,7 +17,8 @@ from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.theme import COVER
 from textual.app import App
 from textual.dom import DOMNode
-from textual.events import Callback, Key, Paste
+from textual.errors import NoWidget
+from textual.events import Callback, Key, MouseEvent, MouseUp, Paste
 
 BURST = 0.05
 """Keys that follow each other within this many seconds are one burst."""
@@ -27,7 +29,7 @@ LONGEST_WAIT = 10.0
 class KeyQueue:
     """The keys and pasted texts that were not delivered yet."""
 
-    def __init__(self, app: App[Any], deliver: Callable[[Key | Paste], Awaitable[None]]) -> None:
+    def __init__(self, app: App[Any], deliver: Callable[[Key | Paste | MouseEvent], Awaitable[None]]) -> None:
         self._app = app
         self._deliver = deliver
         self._waiting: deque[Key | Paste] = deque()
@@ -46,6 +48,21 @@ class KeyQueue:
             self._waiting.append(event)
             await self.flush()
 
+    async def point(self, event: MouseEvent) -> None:
+        """Deliver what the mouse did, and wait for the effect of a click. It is never kept for a later window."""
+        try:
+            target, _ = self._app.get_widget_at(event.x, event.y)
+        except NoWidget:
+            await self._deliver(event)
+            return
+        if not target.is_attached:  # removed, and still drawn; Textual would fail to select its text
+            return
+        involved = _way_up(target)
+        await self._deliver(event)
+        if isinstance(event, MouseUp):
+            for node in involved:
+                await _wait_until_handled(node)
+
     async def flush(self) -> None:
         """Deliver the waiting keys, unless the window they are meant for is still to come."""
         while self._waiting and self._app.screen_stack and not self._covered:
@@ -61,13 +78,13 @@ class KeyQueue:
                 await _wait_until_handled(node)
 
     def _involved(self, event: Key | Paste) -> Sequence[DOMNode]:
-        """Return the widgets to wait for, in order. Twice each, because one may answer with a message to itself."""
+        """Return the widgets to wait for, in order."""
         focused = self._app.focused
         if focused is None or (isinstance(focused, Table) and not self._app.screen.is_modal):
             return ()
         if isinstance(event, Key) and focused.check_consume_key(event.key, event.character):
             return (focused,)
-        return [node for node in focused.ancestors_with_self[:-1] for _ in range(2)]
+        return _way_up(focused)
 
     def drop(self) -> None:
         """Forget the waiting keys and the rest of their burst, because the window they were meant for will not open."""
@@ -78,6 +95,11 @@ class KeyQueue:
     @property
     def _covered(self) -> bool:
         return self._app.screen.has_class(COVER)
+
+
+def _way_up(widget: DOMNode) -> Sequence[DOMNode]:
+    """Return a widget and those around it. Twice each, because one may answer with a message to itself."""
+    return [node for node in widget.ancestors_with_self[:-1] for _ in range(2)]
 
 
 async def _wait_until_handled(node: DOMNode) -> None:

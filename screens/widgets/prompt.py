@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from itertools import accumulate
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from hsmctl.screens.state.completion import Completion
 from hsmctl.screens.widgets.glyph import Span, TextRole, content
@@ -34,7 +34,12 @@ class FilterLine(Horizontal):
         Input { width: 1fr; background: $panel !important; background-tint: $panel !important; }
     }
     """
-    BINDINGS: ClassVar[list[BindingType]] = [Binding("escape", "drop", "remove the filter", show=False)]
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("escape", "drop", "remove the filter", show=False),
+        Binding("ctrl+j", "keep", "keep the filter", show=False),
+        Binding("up", "move(-1)", "one row up", show=False),
+        Binding("down", "move(1)", "one row down", show=False),
+    ]
 
     class Changed(Message):
         """The query has changed."""
@@ -46,10 +51,12 @@ class FilterLine(Horizontal):
     class Left(Changed):
         """Enter or escape was pressed."""
 
-    def __init__(self) -> None:
+    def __init__(self, table: Table[Any]) -> None:
+        """The arrow keys move the cursor of `table` while the operator types."""
         from textual.widgets import Input
 
         super().__init__()
+        self._table = table
         self._input = Input(placeholder="text  !text  column:value", compact=True, select_on_focus=False)
         self._count = Static("", classes="count", markup=False)
 
@@ -74,15 +81,23 @@ class FilterLine(Horizontal):
         self._input.value = ""
         self.post_message(self.Left(""))
 
+    def action_keep(self) -> None:
+        """Keep the filter and leave the line."""
+        self.post_message(self.Left(self._input.value))
+
+    def action_move(self, by: int) -> None:
+        """Move the cursor among the matching rows."""
+        self._table.action_move(by)
+
     def on_input_changed(self, event: Input.Changed) -> None:
         """Filter by the text so far."""
         event.stop()
         self.post_message(self.Changed(event.value))
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
-        """Keep the filter and leave the line."""
+        """Keep the filter."""
         event.stop()
-        self.post_message(self.Left(event.value))
+        self.action_keep()
 
 
 class CommandLine(Vertical):
@@ -106,6 +121,7 @@ class CommandLine(Vertical):
     """
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape", "leave", "cancel", show=False),
+        Binding("ctrl+j", "submit", "run the line", show=False),
         Binding("tab", "complete", "complete", show=False, priority=True),
         Binding("up", "recall(-1)", "earlier line", show=False),
         Binding("down", "recall(1)", "later line", show=False),
@@ -176,6 +192,10 @@ class CommandLine(Vertical):
         """Close without a command."""
         self.post_message(self.Entered(self, ""))
 
+    def action_submit(self) -> None:
+        """Send the line to the screen."""
+        self.post_message(self.Entered(self, self._input.value.strip()))
+
     def action_complete(self) -> None:
         """Take the best completion, or the next one."""
         if line := self._completion.next(self._input.value):
@@ -192,9 +212,9 @@ class CommandLine(Vertical):
         self._offer(event.value)
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
-        """Send the line to the screen."""
+        """Run the line."""
         event.stop()
-        self.post_message(self.Entered(self, event.value.strip()))
+        self.action_submit()
 
     def on_click(self, event: Click) -> None:
         """Take the clicked completion; run it if it is already in the line."""

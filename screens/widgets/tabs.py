@@ -1,61 +1,98 @@
-"""The tabs that lead to a cluster's screens, marked where there is a problem."""
+"""The tabs that lead to a cluster's screens, marked where there is a problem.
+
+They are drawn as text. Textual's `Tabs` has a widget for each, and fails if its screen is closed while it opens.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import BACKUPS, MORE, TABS, TIMELINE
-from hsmctl.screens.widgets.glyph import Spans, TextRole, content, sign
+from hsmctl.screens.state.command_list import BACKUPS, MORE, TIMELINE
+from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.header import KeyLine
-from textual import on
-from textual.events import Resize
-from textual.widgets import Tab, Tabs
+from rich.cells import cell_len
+from textual.content import Content
+from textual.events import Click
+from textual.widget import Widget
 
 from hsmctl.base.marks import Mark
 
 _ALL_FIT = 100
 _FOLDED = (BACKUPS.name, TIMELINE.name)
 """The tabs that move to More on a narrower screen."""
+_MARGIN = 2
+"""Cells before each tab."""
 
 
-class ViewTabs(Tabs, can_focus=False):
+class _PlacedTab(NamedTuple):
+    command: UiCommand
+    label: Spans
+    start: int
+    end: int
+
+
+class ViewTabs(Widget):
     """The tabs of one screen. Its own stays the active one; a click on another opens that one's screen."""
 
+    DEFAULT_CSS = "ViewTabs { height: 2; text-wrap: nowrap; text-overflow: clip; }"
+    ALLOW_SELECT = False
+
     def __init__(self, noun: str, keys: Mapping[UiCommand, str]) -> None:
-        """`noun` names the active tab, More if it has none; `keys` has the key of each tab."""
+        """`noun` names the active tab, More if it has none; `keys` has the tabs, each with its key."""
+        super().__init__()
         self._keys = keys
         self._noun = noun
         self._marks: Mapping[str, Mark] = {}
-        self._narrow = False
-        self._by_name = {tab.name: Tab(content([self._label(tab)]), id=tab.name) for tab in TABS}
-        super().__init__(*self._by_name.values(), active=self._tab_of(noun))
 
     def mark(self, marks: Mapping[str, Mark]) -> None:
         """Show the worst problem of each screen, by its name."""
         if marks != self._marks:
             self._marks = marks
-            self._relabel()
+            self.refresh()
 
-    def on_resize(self, event: Resize) -> None:
-        """Move the tabs that do not fit to More."""
-        narrow = event.size.width < _ALL_FIT
-        if narrow != self._narrow:
-            self._narrow = narrow
-            for name in _FOLDED:
-                self._by_name[name].display = not narrow
-            self.active = self._tab_of(self._noun)
-            self._relabel()
+    def render(self) -> Content:
+        """Draw the names, and below them a line that is bright under the active one."""
+        names: list[Span] = []
+        drawn = 0
+        bright = range(0)
+        for tab in self._placed():
+            names += [(" " * (tab.start - drawn), TextRole.PLAIN), *tab.label]
+            drawn = tab.end
+            if tab.command.name == self._tab_of(self._noun):
+                bright = range(tab.start, tab.end)
+        before = "━" * (bright.start - 1) + "╸"
+        after = "╺" + "━" * (self.size.width - bright.stop - 1)
+        line = ((before, TextRole.LINE), ("━" * len(bright), TextRole.HEADING), (after, TextRole.LINE))
+        return content([names, line])
 
-    def _relabel(self) -> None:
-        for tab in TABS:
-            self._by_name[tab.name].label = content([self._label(tab)])
+    def on_click(self, event: Click) -> None:
+        """Open the screen of the clicked tab."""
+        clicked = next((tab for tab in self._placed() if event.x < tab.end + _MARGIN), None)
+        if clicked:
+            self.post_message(KeyLine.Chosen(clicked.command))
+
+    @property
+    def _narrow(self) -> bool:
+        return self.size.width < _ALL_FIT
+
+    @property
+    def _shown(self) -> list[UiCommand]:
+        return [tab for tab in self._keys if not (self._narrow and tab.name in _FOLDED)]
+
+    def _placed(self) -> Iterator[_PlacedTab]:
+        gap = 3 if self._narrow else 4
+        start = _MARGIN
+        for tab in self._shown:
+            label = self._label(tab)
+            end = start + sum(cell_len(text) for text, _ in label)
+            yield _PlacedTab(tab, label, start, end)
+            start = end + gap
 
     def _tab_of(self, noun: str) -> str:
         """Return the name of the tab that a screen belongs to: its own if that is shown, else More."""
-        has_tab = any(tab.name == noun for tab in TABS)
-        is_folded = self._narrow and noun in _FOLDED
-        if has_tab and not is_folded:
+        if any(tab.name == noun for tab in self._shown):
             return noun
         return MORE.name
 
@@ -67,9 +104,3 @@ class ViewTabs(Tabs, can_focus=False):
         if mark:
             return (*name, (" ", TextRole.PLAIN), sign(mark))
         return name
-
-    @on(Tab.Clicked)
-    def _clicked(self, event: Tab.Clicked) -> None:
-        event.prevent_default()
-        event.stop()
-        self.post_message(KeyLine.Chosen(next(tab for tab in TABS if tab.name == event.tab.id)))

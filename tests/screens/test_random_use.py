@@ -1,0 +1,44 @@
+"""Random keys, clicks, pastes and resizes neither crash nor hang the UI; and the cases in which they did."""
+
+from __future__ import annotations
+
+from support.screens.random_use import confine, use_at_random
+from support.screens.stage import opened
+from textual.events import Key, MouseDown, MouseUp
+
+
+async def test_a_short_random_session(tmp_path, monkeypatch, seed):
+    confine(monkeypatch, tmp_path)
+    user = await use_at_random(tmp_path, seed, 300)
+    assert len(user.seen) > 3
+
+
+def _click(app, x, y):
+    for kind in (MouseDown, MouseUp):
+        app.post_message(kind(None, x, y, 0, 0, 1, shift=False, meta=False, ctrl=False))
+
+
+async def test_a_double_click_closes_one_window_only():
+    async with opened() as stage:
+        await stage.press("2", "ctrl+p")
+        _click(stage.app, 0, 22)
+        _click(stage.app, 0, 22)
+        await stage.settle()
+        assert stage.noun == "cluster"
+
+
+async def test_a_click_on_a_text_that_was_just_removed_does_nothing():
+    async with opened() as stage:
+        await stage.press("colon")
+        screen = stage.app.screen
+        with stage.app.batch_update():  # so that it is still drawn
+            await screen.query("CommandLine").remove()
+            await stage.app.on_event(MouseDown(None, 2, 21, 0, 0, 1, shift=False, meta=False, ctrl=False))
+        assert stage.app.bug is None
+
+
+async def test_keys_after_quit_are_dropped():
+    async with opened() as stage:
+        stage.app.exit()
+        await stage.app.on_event(Key("colon", ":"))
+        assert not stage.app.screen.query("CommandLine")

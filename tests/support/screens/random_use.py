@@ -1,0 +1,114 @@
+"""Sessions of a random user in worlds that fail and answer late. None may crash, hang or leave its folder."""
+
+from __future__ import annotations
+
+import errno
+import os
+import random
+import socket
+import subprocess
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from hsmctl.screens.app import HsmctlApp
+from support.screens.contexts import configured
+from support.screens.late_answers import LateAnswers
+from support.screens.random_user import RandomUser
+from support.screens.stage import staged
+from support.world import CLUSTER, World, aes, aws_context, lab_context
+from support.world_faults import FAULTS, healthy
+
+from hsmctl.connection import Connection
+
+_SESSION = 500
+"""Events after which the UI is closed wherever it is, and opened on another world."""
+_BURSTS_BETWEEN_FAULTS = 60
+
+
+def confine(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
+    """Whatever is typed as a file, host or program: write only in this folder, connect nowhere, start nothing."""
+    open_file = os.open
+
+    def open_inside(path, flags, *arguments, **options):
+        writes = flags & (os.O_WRONLY | os.O_RDWR)
+        if writes and not Path(os.fsdecode(path)).resolve().is_relative_to(folder.resolve()):
+            _refuse()
+        return open_file(path, flags, *arguments, **options)
+
+    make_folder = os.mkdir
+
+    def make_inside(path, *arguments, **options):
+        if not Path(path).resolve().is_relative_to(folder.resolve()) and not Path(path).exists():
+            _refuse()
+        return make_folder(path, *arguments, **options)
+
+    monkeypatch.chdir(folder)
+    monkeypatch.setenv("HOME", str(folder))
+    monkeypatch.setattr(os, "open", open_inside)
+    monkeypatch.setattr(os, "mkdir", make_inside)
+    monkeypatch.setattr(socket.socket, "connect", _refuse)
+    monkeypatch.setattr(socket, "getaddrinfo", _refuse)
+    monkeypatch.setattr(subprocess.Popen, "_execute_child", _refuse)
+
+
+def _refuse(*_: object, **__: object) -> None:
+    raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
+
+
+async def use_at_random(folder: Path, seed: int, count: int) -> RandomUser:
+    """Send so many events, and return the user with what it saw."""
+    user = RandomUser(seed)
+    chance = random.Random(seed)
+    while user.sent < count:
+        session_folder = folder / f"from-{user.sent}"
+        session_folder.mkdir()
+        try:
+            await _session(user, chance, session_folder, min(count, user.sent + _SESSION))
+        except BaseException as error:
+            error.add_note("\n".join((f"seed {seed}, event {user.sent}; the last events:", *user.last_events)))
+            raise
+    return user
+
+
+async def _session(user: RandomUser, chance: random.Random, folder: Path, until: int) -> None:
+    answers = LateAnswers(chance.randrange(2**32))
+    failing = healthy()
+    connections = [answers.delay(connection) for connection in _connections(failing, folder)]
+    other_contexts = configured(folder, *connections)
+    chance.shuffle(connections)
+    others = connections[1 : chance.choice((1, 1, 2))]
+    options = {"every": 2.0, "others": others, "other_contexts": other_contexts, "start_on": "overview"}
+    async with staged(connections[0], settled=False, **options) as stage:
+        while user.sent < until and _is_open(stage.app):
+            await user.act(stage.app)
+            if chance.randrange(_BURSTS_BETWEEN_FAULTS) == 0:
+                _break(failing, chance)
+    assert not answers.on_ui_thread
+
+
+def _connections(failing: World, folder: Path) -> list[Connection]:
+    """A cluster with a client host, the lab with odd labels, and a region without clusters."""
+    lab = World(keys=(*World().keys, aes("鍵🔑-wide"), aes("[/bold]"), aes("\x1b[2J")))
+    empty = World()
+    empty.plane.held = {}
+    return [
+        failing.hsmctl(failing.context, folder=folder),
+        lab.hsmctl(lab_context(), folder=folder),
+        empty.hsmctl(replace(aws_context(), name="new"), folder=folder),
+    ]
+
+
+def _break(world: World, chance: random.Random) -> None:
+    """Add a fault, unless an earlier one or the user has removed what it needs."""
+    fault = FAULTS[chance.choice(sorted(FAULTS))]
+    cluster = world.plane.held.get(CLUSTER)
+    if cluster and cluster.hsms == healthy().plane.held[CLUSTER].hsms:
+        try:
+            fault(world)
+        except KeyError:
+            return
+
+
+def _is_open(app: HsmctlApp) -> bool:
+    return app.is_running and not app._exit and app.bug is None and bool(app.screen_stack)
