@@ -52,7 +52,7 @@ async def test_the_count_leads_to_a_sick_hsm_and_the_path_leads_back():
         world.audit.logs[HSMS[2]] = [logged(0, "CN_CREATE_USER", user="carol")]
         stage.app.current_screen.follow()
         await stage.sees("carol")
-        await stage.pilot.click("#cluster")
+        await stage.pilot.click(offset=(stage.line("2 HSMs").index("2 HSMs"), 1))
         await stage.shows("cluster")
         assert stage.app.current_screen.selected_id == HSMS[2]
         assert "unhealthy" in str(stage.app.current_screen.describe(80)[1][0])
@@ -70,7 +70,7 @@ async def test_the_menu_says_why_not_and_a_command_runs_from_another_screen(tmp_
         await stage.misses("Shell")
         await stage.pilot.click(offset=(12, stage.text.splitlines().index(stage.line("allow changes"))))
         await stage.sees("WRITE")
-        burst(stage, "al:add 2\r")
+        burst(stage, "al\r:add 2\r")
         await stage.sees("Add 2 HSMs")
         await stage.press("escape")
         burst(stage, ":scale x y\rq")

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
 from support.screens.random_use import confine, use_at_random
 from support.screens.stage import opened
 from textual.events import Key, MouseDown, MouseUp
 
 
+@pytest.mark.usefixtures("every_frame")
 async def test_a_short_random_session(tmp_path, monkeypatch, seed):
     confine(monkeypatch, tmp_path)
     user = await use_at_random(tmp_path, seed, 300)

@@ -15,5 +15,5 @@ EVENTS = 5_000
 async def test_the_ui_neither_crashes_nor_hangs(tmp_path, monkeypatch, seed, scale, part):
     confine(monkeypatch, tmp_path)
     user = await use_at_random(tmp_path, 1 + seed * PARTS + part, round(EVENTS * scale))
-    print(f"{user.sent} events; on top: {dict(user.seen.most_common())}")
+    print(f"{user.sent} events; on top: {dict(user.seen.most_common())}")  # noqa: T201
     assert len(user.seen) > 3
