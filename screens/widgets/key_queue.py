@@ -80,7 +80,9 @@ class KeyQueue:
     def _involved(self, event: Key | Paste) -> Sequence[DOMNode]:
         """Return the widgets to wait for, in order."""
         focused = self._app.focused
-        if focused is None or (isinstance(focused, Table) and not self._app.screen.is_modal):
+        if focused is None:
+            return _way_up(self._app.screen)
+        if isinstance(focused, Table) and not self._app.screen.is_modal:
             return ()
         if isinstance(event, Key) and focused.check_consume_key(event.key, event.character):
             return (focused,)
