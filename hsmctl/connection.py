@@ -101,6 +101,15 @@ class Connection:
         twin._user = user
         return twin
 
+    def for_change(self) -> Connection:
+        """The same connection for the services of one change, which keep what is typed for it to themselves."""
+        twin = copy(self)
+        twin._parts = {}
+        twin.answers = self.answers.copy()
+        if self.context.clients:
+            twin.hosts = self.hosts  # it keeps its SSH connections open
+        return twin
+
     @property
     def context(self) -> Context:
         """The context in force."""
@@ -523,6 +532,12 @@ class Connection:
     def carry_answers(self, name: str, cluster_id: str) -> None:
         """What was typed for a cluster before it was created applies to it from now on."""
         self.answers.move(_typed_for(name), _typed_for(cluster_id))
+        self.passwords.move(_typed_for(name), _typed_for(cluster_id))
+
+    def keep_password(self, user: str, cluster_id: str, password: Secret) -> None:
+        """Log a crypto user in with the password that was just typed for it, without another prompt."""
+        self.passwords.forget_refused()
+        self.passwords.of(_typed_for(cluster_id), Prompt(PromptKind.PASSWORD, user), lambda _: password)
 
     def _cached(self, cache: SecretCache, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
         """What is typed for one cluster is never used for another."""

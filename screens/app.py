@@ -359,7 +359,9 @@ class HsmctlApp(SessionApp):
     def _form_opened(self, event: FormOpened) -> None:
         from hsmctl.screens.views.command_form import open_form
 
-        open_form(cast("BaseScreen", event.screen), event.window, event.command, event.arguments)
+        open_form(
+            cast("BaseScreen", event.screen), event.window, event.command, event.arguments, suggested=event.suggested
+        )
 
 
 def _split(names: str) -> tuple[str, ...]:

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.access.passwords import Passwords
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.secret import Prompt, PromptKind, Secret
+from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals
 from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions
-from hsmctl.connection import Service
+from hsmctl.connection import Service, is_stored
 from hsmctl.host.approval import AdminAccess, Approval, SigningKey
 from hsmctl.host.rules.quorum import QuorumTopic, approvers
 from hsmctl.host.rules.user import Role
@@ -69,14 +72,35 @@ class Admins(Service):
                 act(session, approval)
 
     @contextmanager
-    def logged_in(self, access: AdminAccess) -> Iterator[tuple[CliConsole, CliSession]]:
+    def logged_in(self, access: AdminAccess, role: Role = Role.ADMIN) -> Iterator[tuple[CliConsole, CliSession]]:
         """A session of the admin for reading; raises Denied if the login is refused."""
         login, factor = self._credentials(access)
         with (
             self.connection.console.open(access.cluster_id, access.host) as console,
-            console.login(login, Role.ADMIN, factor) as session,
+            console.login(login, role, factor) as session,
         ):
             yield console, session
+
+    def secrets(self, step: Step, _: Operation, role: Role = Role.ADMIN) -> Iterator[StepSecret]:
+        """What the step's admin may have to type to log in."""
+        return self.login_secrets(AdminAccess.of(step.inputs), role)
+
+    def login_secrets(self, access: AdminAccess, role: Role = Role.ADMIN) -> Iterator[StepSecret]:
+        """The passphrase of the admin's MFA key, and the password unless it is stored."""
+
+        def log_in() -> None:
+            with self.logged_in(access, role):
+                pass
+
+        if access.admin_key:
+            yield self.key_secret(access.admin_key)
+        source = self.connection.context_of(access.cluster_id).password_source(access.admin)
+        if not access.admin_sink and not is_stored(source):
+            yield StepSecret(read=partial(self.password, access), test=log_in)
+
+    def key_secret(self, place: str) -> StepSecret:
+        """The passphrase or PIN of a key for MFA or approvals."""
+        return StepSecret(read=partial(self.signing_key, place))
 
     def signing_key(self, place: str) -> SigningKey:
         """Open a key for MFA or approvals; its passphrase is asked for if it has one."""

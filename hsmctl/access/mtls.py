@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
@@ -113,11 +114,14 @@ class MutualTls(AdminPlans):
 
     def playbook(self) -> Playbook:
         """How the steps of mTLS plans are run."""
+        as_admin = partial(Runner, secrets=self.use(Admins).secrets)
         runners: dict[str, Runner] = {
-            AccessAction.REGISTER_ANCHOR: Runner(self._register, self._registered, uses=_with_anchor_file(admin_uses)),
-            AccessAction.DEREGISTER_ANCHOR: Runner(self._deregister, self._deregistered, uses=admin_uses),
+            AccessAction.REGISTER_ANCHOR: as_admin(
+                self._register, self._registered, uses=_with_anchor_file(admin_uses)
+            ),
+            AccessAction.DEREGISTER_ANCHOR: as_admin(self._deregister, self._deregistered, uses=admin_uses),
             AccessAction.CHECK_ANCHOR: Runner(self._check, uses=_with_anchor_file(host_uses)),
-            AccessAction.SET_ENFORCEMENT: Runner(self._enforce, lambda _, __: None, uses=admin_uses),
+            AccessAction.SET_ENFORCEMENT: as_admin(self._enforce, lambda _, __: None, uses=admin_uses),
         }
         return Playbook(runners, {**self._preconditions.readers, **self._interlocks}, self._looking)
 

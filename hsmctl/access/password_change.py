@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
@@ -30,8 +30,9 @@ from hsmctl.base.secret import Secret, Source
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import admin_uses
 from hsmctl.cluster.replaced_passwords import OldPassword, source_text
@@ -87,15 +88,33 @@ class PasswordChanges(Service):
     def runners(self) -> Mapping[str, Runner]:
         """How the steps are run."""
         return {
-            AccessAction.CHECK_PASSWORD: Runner(self._check_differs, uses=setting_uses),
+            AccessAction.CHECK_PASSWORD: Runner(
+                self._check_differs, uses=setting_uses, secrets=self.use(Admins).secrets
+            ),
             AccessAction.KEEP_PASSWORD: Runner(self._keep, uses=setting_uses),
             AccessAction.STAGE_PASSWORD: Runner(self._stage, uses=setting_uses),
             # Only a login shows whether the new password is set; setting it again is harmless.
-            AccessAction.CHANGE_PASSWORD: Runner(self._change, _repeat, retry=self._change_again, uses=setting_uses),
+            AccessAction.CHANGE_PASSWORD: Runner(
+                self._change, _repeat, retry=self._change_again, uses=setting_uses, secrets=self.secrets
+            ),
             AccessAction.PROMOTE_PASSWORD: Runner(
                 self._promote, _repeat, retry=self._promote_again, uses=setting_uses, upgrade=_with_copy_suffix
             ),
         }
+
+    def secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        """What a step may prompt for in which an admin sets a password."""
+        user = RoleInputs.of(step.inputs)
+        cluster_id = AdminAccess.of(step.inputs).cluster_id
+        passwords = self.use(Passwords)
+
+        def check_differs() -> None:
+            if TypedInputs.of(step.inputs).must_differ:
+                list(self._check_typed_differs(step, passwords.typed(user.name, cluster_id)))
+
+        yield from self.use(Admins).secrets(step, operation)
+        for secret in passwords.new_secrets(user.sink, user.name, cluster_id):
+            yield replace(secret, test=check_differs)
 
     def new_password(self, step: Step, earlier_results: StepResults) -> Wait[Secret]:
         """The password that a step sets; a generated one is saved first."""

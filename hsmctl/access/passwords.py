@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import secrets
 import string
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 from typing import cast
 
@@ -20,6 +21,7 @@ from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, a
 from hsmctl.base.settings_clusters import PLACEHOLDER, cluster_folder_roots, placeholder_value
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.plan import Effect
+from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import check_password
@@ -122,7 +124,7 @@ class Passwords(Service):
             UsageError: CloudHSM does not accept it, or the two typed ones differ.
         """
         if not place:
-            return self._typed(user, cluster)
+            return self.typed(user, cluster)
         if place == FROM_CONTEXT:
             password = self.saved(place, user, cluster)
         else:
@@ -132,6 +134,26 @@ class Passwords(Service):
             password = storage.read() or (yield from self.save(storage, new_password()))
         check_settable(password, self.says(place, user))
         return password
+
+    def typed(self, user: str, cluster: Cluster | str | None) -> Secret:
+        """A new password that is typed twice.
+
+        Raises:
+            UsageError: CloudHSM does not accept it, or the two entries differ.
+        """
+        password = self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user), cluster)
+        check_password(password.reveal())
+        if is_placeholder(password.reveal()):
+            why = "it is a placeholder, which hsmctl does not set as a password"
+            raise UsageError(f"the new password of {user}", why, "choose a strong password")
+        if self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user, again=True), cluster) != password:
+            raise UsageError(f"the new password of {user}", "the two entries do not match", "try again")
+        return password
+
+    def new_secrets(self, place: str, user: str, cluster: Cluster | str | None) -> Iterator[StepSecret]:
+        """What `provided` prompts for."""
+        if not place:
+            yield StepSecret(read=partial(self.typed, user, cluster), is_new=True)
 
     def save(self, storage: PasswordStorage, password: Secret) -> Wait[Secret]:
         """Save a password and read it back.
@@ -179,16 +201,6 @@ class Passwords(Service):
                 with explained(folder, "created"):
                     if root.is_dir() and root.resolve() in folder.parents and not folder.exists():
                         private_folder(folder)
-
-    def _typed(self, user: str, cluster: Cluster | str | None) -> Secret:
-        password = self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user), cluster)
-        check_password(password.reveal())
-        if is_placeholder(password.reveal()):
-            why = "it is a placeholder, which hsmctl does not set as a password"
-            raise UsageError(f"the new password of {user}", why, "choose a strong password")
-        if self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user, again=True), cluster) != password:
-            raise UsageError(f"the new password of {user}", "the two entries do not match", "try again")
-        return password
 
 
 def _has_set(operation: Operation, place: str) -> bool:

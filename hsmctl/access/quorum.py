@@ -6,7 +6,7 @@ every connected HSM has the registration.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -16,8 +16,9 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.approvals import registration
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses
 from hsmctl.host.approval import AdminAccess, Approval
@@ -80,10 +81,15 @@ class Quorums(AdminPlans):
     def playbook(self) -> Playbook:
         """How the steps of quorum plans are run."""
         # A registration does not show its key, so register and delete are simply repeated after an interruption.
+        admin_secrets = self.use(Admins).secrets
         runners: dict[str, Runner] = {
-            AccessAction.REGISTER_APPROVER: Runner(self._register, lambda _, __: None, uses=admin_uses),
-            AccessAction.SET_QUORUM: Runner(self._set, self._is_set, uses=admin_uses),
-            AccessAction.DELETE_TOKENS: Runner(self._delete, lambda _, __: None, uses=admin_uses),
+            AccessAction.REGISTER_APPROVER: Runner(
+                self._register, lambda _, __: None, uses=admin_uses, secrets=self._registration_secrets
+            ),
+            AccessAction.SET_QUORUM: Runner(self._set, self._is_set, uses=admin_uses, secrets=admin_secrets),
+            AccessAction.DELETE_TOKENS: Runner(
+                self._delete, lambda _, __: None, uses=admin_uses, secrets=admin_secrets
+            ),
         }
         return Playbook(runners, self._preconditions.readers, self._preconditions.looking)
 
@@ -155,6 +161,11 @@ class Quorums(AdminPlans):
         factor = self.use(Admins).signing_key(approver.key)
         yield from self.use(Admins).act(step, None, lambda session, _: session.register_approver(factor), approver.role)
         return registration(access.cluster_id, access.admin.lower(), factor.public_key)
+
+    def _registration_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        approver = ApproverInputs.of(step.inputs)
+        yield self.use(Admins).key_secret(approver.key)
+        yield from self.use(Admins).secrets(step, operation, approver.role)
 
     def _set(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = QuorumValueInputs.of(step.inputs)

@@ -7,9 +7,10 @@ coverage. Passwords are read or asked for when a step runs; no plan contains the
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
+from functools import partial
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.admins import Act, AdminPlans, Admins
@@ -24,8 +25,9 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.key_place import planned_key
@@ -77,12 +79,21 @@ class UserAccounts(AdminPlans):
 
     def playbook(self) -> Playbook:
         """How the steps of user plans are run."""
+        password_changes = self.use(PasswordChanges)
         runners: dict[str, Runner] = {
-            AccessAction.CREATE_USER: Runner(self._create, self._created, uses=setting_uses),
-            AccessAction.DELETE_USER: Runner(self._delete, self._deleted, uses=admin_uses),
-            **self.use(PasswordChanges).runners(),
-            AccessAction.ENROL_MFA: Runner(self._enrol, self._enrolled, uses=admin_uses),
-            AccessAction.REMOVE_MFA: Runner(self._disenrol, self._disenrolled, uses=setting_uses),
+            AccessAction.CREATE_USER: Runner(
+                self._create, self._created, uses=setting_uses, secrets=self._creation_secrets
+            ),
+            AccessAction.DELETE_USER: Runner(
+                self._delete, self._deleted, uses=admin_uses, secrets=self.use(Admins).secrets
+            ),
+            **password_changes.runners(),
+            AccessAction.ENROL_MFA: Runner(
+                self._enrol, self._enrolled, uses=admin_uses, secrets=self._enrolment_secrets
+            ),
+            AccessAction.REMOVE_MFA: Runner(
+                self._disenrol, self._disenrolled, uses=setting_uses, secrets=password_changes.secrets
+            ),
             AccessAction.CHECK_USER: Runner(self._check, uses=host_uses),
         }
         return Playbook(runners, self._preconditions.readers, self._preconditions.looking)
@@ -257,6 +268,18 @@ class UserAccounts(AdminPlans):
         yield from self._as_admin(step, lambda session, approval: session.create_user(name, role, password, approval))
         return {"user": name}
 
+    def _creation_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        inputs = CreationInputs.of(step.inputs)
+        cluster_id = AdminAccess.of(step.inputs).cluster_id
+        yield from self.use(Admins).secrets(step, operation)
+        if inputs.sink:
+            return
+        if inputs.current or (operation.changed and self._user(step) is not None):
+            prompt = Prompt(PromptKind.CURRENT_PASSWORD, inputs.name)
+            yield StepSecret(read=partial(self.connection.asked, prompt, cluster_id), is_new=True)
+        else:
+            yield from self.use(Passwords).new_secrets("", inputs.name, cluster_id)
+
     def _created(self, step: Step, _: StepResults) -> StepResults | None:
         """The user, if every HSM has it. Otherwise the step runs again and creates it on the others."""
         user = self._user(step)
@@ -287,6 +310,15 @@ class UserAccounts(AdminPlans):
             step, lambda session, approval: session.register_mfa(name, role, password, factor, approval)
         )
         return {"user": name}
+
+    def _enrolment_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        user = MfaInputs.of(step.inputs)
+        prompt = Prompt(PromptKind.PASSWORD, user.name)
+        yield from self.use(Admins).secrets(step, operation)
+        yield self.use(Admins).key_secret(user.key)
+        yield StepSecret(
+            read=partial(self.connection.asked, prompt, AdminAccess.of(step.inputs).cluster_id), is_new=True
+        )
 
     def _enrolled(self, step: Step, _: StepResults) -> StepResults | None:
         user = self._user(step)

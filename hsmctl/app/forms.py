@@ -74,6 +74,7 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
         value == "-" for field in form.fields if field.kind is FieldKind.FILE for value in filled.get(field.name, ())
     ):
         raise UsageError("-", "the terminal UI cannot read standard input", "name a file")
+    connection.passwords.forget_refused()
     command = _command(form.path)
     found = list[Plan]()
     out = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", newline="\n")

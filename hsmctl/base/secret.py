@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import os
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
@@ -139,6 +139,25 @@ class SecretCache:
         for source, prompt in tuple(self._known):
             if source == old:
                 self._known[new, prompt] = self._known.pop((old, prompt))
+
+    def copy(self) -> SecretCache:
+        """A cache that begins with the same secrets."""
+        cache = SecretCache()
+        cache._known = dict(self._known)
+        return cache
+
+    def forget_refused(self) -> bool:
+        """Drop the typed secrets that were refused, so that they are asked for again; returns whether there was one."""
+        typed = [secret for (source, _), secret in tuple(self._known.items()) if source.kind is SourceKind.PROMPT]
+        refused = [secret for secret in typed if secret.was_refused]
+        self.discard(refused)
+        return bool(refused)
+
+    def discard(self, secrets: Collection[Secret]) -> None:
+        """Drop these very secrets; an equal one of another user stays."""
+        for key, known in tuple(self._known.items()):
+            if any(known is secret for secret in secrets):
+                self._known.pop(key, None)
 
     def forget(self) -> None:
         """Drop all secrets, because the change has ended or a secret was refused."""

@@ -8,7 +8,7 @@ retry that is refused proves nothing about the earlier attempt.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
@@ -21,6 +21,7 @@ from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unrea
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults, StepState, operations
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.change.storage import Journal
 from hsmctl.change.surroundings import Surroundings
@@ -55,6 +56,8 @@ class Runner:
     """Whether the step stops once its checks are old. It must yield a text right before its change, and none after."""
     uses: Callable[[Step, StepResults], Uses] = lambda _, __: Uses()
     """Names the files, client hosts, tokens and settings that the step still needs."""
+    secrets: Callable[[Step, Operation], Iterable[StepSecret]] = lambda _, __: ()
+    """Names what the step may prompt for, so that the terminal UI can ask before the operation starts."""
     upgrade: Callable[[Step, Plan], Step] = lambda step, _: step
     """Completes a step that an earlier version stored, from the rest of its plan."""
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from datetime import timedelta
 
@@ -11,8 +11,9 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.settings_hints import SET_HARDWARE_ROOTS
 from hsmctl.change.operations import Runner
-from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -246,7 +247,7 @@ class Initializations(Service):
         return {
             ClusterAction.WAIT_CSR: Runner(self._run_fetch),
             ClusterAction.VERIFY_IDENTITY: Runner(self._run_verify, uses=lambda step, _: verify_uses(step)),
-            ClusterAction.SIGN_CSR: Runner(self._run_sign, uses=self._sign_uses),
+            ClusterAction.SIGN_CSR: Runner(self._run_sign, uses=self._sign_uses, secrets=self._sign_secrets),
             ClusterAction.INITIALIZE: Runner(self._run_submit, self._submitted),
         }
 
@@ -303,6 +304,12 @@ class Initializations(Service):
         if is_signed:
             return Uses()
         return sign_uses(step)
+
+    def _sign_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        cluster_id = operation.found.get("cluster_id", "")
+        is_signed = cluster_id and self._store.load(cluster_id).signed_csr_sha256
+        if not is_signed or self.is_signed_anew(cluster_id, step.inputs):
+            yield from self.use(NamedAuthorities).secrets(step.inputs)
 
     def _run_sign(self, step: Step, results: StepResults) -> Wait[StepResults]:
         cluster = self.account.cluster(results["cluster_id"])

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from hsmctl.access.admins import Admins
 from hsmctl.access.client_setup import ClientSetups, install_ca_step
 from hsmctl.access.passwords import Passwords, place_uses
 from hsmctl.access.user import UserAccounts
@@ -18,8 +20,9 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.operation_run import Run
 from hsmctl.change.operations import Playbook, Runner, check_preconditions
-from hsmctl.change.rules.operation import OperationFailed, StepResults
+from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
@@ -27,7 +30,7 @@ from hsmctl.cluster.output_kinds import CA_FILE, CSR_FILE
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import tags_of
 from hsmctl.cluster.rules.initialization import check_same_ca, sign_uses
-from hsmctl.connection import Service
+from hsmctl.connection import Service, is_stored
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.user import FULL
@@ -65,15 +68,19 @@ class UpSteps(Service):
             ),
             ClusterAction.INITIALIZE: replace(submit, upgrade=_with_host),
             ClusterAction.CREATE_HSM: replace(create, run=partial(self._create_hsm, create.run)),
-            UpAction.CHECK_CA: Runner(self._check_ca, uses=lambda step, _: sign_uses(step)),
-            UpAction.PROVIDE_PASSWORD: repeatable(self._provide, uses=_uses),
+            UpAction.CHECK_CA: Runner(
+                self._check_ca,
+                uses=lambda step, _: sign_uses(step),
+                secrets=lambda step, _: self.use(NamedAuthorities).secrets(step.inputs),
+            ),
+            UpAction.PROVIDE_PASSWORD: repeatable(self._provide, uses=_uses, secrets=self._new_password_secrets),
             UpAction.ADMIT_CLIENT: repeatable(self._admit),
             UpAction.EXPORT_CSR: repeatable(self._export, uses=_uses),
             UpAction.SET_UP_CLIENT: repeatable(self._set_up_client, uses=_uses, upgrade=_with_switch),
             UpAction.SET_UP_OTHER_CLIENT: repeatable(self._set_up_other_client, uses=_uses),
             UpAction.CHECK_RESTORED_CA: Runner(self._check_restored_ca),
-            UpAction.ADD_USER: repeatable(self._add_user, uses=_uses),
-            UpAction.CHECK_SYNC: Runner(self._check_sync, uses=_uses),
+            UpAction.ADD_USER: repeatable(self._add_user, uses=_uses, secrets=self._user_secrets),
+            UpAction.CHECK_SYNC: Runner(self._check_sync, uses=_uses, secrets=self._check_secrets),
         }
         runners = {**cluster_playbook.runners, **own_runners}
         return replace(cluster_playbook, runners=runners, resuming=self.use(UpResumption).check_again)
@@ -84,7 +91,9 @@ class UpSteps(Service):
         if namesake := self.use(ClusterUp).find(name):
             why = f"{namesake.cluster_id} was created since this operation was planned"
             raise OperationFailed(f"a cluster named {name} exists", why, "run the same cluster up again to finish it")
-        return (yield from create(step, results))
+        created = yield from create(step, results)
+        self.connection.carry_answers(name, created["cluster_id"])
+        return created
 
     def _check_restored_ca(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "comparing the CA with the cluster's certificate"
@@ -114,6 +123,26 @@ class UpSteps(Service):
         user = PlannedUser.of(step.inputs)
         yield from self.use(Passwords).provided(user.sink, user.name, user.cluster)
         return {}
+
+    def _new_password_secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
+        user = PlannedUser.of(step.inputs)
+        return self.use(Passwords).new_secrets(user.sink, user.name, user.cluster)
+
+    def _user_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        if not NewAdmin.of(step.inputs).admin_sink:  # then the cluster exists
+            access = AdminAccess(cluster_id=operation.found["cluster_id"], host=PlannedUser.of(step.inputs).host)
+            for secret in self.use(Admins).login_secrets(access):
+                yield replace(secret, test=partial(_if_host_is_ready, secret.test))
+        yield from self._new_password_secrets(step, operation)
+
+    def _check_secrets(self, _: Step, operation: Operation) -> Iterator[StepSecret]:
+        """The password of the crypto user, unless this operation sets it."""
+        steps = {record.step.action: record.step for record in operation.left}
+        cluster = operation.found.get("cluster_id") or tags_of(steps[ClusterAction.CREATE_CLUSTER])["Name"]
+        context = self.connection.context_of(cluster)
+        new_users = [record.step.inputs["name"] for record in operation.left if record.step.action == UpAction.ADD_USER]
+        if not is_stored(context.password) and context.user.lower() not in new_users:
+            yield StepSecret(read=partial(self.connection.checking_login, cluster))
 
     def _admit(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling AuthorizeSecurityGroupIngress"
@@ -201,6 +230,9 @@ class UpSteps(Service):
             ]
             yield from _run(steps, accounts.playbook(), results)
             self._forget_refusals(cluster, user.name)
+            if not user.sink:
+                password = self.use(Passwords).typed(user.name, cluster)
+                self.connection.keep_password(self.connection.context_of(cluster).user, cluster.cluster_id, password)
         return {}
 
     def _forget_refusals(self, cluster: Cluster, user: str) -> None:
@@ -245,6 +277,12 @@ class UpSteps(Service):
 def _run(steps: Sequence[Step], playbook: Playbook, results: StepResults) -> Wait[None]:
     for step in steps:
         yield from playbook.runners[step.action].run(step, results)
+
+
+def _if_host_is_ready(log_in: Callable[[], object]) -> None:
+    """Test a login, unless the host reaches the cluster only after earlier steps."""
+    with suppress(Conflict, Unreachable):
+        log_in()
 
 
 def _ca_steps(state: ClientState, pem: str) -> list[Step]:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, Partial, UsageError
@@ -18,8 +19,9 @@ from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.text_format import counted, shell_word, some
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
@@ -126,12 +128,27 @@ class KeyReplication(Service):
             CloneAction.REPLICATE_KEYS: self._replicate_keys,
             CloneAction.COMPARE_CLONE: self._compare,
         }
-        return {action: Runner(run=run, look=lambda _, __: None, uses=self._uses) for action, run in runs.items()}
+        return {
+            action: Runner(run=run, look=lambda _, __: None, uses=self._uses, secrets=self._secrets)
+            for action, run in runs.items()
+        }
 
     def _uses(self, step: Step, _: StepResults) -> Uses:
         route = Replication.of(step.inputs)
         tokens = tuple(entry.name for entry in self.context.tokens if entry.cluster in (route.source, route.clone))
         return Uses(clients=(route.host,), tokens=tokens, settings=("user",))
+
+    def _secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
+        route = Replication.of(step.inputs)
+        role = Role.ADMIN if route.admin else Role.CRYPTO_USER
+        login_to = self._admin_login if route.admin else self._login
+
+        def log_in(cluster_id: str) -> None:
+            with self._console(route, cluster_id) as console, console.login(login_to(route, cluster_id), role):
+                pass
+
+        for cluster_id in (route.source, route.clone):
+            yield StepSecret(read=partial(login_to, route, cluster_id), test=partial(log_in, cluster_id))
 
     def _replicate_users(self, step: Step, _: StepResults) -> Wait[StepResults]:
         route = Replication.of(step.inputs)

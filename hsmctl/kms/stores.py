@@ -26,8 +26,9 @@ from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.text_format import instant, shell_word
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.operation import OperationFailed, StepResults
+from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.change.storage import Journal
 from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions, admin_uses
@@ -211,13 +212,22 @@ class KeyStores(Service):
     def runners(self) -> Mapping[str, Runner]:
         """The runners for one operation. Only they hold the password that they set; this service lives longer."""
         passwords: NewPasswords = {}
+        admin_secrets = self.use(Admins).secrets
         return {
-            ClusterAction.PROVE_LOGIN: Runner(self._log_in, uses=admin_uses),
-            KmsAction.SET_KMS_USER: Runner(partial(self._set_password, passwords), repeat, uses=admin_uses),
-            KmsAction.CREATE_STORE: Runner(
-                partial(self._create, passwords), self._created, late=self.connection.grace_time, uses=_password_uses
+            ClusterAction.PROVE_LOGIN: Runner(self._log_in, uses=admin_uses, secrets=admin_secrets),
+            KmsAction.SET_KMS_USER: Runner(
+                partial(self._set_password, passwords), repeat, uses=admin_uses, secrets=admin_secrets
             ),
-            KmsAction.GIVE_PASSWORD: Runner(partial(self._give_password, passwords), repeat, uses=_password_uses),
+            KmsAction.CREATE_STORE: Runner(
+                partial(self._create, passwords),
+                self._created,
+                late=self.connection.grace_time,
+                uses=_password_uses,
+                secrets=self._password_secrets,
+            ),
+            KmsAction.GIVE_PASSWORD: Runner(
+                partial(self._give_password, passwords), repeat, uses=_password_uses, secrets=self._password_secrets
+            ),
             KmsAction.MOVE_STORE: Runner(self._move, repeat),
             KmsAction.CONNECT_STORE: Runner(
                 self._connect, lambda step, _: self._is(step, CONNECTING, CONNECTED, FAILED)
@@ -409,13 +419,22 @@ class KeyStores(Service):
     def _password(self, passwords: NewPasswords, step: Step) -> Wait[Secret]:
         cluster_id = AdminAccess.of(step.inputs).cluster_id
         if PasswordInputs.of(step.inputs).typed:
-            password = self.connection.asked(Prompt(PromptKind.PASSWORD, KMS_USER), cluster_id)
-            check_kms_password(password.reveal())
-            return password
+            return self._typed_password(cluster_id)
         if cluster_id not in passwords:
             yield "the password of the interrupted run was not stored; setting another one"
             yield from self._set_password(passwords, step, {})
         return passwords.pop(cluster_id)
+
+    def _typed_password(self, cluster_id: str) -> Secret:
+        password = self.connection.asked(Prompt(PromptKind.PASSWORD, KMS_USER), cluster_id)
+        check_kms_password(password.reveal())
+        return password
+
+    def _password_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        if PasswordInputs.of(step.inputs).typed:
+            yield StepSecret(read=partial(self._typed_password, AdminAccess.of(step.inputs).cluster_id))
+        else:
+            yield from self.use(Admins).secrets(step, operation)
 
     def _create(self, passwords: NewPasswords, step: Step, _: StepResults) -> Wait[StepResults]:
         new = NewStoreInputs.of(step.inputs)

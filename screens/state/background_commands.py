@@ -1,8 +1,9 @@
-"""Commands whose window was closed before they finished. Their results are shown as notifications."""
+"""Commands whose window was closed before they finished. Their results are kept for the list of operations."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from hsmctl.screens.state.background_threads import wait_for
 
@@ -17,6 +18,20 @@ if TYPE_CHECKING:
     from hsmctl.app.form_fields import FormAnswer
 
 
+_TOO_LATE = "the plan was ready too late and nothing was changed; open the form again"
+
+
+class CommandResult(NamedTuple):
+    """What a command without a window has answered."""
+
+    title: str
+    began: datetime
+    ended: datetime
+    lines: tuple[str, ...] = ()
+    code: int = 0
+    error: HsmctlError | None = None
+
+
 class BackgroundCommands:
     """The running commands without a window."""
 
@@ -26,6 +41,7 @@ class BackgroundCommands:
         self._changed = changed
         self._refresh = refresh
         self.titles: tuple[str, ...] = ()
+        self.results: list[CommandResult] = []
 
     def add(self, title: str, answer: Future[FormAnswer]) -> None:
         """Show the result of this command when it arrives."""
@@ -36,15 +52,18 @@ class BackgroundCommands:
 
     async def _notify_result(self, title: str, future: Future[FormAnswer]) -> None:
         app = self._app
+        began = datetime.now(UTC)
         try:
             answer = await wait_for(future)
         except HsmctlError as error:
+            self.results.append(CommandResult(title, began, datetime.now(UTC), error=error))
             app.notify(f"{error}: {error.hint}", title=title, severity="error", markup=False, timeout=15)
         else:
             if answer.plan:
-                message = "the plan was ready too late and nothing was changed; open the form again"
+                message = _TOO_LATE
             else:
-                message = "\n".join(answer.lines)
+                self.results.append(CommandResult(title, began, datetime.now(UTC), answer.lines, answer.code))
+                message = "\n".join((*answer.lines[:1], "x shows the result"))
             app.notify(message, title=title, markup=False, timeout=30)
         finally:
             index = self.titles.index(title)

@@ -194,7 +194,11 @@ REMOVE = _hsm_change("remove", "delete the selected HSM, or the named ones", Arg
 REPLACE = _hsm_change("replace", "replace the selected or named HSM with a new one", ArgumentKind.HSM)._replace(key="X")
 RESUME = UiCommand(name="resume", help="resume the interrupted operation", takes=ArgumentKind.OPERATION, changes=True)
 ABANDON = UiCommand(
-    name="abandon", help="close an interrupted operation without finishing it", takes=ArgumentKind.REASON, changes=True
+    name="abandon",
+    help="close an interrupted operation without finishing it",
+    key="ctrl+d",
+    takes=ArgumentKind.REASON,
+    changes=True,
 )
 NEXT_HSM = UiCommand(name="next_hsm", help="show the path to the next HSM", key="h", label="next HSM")
 PROBE = UiCommand(name="probe", help="test from all client hosts whether the HSMs answer", key="c")

@@ -19,7 +19,6 @@ from hsmctl.screens.state.arming import Arming
 from hsmctl.screens.state.background_threads import call, stream
 from hsmctl.screens.state.fleet_state import FleetState
 
-from hsmctl.app.plans import playbook_of
 from hsmctl.base.conveniences import Conveniences
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.settings import ContextKind
@@ -34,6 +33,7 @@ if TYPE_CHECKING:
 
     from hsmctl.aws.cluster import Backup, Cluster
     from hsmctl.base.settings_entries import TokenEntry
+    from hsmctl.change.operations import Playbook
     from hsmctl.change.rules.event import Event
     from hsmctl.change.rules.operation import Operation
     from hsmctl.change.rules.plan import Plan
@@ -341,12 +341,12 @@ class ContextSession:
         if wants_evidence:
             yield await with_evidence(self.connection, cluster, latest)
 
-    async def apply(self, plan: Plan) -> RunningChange:
+    async def apply(self, plan: Plan, playbook: Playbook) -> RunningChange:
         """Apply a plan, publish its progress, and return the result."""
         connection = self.connection
-        return await self._run(plan, lambda: connection.operations.apply(plan, playbook_of(connection, plan.noun)))
+        return await self._run(plan, lambda: connection.operations.apply(plan, playbook))
 
-    async def resume(self, operation: Operation) -> RunningChange:
+    async def resume(self, operation: Operation, playbook: Playbook) -> RunningChange:
         """Resume an interrupted operation that was confirmed again, and return the result."""
         from hsmctl.change.rules.operation import StepState
 
@@ -355,9 +355,7 @@ class ContextSession:
         done = sum(record.state is StepState.DONE for record in operation.steps)
         return await self._run(
             plan,
-            lambda: connection.operations.resume(
-                operation.operation_id, playbook_of(connection, plan.noun), confirmed=True
-            ),
+            lambda: connection.operations.resume(operation.operation_id, playbook, confirmed=True),
             done,
         )
 
@@ -366,6 +364,8 @@ class ContextSession:
 
         clock = self.connection.clock
         run = RunningChange(plan=plan, began=clock.now(), done=done)
+        if plan.cluster_id and (cluster := self.fleet.cluster(plan.cluster_id)):
+            run = replace(run, cluster_name=cluster.name)
         index = len(self.fleet.runs)
         self._set_fleet(self.fleet._replace(runs=(*self.fleet.runs, run)))
         try:
@@ -376,9 +376,6 @@ class ContextSession:
         except HsmctlError as error:
             run = with_error(run, error, clock.now())
             self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
-        finally:
-            if not any(other.running for other in self.fleet.runs):
-                self.connection.answers.forget()
         if run.operation_id and plan.destructive:
             from hsmctl.cluster.rules.takeover import risk_after  # the first frame does not wait for it
 

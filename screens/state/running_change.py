@@ -24,6 +24,8 @@ class RunningChange:
 
     plan: Plan
     began: datetime
+    cluster_name: str = ""
+    """The name of the cluster that it changes."""
     operation_id: str = ""
     """Empty until the journal has recorded it."""
     number: int = 0
@@ -37,6 +39,13 @@ class RunningChange:
     error: HsmctlError | None = None
     risk: str = ""
     """A danger that it has left behind; its result begins with this sentence."""
+
+    @property
+    def title(self) -> str:
+        """The plan's title, with the cluster's name in the place of its id."""
+        if self.plan.cluster_id and self.cluster_name:
+            return self.plan.title.replace(self.plan.cluster_id, self.cluster_name)
+        return self.plan.title
 
     @property
     def running(self) -> bool:

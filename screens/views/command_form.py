@@ -20,10 +20,10 @@ from hsmctl.screens.views.plan_change import CANCELLED, PLAN_SECONDS, changes_al
 from hsmctl.screens.views.unavailable_command import is_undeclared
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
-from hsmctl.screens.widgets.window import TextWindow
+from hsmctl.screens.widgets.result_window import ResultWindow
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, command_line, first
-from hsmctl.base.errors import UsageError
+from hsmctl.base.errors import Conflict, HsmctlError, LoginBlocked, PinRefused, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, ContextKind
 
@@ -151,9 +151,14 @@ _APPROVAL = "bundle"
 """The field with the file of a quorum approval."""
 
 
-def open_form(screen: BaseScreen, window: WaitWindow, command: UiCommand, arguments: str) -> None:
-    """Run a command with these arguments and what the screen knows; ask for the rest. `window` covers the screen."""
-    run_covered(screen, window, lambda window: _run_form(screen, window, command, arguments))
+def open_form(
+    screen: BaseScreen, window: WaitWindow, command: UiCommand, arguments: str, *, suggested: bool = False
+) -> None:
+    """Run a command with these arguments and what the screen knows; ask for the rest. `window` covers the screen.
+
+    A command is `suggested` if hsmctl chose it as a fix, and the user did not type it.
+    """
+    run_covered(screen, window, lambda window: _run_form(screen, window, command, arguments, suggested=suggested))
 
 
 def _read_form(path: Sequence[str]) -> Form:
@@ -163,7 +168,9 @@ def _read_form(path: Sequence[str]) -> Form:
     return forms.form(path)
 
 
-async def _run_form(screen: BaseScreen, window: WaitWindow, command: UiCommand, arguments: str) -> None:
+async def _run_form(
+    screen: BaseScreen, window: WaitWindow, command: UiCommand, arguments: str, *, suggested: bool
+) -> None:
     form = await call(partial(_read_form, command.form))
     typed = typed_values(form, _in_context(screen.session, form, arguments), command.shorthand)
     typed_names = set(typed)
@@ -189,6 +196,8 @@ async def _run_form(screen: BaseScreen, window: WaitWindow, command: UiCommand, 
     at_once = has_all_values and (bool(arguments) or command.at_once)
     if is_undeclared(command) and not form.plans:  # nothing else would show what it is going to do
         at_once = not form.fields
+    if suggested and not form.plans:
+        at_once = False
     typed = {**_approval_file(screen, form), **typed}  # a file that is only guessed is shown before it is signed
     if at_once and form.plans:
         await run.plan(typed)
@@ -209,11 +218,11 @@ class _FormRun:
     about: Sequence[Spans]
 
     async def plan(self, typed: FieldValues) -> None:
-        """Show the plan without the form; if the command refuses a value, the form."""
+        """Show the plan without the form; if a value or a password is refused, the form."""
         values = {**typed, **self.filled}
         try:
             answer = await self.window.wait(call(partial(self._run, values), seconds=PLAN_SECONDS))
-        except UsageError as error:
+        except (UsageError, PinRefused, LoginBlocked) as error:
             self.screen.hsmctl_app.key_queue.drop()
             await self.ask(typed, refused=error)
             return
@@ -222,7 +231,7 @@ class _FormRun:
         else:
             self._finish(answer)
 
-    async def ask(self, typed: FieldValues, *, at_once: bool = False, refused: UsageError | None = None) -> None:
+    async def ask(self, typed: FieldValues, *, at_once: bool = False, refused: HsmctlError | None = None) -> None:
         """Show the form, and again with the same values if its plan is cancelled."""
         layout = await self.window.wait(call(partial(layout_for, self._situation(typed), at_once=at_once)))
         if layout is None:
@@ -257,7 +266,13 @@ class _FormRun:
         secret_names = {field.name for field in self.form.fields if field.secret}
         public_values = {name: texts for name, texts in values.items() if name not in secret_names}
         line = command_line(self.form, public_values, context_options(self.session.connection.context))
-        return await confirm_and_apply(self.screen, self.window, lambda: plan, line)
+        return await confirm_and_apply(self.screen, self.window, partial(self._plan_again, values), line, made=plan)
+
+    def _plan_again(self, values: FieldValues) -> Plan:
+        answer = self._run(values)
+        if answer.plan is None:
+            raise Conflict("nothing is left to plan", " ".join(answer.lines[:1]), "press esc")
+        return answer.plan
 
     def _situation(self, typed: FieldValues) -> Situation:
         screen = self.screen
@@ -318,7 +333,7 @@ def show_answer(screen: BaseScreen, form: Form, answer: FormAnswer) -> None:
     title = form.title
     if answer.code:
         title += f" · exit {answer.code}"
-    screen.app.push_screen(TextWindow(title, list(_lines(answer.lines))))
+    screen.app.push_screen(ResultWindow(title, list(_lines(answer.lines))))
 
 
 def context_options(context: Context) -> tuple[str, ...]:

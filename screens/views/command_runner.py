@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import REFRESH
+from hsmctl.screens.state.command_list import CHECK, REFRESH
 from hsmctl.screens.state.session_group import context_name
 from hsmctl.screens.views.data_screen import DataScreen
 from hsmctl.screens.views.unavailable_command import screen_of
@@ -22,12 +22,15 @@ if TYPE_CHECKING:
 class FormOpened(Message):
     """The form of a shell command is wanted. `window` covers the screen, so that the next keys reach the form."""
 
-    def __init__(self, screen: DataScreen, command: UiCommand, arguments: str, window: WaitWindow) -> None:
+    def __init__(
+        self, screen: DataScreen, command: UiCommand, arguments: str, window: WaitWindow, *, suggested: bool
+    ) -> None:
         super().__init__()
         self.screen = screen
         self.command = command
         self.arguments = arguments
         self.window = window
+        self.suggested = suggested
 
 
 class HandedOver(Message, bubble=False):
@@ -45,15 +48,20 @@ class CommandRunner:
     def __init__(self, screen: DataScreen) -> None:
         self._screen = screen
 
-    async def perform(self, command: UiCommand, argument: str = "") -> None:
-        """Run a command; a change asks to allow changes first. One of another screen opens it, unless it is a form."""
+    async def perform(self, command: UiCommand, argument: str = "", *, suggested: bool = False) -> None:
+        """Run a command; a change asks to allow changes first. One of another screen opens it, unless it is a form.
+
+        A form that is `suggested` as a fix is shown, or its plan, even if its arguments are complete.
+        """
         screen = self._screen
         if command.name == REFRESH.name and MFA_CODES.ask_again():
             screen.hsmctl_app.look_anew()
+        if command.name in (REFRESH.name, CHECK.name):
+            screen.session.connection.passwords.forget_refused()
         if command.changes and not screen.session.arming.armed:
-            self.when_allowed(partial(self.perform, command, argument))
+            self.when_allowed(partial(self.perform, command, argument, suggested=suggested))
         elif command.form:
-            self.open_form(command, argument)
+            self.open_form(command, argument, suggested=suggested)
         elif any(own_command.name == command.name for own_command in screen.commands):
             await screen.app.run_action(command.action(argument), screen)
         else:
@@ -78,10 +86,11 @@ class CommandRunner:
         session = self._screen.session
         self._screen.app.push_screen(AllowWindow(session.arming, context_name(session)), answered)
 
-    def open_form(self, command: UiCommand, arguments: str) -> None:
-        """Cover the screen, and ask the app for the form of a shell command."""
+    def open_form(self, command: UiCommand, arguments: str, *, suggested: bool = False) -> WaitWindow:
+        """Cover the screen, and ask the app for the form of a shell command. Returns the cover."""
         from hsmctl.screens.widgets.wait_window import WaitWindow
 
         window = WaitWindow()
         self._screen.app.push_screen(window)
-        self._screen.post_message(FormOpened(self._screen, command, arguments, window))
+        self._screen.post_message(FormOpened(self._screen, command, arguments, window, suggested=suggested))
+        return window

@@ -268,10 +268,10 @@ class DataScreen(Screen[None]):
 
     def action_describe(self) -> None:
         """Open a window with all details of the selected item."""
-        from hsmctl.screens.widgets.window import TextWindow
+        from hsmctl.screens.widgets.result_window import ResultWindow
 
         if description := self.describe(min(_WINDOW_WIDTH, self.size.width - 8)):
-            self.app.push_screen(TextWindow(*description, subject=self.selected_id))
+            self.app.push_screen(ResultWindow(*description, subject=self.selected_id))
 
     def action_open(self) -> None:
         """Open the selected item; by default show its details."""

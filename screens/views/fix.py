@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.screens.state import command_list as commands
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.command import UiCommand
+from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.hints import ui_line
 from hsmctl.screens.views.unavailable_command import OWN_WAYS, read_line, why_refused
 
@@ -58,7 +58,7 @@ def fix_action(fix: Fix) -> FixAction | None:
             if fix.title and command is commands.CHECK:
                 title = fix.title
             return FixAction(title, f"{command.name} {_argument(command, line.removeprefix(path))}".strip())
-    return FixAction(fix.title or _title(line), line, fix.command or fix.says)
+    return FixAction(fix.title or command_title(line), line, fix.command or fix.says)
 
 
 def _of_hint(hint: str) -> FixAction | None:
@@ -70,10 +70,13 @@ def _of_hint(hint: str) -> FixAction | None:
     return None
 
 
-def _title(line: str) -> str:
-    """Return the title of the command's form."""
+def command_title(line: str) -> str:
+    """Return what a shell command does: as a rule the title of its form."""
     from hsmctl.app.form_labels import form_title
 
+    for path, title in _TITLES.items():
+        if f"{line} ".startswith(f"{path} "):
+            return title
     words = line.split()
     if " ".join(words[:2]) in _DEEPER:
         return form_title(words[:3])
@@ -92,7 +95,7 @@ def _argument(command: UiCommand, rest: str) -> str:
 
 
 async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction) -> None:
-    """Run the fix, or copy it if only a shell can run it."""
+    """Open the plan, form or window of the fix, or copy it if only a shell can run it."""
     command = None
     arguments = ""
     refusal = ""
@@ -100,8 +103,14 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
         command, arguments = read_line(action.line, screen.commands, screen)
     if command:
         refusal = why_refused(command, screen)
-    if command and not refusal:
-        await runner.perform(command, arguments)
+    if command is commands.HOLD and not refusal:
+        from hsmctl.screens.views.hold import ask_to_hold
+
+        ask_to_hold(screen, arguments)
+    elif command and not refusal:
+        if command.takes is ArgumentKind.REASON:  # with one it would act at once
+            arguments = ""
+        await runner.perform(command, arguments, suggested=True)
     elif action.copied:
         screen.app.copy_to_clipboard(action.copied)
         screen.notify(f"Copied: {action.copied}", title=refusal, markup=False)

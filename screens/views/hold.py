@@ -1,41 +1,90 @@
-"""Hold a cluster, so that hsmctl on this machine deletes nothing from it, and release the hold."""
+"""Hold a cluster, so that hsmctl deletes nothing from it, and release the hold."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.widgets.glyph import Spans, TextRole
 
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.text_format import instant
 from hsmctl.change.storage import Hold
 from hsmctl.sync.holds import ClusterHolds
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.base_screen import BaseScreen
+    from hsmctl.screens.views.data_screen import DataScreen
+
+    from hsmctl.aws.cluster import Cluster
+
+_HELD = (
+    "Until you release the hold, hsmctl deletes no HSM or key of this cluster, and does not delete or migrate it.",
+    "Applications, the AWS console and other tools are not affected.",
+)
+_RELEASED = "hsmctl will allow deletions again, after its usual checks."
 
 
-async def hold(screen: BaseScreen, reason: str) -> None:
-    """Hold the screen's cluster; ask for a reason if none is given."""
-    await _change(screen, "hold", reason, lambda: screen.session.connection.use(ClusterHolds).put)
+async def hold(screen: DataScreen, reason: str) -> None:
+    """Hold the screen's cluster with a reason that was typed; without one, ask first."""
+    if not reason:
+        ask_to_hold(screen, "")
+    elif screen.cluster:
+        await _hold(screen, screen.cluster, reason)
 
 
-async def release(screen: BaseScreen, reason: str) -> None:
-    """Release the hold; ask for a reason if none is given."""
-    await _change(screen, "release", reason, lambda: screen.session.connection.use(ClusterHolds).release)
+def ask_to_hold(screen: DataScreen, suggested_reason: str) -> None:
+    """Show what a hold means, and hold the screen's cluster if that is confirmed."""
+    from hsmctl.screens.widgets.reason_window import ReasonWindow
 
-
-async def _change(screen: BaseScreen, name: str, reason: str, change: Callable[[], Callable[[str, str], Hold]]) -> None:
     cluster = screen.cluster
     if cluster is None:
         return
-    if not reason:
-        await screen.prompt.open(f"{name} ")
+    effects = [((sentence, TextRole.PLAIN),) for sentence in _HELD]
+    window = ReasonWindow(f"Put {_named(cluster)} on hold", effects, "Hold", suggested_reason)
+    screen.app.push_screen(window, partial(_hold, screen, cluster))
+
+
+async def release(screen: DataScreen, reason: str) -> None:
+    """Release the hold with a reason that was typed; without one, show the hold and ask."""
+    from hsmctl.screens.widgets.reason_window import ReasonWindow
+
+    cluster = screen.cluster
+    if cluster is None:
         return
+    if reason:
+        await _release(screen, cluster, reason)
+        return
+    effects: list[Spans] = [((_RELEASED, TextRole.PLAIN),)]
+    if held := screen.session.fleet.holds.get(cluster.cluster_id):
+        effects.insert(0, ((f"On hold since {instant(held.set_at)}: ", TextRole.MUTED), (held.reason, TextRole.PLAIN)))
+    window = ReasonWindow(f"Release the hold on {_named(cluster)}", effects, "Release")
+    screen.app.push_screen(window, partial(_release, screen, cluster))
+
+
+async def _hold(screen: DataScreen, cluster: Cluster, reason: str | None) -> None:
+    if reason:
+        put = partial(screen.session.connection.use(ClusterHolds).put, cluster.cluster_id, reason)
+        await _change(screen, put, f"{_named(cluster)} is on hold")
+
+
+async def _release(screen: DataScreen, cluster: Cluster, reason: str | None) -> None:
+    if reason:
+        end = partial(screen.session.connection.use(ClusterHolds).release, cluster.cluster_id, reason)
+        await _change(screen, end, f"Released the hold on {_named(cluster)}")
+
+
+async def _change(screen: DataScreen, change: Callable[[], Hold], result: str) -> None:
     try:
-        held = await call(lambda: change()(cluster.cluster_id, reason))
+        await call(change)
     except HsmctlError as error:
-        screen.warn(f"{error}: {error.hint}")
+        screen.warn(error_text(error))
     else:
-        screen.notify(f"{name}: {held.cluster_id}", markup=False)
+        screen.notify(result, markup=False)
     await screen.session.read_holds()
+
+
+def _named(cluster: Cluster) -> str:
+    return cluster.name or cluster.cluster_id

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import ClassVar
 
+from hsmctl.screens.state.background_commands import CommandResult
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand
@@ -24,8 +25,9 @@ from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
 from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
 from hsmctl.screens.widgets.plan_text import plan_lines
+from hsmctl.screens.widgets.reason_window import ReasonWindow
+from hsmctl.screens.widgets.result_window import ResultWindow
 from hsmctl.screens.widgets.table import Table
-from hsmctl.screens.widgets.window import TextWindow
 from textual import work
 from textual.geometry import Size
 
@@ -49,6 +51,8 @@ class OperationEntry:
     journaled: Operation | None = None
     elsewhere: str = ""
     """Where another process is running it."""
+    result: CommandResult | None = None
+    """Set for a command without a plan, whose window was closed before it answered."""
 
     @property
     def known_as(self) -> str:
@@ -76,6 +80,8 @@ class OperationEntry:
             return self.journaled.state.mark
         if self.run is not None and self.run.error:
             return Mark.BAD
+        if self.result and self.result.code:
+            return Mark.ATTENTION
         return Mark.REPORTED
 
     @property
@@ -87,6 +93,8 @@ class OperationEntry:
             return str(self.journaled.state)
         if self.run is not None and self.run.error:
             return "failed"
+        if self.result and self.result.code:
+            return f"exit {self.result.code}"
         return "finished"
 
     @property
@@ -142,6 +150,16 @@ class OperationEntry:
         return StepState.PLANNED
 
 
+def _command_entry(result: CommandResult) -> OperationEntry:
+    plan = Plan(title=result.title, region="", account="", made_at=result.began, cluster_id=None, steps=())
+    run = RunningChange(plan=plan, began=result.began, ended=result.ended, error=result.error)
+    return OperationEntry(operation_id=f"{result.began.isoformat()} {result.title}", plan=plan, run=run, result=result)
+
+
+def _output_lines(result: CommandResult) -> list[Spans]:
+    return [((line, TextRole.PLAIN),) for line in result.lines]
+
+
 def state_lines(entry: OperationEntry, width: int) -> Iterator[Spans]:
     """Show an error or an interruption, and how to continue. Nothing for running and successful operations."""
     reason = entry.journaled.reason if entry.journaled else ""
@@ -157,7 +175,7 @@ def state_lines(entry: OperationEntry, width: int) -> Iterator[Spans]:
     elif reason:
         yield from note_lines(sign(entry.mark), f"{entry.state.capitalize()}: {reason}", width)
     if entry.interrupted:
-        yield ("   ", TextRole.PLAIN), *keycap("f", "Check and resume"), *keycap(":abandon REASON", "Close it")
+        yield ("   ", TextRole.PLAIN), *keycap("f", "Check and resume"), *keycap("^d", "Abandon")
 
 
 def step_lines(entry: OperationEntry, now: datetime, width: int, after: int = 0) -> Iterator[Spans]:
@@ -250,6 +268,7 @@ _LOG = 5
 _FRAME = 14
 """Columns that a window takes beside its text."""
 _WINDOW = 110
+_REASON_WINDOW = 96
 
 
 class OperationScreen(BaseScreen):
@@ -288,7 +307,10 @@ class OperationScreen(BaseScreen):
     @property
     def selected_id(self) -> str | None:
         """The id of the selected operation."""
-        return self.operations.current.operation_id if self.operations.current else None
+        entry = self.operations.current
+        if entry is None or entry.result:
+            return None
+        return entry.operation_id
 
     @property
     def data_time(self) -> datetime | None:
@@ -349,13 +371,16 @@ class OperationScreen(BaseScreen):
         }
 
     def describe(self, width: int) -> Description | None:
-        """The operation's plan, or its error."""
+        """The operation's result and plan, or its error."""
         entry = self.operations.current
         if entry is None:
             return None
         if entry.run is not None and entry.run.error is not None:
             return error_details(entry.run.error)
-        lines = list(plan_lines(entry.plan, width))
+        if entry.result:
+            return capital(entry.plan.title), _output_lines(entry.result)
+        state = ("State", f"{entry.state}, {entry.done} of {counted(len(entry.plan.steps), 'step')} done")
+        lines = [*fact_lines((state, *operation_facts(entry))), (), *plan_lines(entry.plan, width)]
         if entry.journaled and (entry.interrupted or entry.journaled.state is OperationState.ABANDONED):
             first: Spans = ()
             if entry.interrupted:
@@ -384,11 +409,27 @@ class OperationScreen(BaseScreen):
             confirm_and_resume(self, self.current)
 
     def action_abandon(self, reason: str = "") -> None:
-        """Close the selected operation without finishing it."""
-        if self.current is None or not reason:
-            self.warn("select an interrupted operation and type :abandon REASON")
+        """Close the selected operation without finishing it; without a reason, show what would stay and ask."""
+        operation = self.current
+        if operation is None:
+            self.warn("only an interrupted operation can be abandoned")
+        elif reason:
+            self.abandon(operation, reason)
         else:
-            self.abandon(self.current, reason)
+            self._ask_to_abandon(operation)
+
+    def _ask_to_abandon(self, operation: Operation) -> None:
+        def answered(reason: str | None) -> None:
+            if reason:
+                self.abandon(operation, reason)
+
+        left_behind = leaves_behind(self.session.connection, operation, ask_aws=False)
+        effects = [
+            (("Its remaining steps will not run, and nothing is undone.", TextRole.PLAIN),),
+            (),
+            *_left_lines(left_behind, min(self.size.width, _REASON_WINDOW) - _FRAME),
+        ]
+        self.app.push_screen(ReasonWindow(f"Abandon: {operation.plan.title}", effects, "Abandon"), answered)
 
     @work(group="journal")
     async def abandon(self, operation: Operation, reason: str) -> None:
@@ -398,7 +439,7 @@ class OperationScreen(BaseScreen):
             closed = await call(lambda: connection.operations.abandon(operation.operation_id, reason))
             left_behind = await call(lambda: leaves_behind(connection, closed, ask_aws=True))
             lines = _left_lines(left_behind, min(self.size.width, _WINDOW) - _FRAME)
-            self.app.push_screen(TextWindow(f"Abandoned: {closed.plan.title}", lines))
+            self.app.push_screen(ResultWindow(f"Abandoned: {closed.plan.title}", lines))
         except HsmctlError as error:
             self.warn(error_text(error))
         self.hsmctl_app.look_anew()
@@ -425,6 +466,7 @@ class OperationScreen(BaseScreen):
             OperationEntry(operation_id=operation.operation_id, plan=operation.plan, journaled=operation)
             for operation in of_account
         ]
+        entries += map(_command_entry, self.hsmctl_app.background_commands.results)
         entries = [replace(entry, elsewhere=self._elsewhere.get(entry.operation_id, "")) for entry in entries]
         return sorted(entries, key=lambda entry: (not entry.running, not entry.interrupted, -_seconds(entry.began)))
 
@@ -454,6 +496,8 @@ class OperationScreen(BaseScreen):
         if entry is None:
             return []
         lines = list(state_lines(entry, room.width))
+        if entry.result:
+            return [*lines, *_output_lines(entry.result)]
         now = self.session.connection.clock.now()
         steps = list(step_lines(entry, now, room.width))
         if entry.running and entry.done > 1 and len(lines) + len(steps) > room.height:  # keep the current step in sight

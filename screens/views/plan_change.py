@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Sequence
+import asyncio
+from collections.abc import Callable, Collection, Coroutine, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.command_list import RESUME
 from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.plan_offer import PlanFix, PlanOffer
 from hsmctl.screens.state.session_group import context_name
+from textual.worker import WorkerError
 
+from hsmctl.app.plan_secrets import PlanSecrets, Question, Refusal
 from hsmctl.app.plans import client_choice, with_warnings
 from hsmctl.base.errors import HsmctlError
-from hsmctl.change.rules.operation import Operation, StepState
+from hsmctl.change.rules.operation import Operation, StepState, new_operation
 from hsmctl.change.rules.plan import Plan
 
 if TYPE_CHECKING:
@@ -21,11 +27,17 @@ if TYPE_CHECKING:
     from hsmctl.screens.state.running_change import RunningChange
     from hsmctl.screens.views.base_screen import BaseScreen
     from hsmctl.screens.views.session_app import SessionApp
+    from hsmctl.screens.widgets.confirm_window import Status
     from hsmctl.screens.widgets.wait_window import WaitWindow
+    from textual.worker import Worker
+
+    from hsmctl.base.secret import Secret
 
 PLAN_SECONDS = 300.0
 """Time limit for making a plan, which reads safety checks from AWS and HSMs and may list all keys twice."""
 CANCELLED = "cancelled; nothing was changed"
+_OPERATIONS = "operation"
+"""The group of the workers that wait for operations and commands."""
 
 
 def plan_and_apply(screen: BaseScreen, make: Callable[[], Plan]) -> None:
@@ -33,24 +45,25 @@ def plan_and_apply(screen: BaseScreen, make: Callable[[], Plan]) -> None:
     cover_and_run(screen, lambda window: confirm_and_apply(screen, window, make))
 
 
-def confirm_and_resume(screen: BaseScreen, operation: Operation) -> None:
+def confirm_and_resume(screen: BaseScreen, operation: Operation) -> WaitWindow:
     """Show the plan of an interrupted operation and resume it if confirmed. Only unfinished steps count."""
-    cover_and_run(screen, lambda window: _confirm_and_resume(screen, window, operation))
+    return cover_and_run(screen, lambda window: _confirm_and_resume(screen, window, operation))
 
 
-def cover_and_run(screen: BaseScreen, change: Callable[[WaitWindow], Coroutine[Any, Any, object]]) -> None:
+def cover_and_run(screen: BaseScreen, change: Callable[[WaitWindow], Coroutine[Any, Any, object]]) -> WaitWindow:
     """Cover the screen at once, so that the next keys reach the windows of the change, and run the change."""
     from hsmctl.screens.widgets.wait_window import WaitWindow
 
     window = WaitWindow()
     screen.app.push_screen(window)
     run_covered(screen, window, change)
+    return window
 
 
 def run_covered(
     screen: BaseScreen, window: WaitWindow, change: Callable[[WaitWindow], Coroutine[Any, Any, object]]
 ) -> None:
-    """Run a change in the background, and uncover the screen at its end."""
+    """Run a change in the background, and uncover the screen at its end. A plan's fix runs on top of that plan."""
 
     async def run() -> None:
         try:
@@ -60,78 +73,137 @@ def run_covered(
         finally:
             window.leave()
 
-    screen.run_worker(run(), group="plan", exclusive=True, description="")
+    screen.run_worker(run(), group="plan", description="")
 
 
 async def confirm_and_apply(
-    screen: BaseScreen, window: WaitWindow, make: Callable[[], Plan], command: str = ""
+    screen: BaseScreen,
+    window: WaitWindow,
+    make: Callable[[], Plan],
+    command: str = "",
+    *,
+    made: Plan | None = None,
 ) -> bool:
     """Make a plan with warnings about other activity, ask for confirmation, and apply it.
 
-    `command` is the shell command that makes the plan. Returns whether it was confirmed.
+    `make` is called again after a fix; `made` is its first result, if that is known. `command` is the shell command
+    that makes the plan. Returns whether it was confirmed.
     """
-    connection = screen.session.connection
+    from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
 
-    def checked_plans() -> list[Plan]:
-        plan = with_warnings(connection, make())
-        plans = [plan]
-        if choice := client_choice(connection, plan):
-            plans = [choice.updating]
-            if choice.updating != choice.leaving_alone:
-                plans.append(choice.leaving_alone)
-        return [connection.operations.with_preconditions(variant) for variant in plans]
-
+    session = screen.session
+    review = _Review(screen)
     try:
-        plans = await window.wait(call(checked_plans, seconds=PLAN_SECONDS))
+        offer = await window.wait(review.offer(lambda: made or make()))
+        if offer and not (offer.plan.steps or offer.plan.unmet):
+            screen.notify("Nothing to change")
+            return True
+        confirmed = None
+        if offer:
+            actions = PlanActions(accept=review.accept, run_fix=review.run_fix, check_again=partial(review.offer, make))
+            where = context_name(session)
+            confirmed = await window.ask(
+                ConfirmWindow(offer, cluster_of=session.fleet.cluster, where=where, command=command, actions=actions)
+            )
     except HsmctlError as error:
         screen.warn(error_text(error))
         return False
-    if plans and not (plans[0].steps or plans[0].unmet):
-        screen.notify("Nothing to change")
-        return True
-    confirmed = None
-    if plans:
-        confirmed = await _confirmed_plan(screen, window, plans, command)
-    if confirmed is None or not await changes_allowed(screen.session, window):
+    finally:
+        session.connection.answers.forget()
+    if confirmed is None or not await changes_allowed(session, window):
         screen.notify(CANCELLED)
         return False
     screen.table.select_next_new()
-    _start(screen.hsmctl_app, screen.session.apply(confirmed))
+    _start(screen.hsmctl_app, session.apply(confirmed, review.secrets.playbook))
     return True
 
 
-async def _confirmed_plan(screen: BaseScreen, window: WaitWindow, plans: Sequence[Plan], command: str) -> Plan | None:
-    """Ask for confirmation. Of two plans the first updates the client hosts, and a box switches between them."""
-    from hsmctl.screens.widgets.confirm_window import ClientBox, ConfirmWindow
-
-    cluster = None
-    if plans[0].cluster_id:
-        cluster = screen.session.fleet.cluster(plans[0].cluster_id)
-    confirm_window = partial(ConfirmWindow, cluster=cluster, where=context_name(screen.session))
-    if len(plans) == 1:
-        return await window.ask(confirm_window(plans[0], command=command))
-    box = ClientBox()
-    while True:
-        plan = plans[0] if box.ticked else plans[1]
-        option = "--update-clients" if box.ticked else "--no-update-clients"
-        shown = confirm_window(plan, command=command and f"{command} {option}", box=box)
-        confirmed = await window.ask(shown)
-        if not shown.box_toggled:
-            return confirmed
-        box = ClientBox(ticked=not box.ticked, focused=True)
-
-
 async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation: Operation) -> None:
-    from hsmctl.screens.widgets.confirm_window import ConfirmWindow
+    from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
 
+    session = screen.session
+    review = _Review(screen)
     done = {step.number for step in operation.steps if step.state is StepState.DONE}
-    confirmed = await window.ask(
-        ConfirmWindow(operation.plan, operation.target, done, where=context_name(screen.session))
-    )
-    if confirmed is None or not await changes_allowed(screen.session, window):
+    confirmed = None
+    if offer := await window.wait(review.offer_to_resume(operation)):
+        actions = PlanActions(accept=review.accept, run_fix=review.run_fix)
+        confirmed = await window.ask(
+            ConfirmWindow(offer, operation.target, done, where=context_name(session), actions=actions)
+        )
+    if confirmed is None or not await changes_allowed(session, window):
         screen.notify(CANCELLED)
     else:
-        _start(screen.hsmctl_app, screen.session.resume(operation))
+        _start(screen.hsmctl_app, session.resume(operation, review.secrets.playbook))
+
+
+class _Review:
+    """What is read and run while one plan is shown."""
+
+    secrets: PlanSecrets
+    """Those of the plan that was offered last."""
+
+    def __init__(self, screen: BaseScreen) -> None:
+        self._screen = screen
+        self._session = screen.session
+
+    async def offer(self, make: Callable[[], Plan]) -> PlanOffer:
+        """Make the plan, and find out what its window offers."""
+        offer, self.secrets = await call(partial(self._checked, make), seconds=PLAN_SECONDS)
+        return offer
+
+    def _checked(self, make: Callable[[], Plan]) -> tuple[PlanOffer, PlanSecrets]:
+        from hsmctl.screens.views.plan_fixes import plan_fixes
+
+        connection = self._session.connection
+        connection.passwords.forget_refused()
+        variants = [with_warnings(connection, make())]
+        if choice := client_choice(connection, variants[0]):
+            variants = [choice.updating]
+            if choice.updating != choice.leaving_alone:
+                variants.append(choice.leaving_alone)
+        plans = [connection.operations.with_preconditions(variant) for variant in variants]
+        without_clients = plans[1] if len(plans) > 1 else None
+        secrets = PlanSecrets(connection, new_operation("", plans[0]))
+        return PlanOffer(plans[0], without_clients, secrets.questions(), plan_fixes(plans, self._screen)), secrets
+
+    async def offer_to_resume(self, operation: Operation) -> PlanOffer:
+        """Find out what the unfinished steps need."""
+        self.secrets = await call(partial(PlanSecrets, self._session.connection, operation))
+        return PlanOffer(operation.plan, questions=await call(self.secrets.questions, seconds=PLAN_SECONDS))
+
+    async def accept(self, answers: Mapping[Question, Secret]) -> Refusal | None:
+        """Test the typed passwords."""
+        return await call(partial(self.secrets.accept, answers), seconds=PLAN_SECONDS)
+
+    async def run_fix(self, fix: PlanFix, show: Callable[[Status], None]) -> None:
+        """Open the fix's form or plan on top of this one, and wait for the operation that it starts."""
+        screen = self._screen
+        earlier_workers = set(screen.app.workers)
+        if fix.command is RESUME:
+            operation = await call(partial(self._session.connection.operations.open_one, fix.arguments))
+            cover = confirm_and_resume(screen, operation)
+        else:
+            cover = screen.runner.open_form(fix.command, fix.arguments, suggested=True)
+        await cover.left.wait()
+        started = [worker for worker in screen.app.workers if worker.group == _OPERATIONS]
+        await self._follow(set(started) - earlier_workers, show)
+
+    async def _follow(self, workers: Collection[Worker[Any]], show: Callable[[Status], None]) -> None:
+        """Show the progress until these workers have ended. They go on if the plan is closed."""
+        from hsmctl.screens.widgets.operation_strip import strip_lines
+
+        ended = asyncio.ensure_future(_ended(workers))
+        while not ended.done():
+            running = [run for run in self._session.fleet.runs if run.running]
+            commands = self._screen.hsmctl_app.background_commands.titles
+            show(partial(strip_lines, running, commands, self._session.connection.clock.now()))
+            await asyncio.wait({ended}, timeout=1.0)
+
+
+async def _ended(workers: Collection[Worker[Any]]) -> None:
+    for worker in workers:
+        with suppress(WorkerError):  # the app is ending
+            await worker.wait()
 
 
 async def changes_allowed(session: ContextSession, window: WaitWindow) -> bool:
@@ -145,19 +217,18 @@ async def changes_allowed(session: ContextSession, window: WaitWindow) -> bool:
 
 def _start(app: SessionApp, change: Coroutine[None, None, RunningChange]) -> None:
     """Apply a change in the background, whatever screen is shown."""
-    app.run_worker(_show_result(app, change), group="operation")
-    app.notify("started; :operation shows the progress")
+    app.run_worker(_show_result(app, change), group=_OPERATIONS)
 
 
 async def _show_result(app: SessionApp, change: Coroutine[None, None, RunningChange]) -> None:
     run = await change
-    result = "done"
+    result = "Done; x shows the result"
     if run.error is not None:
-        result = error_text(run.error)
+        result = capital(error_text(run.error))
     if run.risk:
-        result = f"{run.risk}. {capital(result)}"
+        result = f"{run.risk}. {result}"
     if run.error is not None or run.risk:
-        app.notify(result, title=run.plan.title, severity="error", markup=False, timeout=15)
+        app.notify(result, title=capital(run.title), severity="error", markup=False, timeout=15)
     else:
-        app.notify(result, title=run.plan.title, markup=False)
+        app.notify(result, title=capital(run.title), markup=False)
     app.look_anew()

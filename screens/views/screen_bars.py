@@ -32,6 +32,7 @@ from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import age, counted
 
 if TYPE_CHECKING:
+    from hsmctl.screens.widgets.operation_strip import OperationStrip
     from hsmctl.screens.widgets.tabs import ViewTabs
 
 _ROOMY = 100
@@ -48,6 +49,7 @@ class ScreenBars:
         self._menu = menu
         self._header = Header(screen.update_header)
         self._tabs: ViewTabs | None = None
+        self._strip: OperationStrip | None = None
         self.key_line = KeyLine()
 
     def compose_top(self) -> ComposeResult:
@@ -72,6 +74,27 @@ class ScreenBars:
             command for command in screen.current_commands if command.runs(screen) and command not in _ALWAYS_SHOWN
         ]
         self.key_line.show([(self._menu.shortcut(command), command) for command in (*usable, *_ALWAYS_SHOWN)])
+        self._update_strip()
+
+    def _update_strip(self) -> None:
+        """Show the running operations above the key line; the widget exists only while there are any."""
+        screen = self._screen
+        app = screen.hsmctl_app
+        runs = [run for member in app.sessions.members for run in member.fleet.runs if run.running]
+        commands = app.background_commands.titles
+        if not (runs or commands):
+            if self._strip:
+                self._strip.remove()
+                self._strip = None
+            return
+        if self._strip is None:
+            if not self.key_line.is_mounted:
+                return
+            from hsmctl.screens.widgets.operation_strip import OperationStrip
+
+            self._strip = OperationStrip()
+            screen.mount(self._strip, before=self.key_line)
+        self._strip.show_running(runs, commands, screen.session.connection.clock.now())
 
 
 def _tab_of(noun: str) -> str:

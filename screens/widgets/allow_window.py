@@ -36,7 +36,7 @@ class AllowWindow(ModalScreen[bool]):
         """What it means, the reason if one is needed, and two buttons."""
         with Vertical() as window:
             window.border_title = "Allow changes for 10 min?"
-            window.border_subtitle = "enter allows · esc cancels"
+            window.border_subtitle = "^j allow · esc cancel"
             if self._arming.needs_reason:
                 mode = "protected. Your reason goes into the journal"
             else:

@@ -1,25 +1,29 @@
 """The window that shows a plan and asks for confirmation.
 
-Failed checks come first, then the steps and their effects. What cannot be undone and what must be compared are always
-in sight. Where something must be typed, the first such field has the focus, else Cancel. A plan that cannot be undone
-needs the last characters of an id. A check that failed can be waived with a reason, which is saved in the journal, or
-must be fixed first.
+Failed checks come first, then the steps and their effects. The cost, what cannot be undone and what must be compared
+are always in sight. Where something must be typed, the first such field has the focus, else Cancel. A plan that cannot
+be undone needs the last characters of an id. A check that failed can be waived with a reason, which is saved in the
+journal, or must be fixed first. What was typed stays when a password is refused and when the plan changes.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import groupby
-from typing import ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.plan_offer import PlanFix, PlanOffer
 from hsmctl.screens.widgets import plan_text
+from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_controls import Check
-from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
+from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, keycap, sign
+from hsmctl.screens.widgets.password_fields import PasswordFields
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window import SHORT, Frame, answers
 from textual import on
@@ -27,17 +31,21 @@ from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import HorizontalGroup, VerticalGroup
 from textual.events import Key, Mount
+from textual.message import Message
 from textual.screen import ModalScreen
+from textual.widget import Widget
 from textual.widgets import Button, Collapsible, Input, Static
 
-from hsmctl.access.actions import AccessAction
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import HsmctlError, LoginBlocked, PinRefused, Unreachable
 from hsmctl.base.marks import Mark
+from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import counted
-from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition
 from hsmctl.change.rules.plan_summary import summarized
-from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.key.rules.change_steps import KeyAction
+
+if TYPE_CHECKING:
+    from hsmctl.app.plan_secrets import Question, Refusal
 
 
 def deleted_name(plan: Plan, done: Collection[int] = (), target: str = "") -> str:
@@ -50,24 +58,12 @@ def deleted_name(plan: Plan, done: Collection[int] = (), target: str = "") -> st
     ]
     if not deletions:
         return ""
-    names = {_name(step) for step in deletions}
+    names = {plan_text.lost_name(step) for step in deletions}
     if len(names) == 1:
         name = names.pop()
         if _can_be_typed(name):
             return name
     return target or plan.target
-
-
-def _name(step: Step) -> str:
-    """Return the id or name of what a step deletes; empty if it concerns the whole target."""
-    match step.action:
-        case ClusterAction.DELETE_HSM:
-            return step.inputs.get("hsm", "")
-        case AccessAction.DELETE_USER:
-            return step.inputs.get("name", "")
-        case KeyAction.DELETE_KEY | KeyAction.COPY_KEY:
-            return bytes.fromhex(step.inputs.get("label", "")).decode(errors="replace") or step.inputs.get("id", "")
-    return ""
 
 
 def _can_be_typed(name: str) -> bool:
@@ -77,16 +73,42 @@ def _can_be_typed(name: str) -> bool:
 _ID = re.compile(r"[a-z]+-[a-z0-9]{11,}")
 _LONGEST_NAME = 24
 """Length of the longest name that is asked for whole."""
-_PINNED = 2
-"""Number of irreversible steps that stay in sight in a long plan: both halves of a key."""
+_PINNED = 3
+"""Most irreversible steps that stay in sight one by one in a long plan; more are summed up there."""
+
+Status = Callable[[int], Iterable[Spans]]
+"""Makes the lines above the buttons for a width."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClientBox:
-    """The box that says whether a plan updates the client hosts."""
+class PlanActions:
+    """What the window has done while it stays open."""
 
-    ticked: bool = True
-    focused: bool = False
+    accept: Callable[[Mapping[Question, Secret]], Awaitable[Refusal | None]]
+    """Tests the passwords, and keeps them for the operation."""
+    run_fix: Callable[[PlanFix, Callable[[Status], None]], Awaitable[None]]
+    """Runs a fix to its end, and reports its progress."""
+    check_again: Callable[[], Awaitable[PlanOffer]] | None = None
+    """Makes the plan anew; None for a plan that is resumed."""
+
+
+class FailedCheck(Detail):
+    """A failed check. It can have the focus if it has a fix to run."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("enter", "screen.fix", "run the fix", show=False)]
+
+    def __init__(self, fix: PlanFix | None) -> None:
+        super().__init__()
+        self.fix = fix
+        self.can_focus = fix is not None
+
+
+class PlanReplaced(Message):
+    """The plan was made anew."""
+
+    def __init__(self, offer: PlanOffer) -> None:
+        super().__init__()
+        self.offer = offer
 
 
 class ConfirmWindow(ModalScreen[Plan | None]):
@@ -102,43 +124,62 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         Binding("left,up", "app.focus_previous", "previous field", show=False),
         Binding("pagedown", "page(1)", "scroll down", show=False),
         Binding("pageup", "page(-1)", "scroll up", show=False),
+        Binding("f,ctrl+f", "fix", "run the fix of a failed check", show=False, priority=True),
+        Binding("r,ctrl+r", "check_again", "check again", show=False),
     ]
 
     def __init__(
         self,
-        plan: Plan,
+        offer: PlanOffer | Plan,
         target: str = "",
         done: Collection[int] = (),
         *,
-        cluster: Cluster | None = None,
+        cluster_of: Callable[[str], Cluster | None] = lambda _: None,
         where: str = "",
         command: str = "",
-        box: ClientBox | None = None,
+        actions: PlanActions | None = None,
     ) -> None:
         """`target` is the id of what the plan changes; by default the plan's own.
 
-        `done` are the numbers of steps that are already done, if the plan is resumed. `cluster` is the one it changes,
-        `where` the context, and `command` the shell command that makes the plan. `box` is for a plan that adds or
-        deletes HSMs.
+        `done` are the numbers of steps that are already done, if the plan is resumed. `cluster_of` finds the cluster
+        that it changes, `where` is the context, and `command` the shell command that makes the plan.
         """
         super().__init__()
-        self._plan = plan
+        if isinstance(offer, Plan):
+            offer = PlanOffer(offer)
+        self._offer = offer
+        self._target = target
         self._done = done
-        self._cluster = cluster
+        self._cluster_of = cluster_of
+        self._where = where
         self._command = command
-        self._box = box
-        self.box_toggled = False
-        """Whether the window was closed to be opened again with the other plan."""
-        self._deleted_name = deleted_name(plan, done, target)
+        self._actions = actions
+        self._updates_clients = True
+        self._texts: dict[str, str] = {}
+        """What was typed before the plan last changed, by the names of the fields."""
+        self._busy = False
+        self._refused_logins = 0
+        self._shown_at = 0.0
+        self._build()
+
+    def _build(self) -> None:
+        """Make the widgets for the plan that is chosen now."""
+        plan = self._offer.plan
+        if self._offer.without_clients and not self._updates_clients:
+            plan = self._offer.without_clients
+        self._plan = plan
+        self._deleted_name = deleted_name(plan, self._done, self._target)
         self._name_end = self._deleted_name[-CONFIRMED_BY:].lstrip()
         self._asked_text = self._deleted_name
         """What is asked for: a short name whole. Its end is enough, too."""
         if _ID.fullmatch(self._deleted_name) or len(self._deleted_name) > _LONGEST_NAME:
             self._asked_text = self._name_end
-        self._can_apply = all(check.waiver for check in plan.unmet)
+        self._can_apply = bool(plan.steps) and all(check.waiver for check in plan.unmet)
         waivers = (check.waiver for check in plan.unmet if self._can_apply)
-        self._reasons = {name: Input(placeholder="saved in the journal", compact=True) for name in waivers}
-        self._opened_at = 0.0
+        self._reasons = {name: self._field(name, "saved in the journal") for name in waivers}
+        self._typed = self._field(f"confirm {self._deleted_name}")
+        self._typed.id = "typed"
+        self._passwords = PasswordFields(self._offer.questions, self._texts)
         title = capital(plan.title)
         frame_class = ""
         if self._deleted_name:
@@ -146,13 +187,17 @@ class ConfirmWindow(ModalScreen[Plan | None]):
             frame_class = "-grave"
         else:
             self._apply = Button("Apply", "primary", id="apply", compact=True)
-        if where:
-            title = f"{title} ({where})"
+        if self._where:
+            title = f"{title} ({self._where})"
         self._frame = Frame(title, (), frame_class)
-        self._failed = _part(lambda width: plan_text.check_lines(_failed(self.plan), width), "apart")
-        self._pinned = _part(self._final_lines, "pinned -bad")
+        self._failed = [FailedCheck(self._offer.fixes.get(check.fix)) for check in _failed(plan)]
+        for index, part in enumerate(self._failed):
+            part.draw(lambda room, index=index: self._failed_lines(index, room.width))  # type: ignore[misc]
         self._verdict = Static(id="verdict")
-        self._typed = Input(id="typed", compact=True)
+        self._status = Detail()
+
+    def _field(self, name: str, placeholder: str = "") -> Input:
+        return Input(self._texts.get(name), placeholder=placeholder, name=name, compact=True, select_on_focus=False)
 
     @property
     def plan(self) -> Plan:
@@ -161,71 +206,147 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         return self._plan.waiving({name: reason for name, reason in typed.items() if reason})
 
     def compose(self) -> ComposeResult:
-        """The plan, which scrolls; below it what must be seen and typed, and the buttons."""
-        plan = self._shown(self._plan)
-        done = self._done
-        passed = [check for check in plan_text.checks_of(plan) if check.holds and not plan_text.to_compare(check)]
+        """The plan, which scrolls; below it what must be seen and typed, and the buttons.
+
+        If the plan is longer than the window, the parts `if-long` take the place of the parts `if-short`.
+        """
+        plan = self._plan
+        if not self._done:  # a resumed plan keeps its steps, which say what is done
+            plan = summarized(plan)
+        final_steps = [numbered for numbered in enumerate(plan.steps, 1) if plan_text.is_final(numbered, self._done)]
         with self._frame:
-            if _failed(plan):
-                yield self._failed
-            yield _part(lambda _: [plan_text.heading("What happens")])
-            for final, steps in groupby(enumerate(plan.steps, 1), lambda numbered: plan_text.is_final(numbered, done)):
-                classes = "-bad" if final else ""
-                yield _part(partial(plan_text.step_lines, list(steps), done=done), classes)
-            effects = partial(plan_text.effect_lines, plan, cluster=self._cluster)
-            if any(effects(0)):
-                yield _part(effects, "effects")
-            with VerticalGroup(classes="folds"):
-                if passed:
-                    title = f"✓ {len(passed)} of {counted(len(passed) + len(_failed(plan)), 'check')} passed"
-                    yield _fold(title, partial(plan_text.check_lines, passed))
-                names = []
-                if plan.permissions:
-                    names.append("IAM permissions")
-                if self._command:
-                    names.append("command line")
-                if names:
-                    lines = partial(plan_text.permission_lines, plan, command=self._command)
-                    yield _fold(capital(" and ".join(names)), lines)
+            if self._failed:
+                yield VerticalGroup(*self._failed, classes="apart")
+            if plan.warnings:
+                yield _part(partial(plan_text.warning_lines, plan), "apart if-long")
+            yield from self._steps(plan, moves_final=len(final_steps) <= _PINNED)
+            yield from self._effects(plan)
+            yield VerticalGroup(*self._folds(plan), classes="folds")
             with VerticalGroup(classes="foot"):
+                if len(final_steps) > _PINNED:
+                    steps = [step for _, step in final_steps]
+                    yield _part(partial(plan_text.final_summary_lines, steps), "-bad if-long")
+                else:
+                    yield _part(partial(plan_text.step_lines, final_steps), "-bad if-long")
+                yield _part(partial(plan_text.cost_lines, plan), "if-long")
                 yield from self._foot()
 
+    def _steps(self, plan: Plan, *, moves_final: bool) -> Iterator[Widget]:
+        done = self._done
+        yield _part(lambda _: [plan_text.heading("What happens")])
+        for is_final, steps in groupby(enumerate(plan.steps, 1), lambda numbered: plan_text.is_final(numbered, done)):
+            part = _part(partial(plan_text.step_lines, list(steps), done=done))
+            part.set_class(is_final, "-bad")
+            part.set_class(is_final and moves_final, "if-short")
+            yield part
+
+    def _effects(self, plan: Plan) -> Iterator[Widget]:
+        cluster = self._cluster_of(plan.cluster_id) if plan.cluster_id else None
+        effects = partial(plan_text.effect_lines, plan, cluster=cluster)
+        cost = partial(plan_text.cost_lines, plan)
+        if any(effects(0)) or any(cost(0)) or plan.warnings:
+            warnings = partial(plan_text.warning_lines, plan)
+            yield VerticalGroup(_part(effects), _part(cost, "if-short"), _part(warnings, "if-short"), classes="effects")
+
+    def _folds(self, plan: Plan) -> Iterator[Widget]:
+        passed = [check for check in plan_text.checks_of(plan) if check.holds and not plan_text.to_compare(check)]
+        if passed:
+            title = f"✓ {len(passed)} of {counted(len(passed) + len(self._failed), 'check')} passed"
+            yield _fold(title, partial(plan_text.check_lines, passed))
+        command = self._command
+        if command and self._offer.without_clients:
+            command += " --update-clients" if self._updates_clients else " --no-update-clients"
+        names = []
+        if plan.permissions:
+            names.append("IAM permissions")
+        if command:
+            names.append("command line")
+        if names:
+            yield _fold(capital(" and ".join(names)), partial(plan_text.permission_lines, plan, command=command))
+
     def _foot(self) -> ComposeResult:
-        yield self._pinned
         yield _part(partial(plan_text.compared_lines, plan_text.checks_of(self._plan)))
-        if self._box:
-            yield Check("Update the client hosts", self._box.ticked, id="clients", compact=True)
+        if self._offer.without_clients:
+            yield Check("Update the client hosts", self._updates_clients, id="clients", compact=True)
         for name, reason in self._reasons.items():
             asks = sign(Mark.ATTENTION), (" Reason for ", TextRole.PLAIN), (f"{name}  ", TextRole.WARN)
             yield HorizontalGroup(Static(content([asks])), reason, classes="waiver")
         cancel = Button("Cancel", id="cancel", compact=True)
         if not self._can_apply:
-            checks = counted(sum(not check.waiver for check in _failed(self._plan)), "failed check")
-            yield Static(content([(sign(Mark.BAD), (f" {checks} cannot be waived: fix this first", TextRole.PLAIN))]))
-            yield answers(cancel)
+            yield Static(content([self._obstacle()]))
+            yield from (self._status, answers(cancel))
             return
         if self._name_end:
             words = ("Type ", TextRole.PLAIN), (self._asked_text, TextRole.WARN), (" to confirm", TextRole.PLAIN)
             yield HorizontalGroup(Static(content([words])), self._typed, self._verdict, id="confirmation")
-        yield answers(cancel, self._apply)
+        yield from self._passwords.rows()
+        yield from (self._status, answers(cancel, self._apply))
+
+    def _obstacle(self) -> Spans:
+        """Say why the plan cannot be applied."""
+        unwaivable = sum(not check.waiver for check in _failed(self._plan))
+        if not unwaivable:
+            return sign(Mark.REPORTED), (" Nothing is left to change", TextRole.PLAIN)
+        checks = counted(unwaivable, "failed check")
+        return sign(Mark.BAD), (f" {checks} cannot be waived: fix this first", TextRole.PLAIN)
+
+    def _failed_lines(self, index: int, width: int) -> Iterator[Spans]:
+        check = _failed(self.plan)[index]
+        yield from plan_text.check_lines([check], width)
+        part = self._failed[index]
+        if part.fix and not check.waived:
+            key = self._key("f") if part is self._chosen_check else "↑↓"
+            yield ("  ", TextRole.PLAIN), *keycap(key, part.fix.title)
+
+    @property
+    def _chosen_check(self) -> FailedCheck | None:
+        """The check whose fix `f` runs: the one with the focus, else the first that has a fix."""
+        if isinstance(self.focused, FailedCheck):
+            return self.focused
+        return next((part for part in self._failed if part.fix), None)
+
+    def _key(self, letter: str) -> str:
+        """Return the key to show: in a field, the letter alone is text."""
+        if isinstance(self.focused, Input):
+            return f"^{letter}"
+        return letter
 
     def on_mount(self, event: Mount) -> None:
         """Put the cursor where something must be typed, else on Cancel."""
-        self._opened_at = event.time
+        self._begin(event.time)
+
+    def _begin(self, now: float, focus: str = "") -> None:
+        """Start with a plan that was just composed."""
+        self._shown_at = now
         self._update_verdict()
-        self.set_focus(next(iter(self._missing()), self.query_one("#cancel")), scroll_visible=False)
-        if self._box and self._box.focused:
-            self.set_focus(self.query_one("#clients"), scroll_visible=False)
+        candidates: list[Widget] = [*self._missing(), self.query_one("#cancel")]
+        if focus:
+            candidates = [self.query_one(focus)]
+        self.set_focus(candidates[0], scroll_visible=False)
         self.watch(self._frame, "show_vertical_scrollbar", self._fit)
+
+    async def _show_anew(self, now: float, focus: str = "") -> None:
+        """Show the plan that is chosen now, with what was typed."""
+        self._texts.update({field.name: field.value for field in self.query(Input) if field.name})
+        self.set_focus(None)
+        self._build()
+        await self.recompose()
+        self._begin(now, focus)
 
     def on_resize(self) -> None:
         """Try whether the plan fits now."""
-        self._pinned.display = False
+        self._frame.remove_class("-long")
         self.call_after_refresh(self._fit)
+
+    def on_descendant_focus(self) -> None:
+        """Show the keys that work where the cursor is."""
+        for part in self._failed:
+            part.update()
+        self._name_keys()
 
     def on_key(self, event: Key) -> None:
         """Apply the plan with ^j, unless that was pressed before the plan could be seen."""
-        if event.key == "ctrl+j" and event.time > self._opened_at:
+        if event.key == "ctrl+j" and event.time > self._shown_at:
             self._submit()
 
     def action_page(self, by: int) -> None:
@@ -234,37 +355,28 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         self._frame.scroll_relative(y=by * max(1, visible_height - 2), animate=False)
 
     def _fit(self) -> None:
-        """If the plan is longer than the window, keep what cannot be undone in sight, and say how to scroll."""
-        scrolls = self._frame.show_vertical_scrollbar
-        self._pinned.display = scrolls and bool(self._deleted_name)
+        """If the plan is longer than the window, keep its cost and what cannot be undone in sight."""
+        if self._frame.show_vertical_scrollbar:
+            self._frame.add_class("-long")
+        self._name_keys()
+
+    def _name_keys(self) -> None:
         keys = []
         if self._can_apply:
-            apply_key = "enter" if self._name_end else "^j"
-            keys.append(f"{apply_key} {str(self._apply.label).lower()}")
-        if scrolls:
+            keys.append(f"^j {str(self._apply.label).lower()}")
+        if self._failed and self._actions and self._actions.check_again:
+            keys.append(f"{self._key('r')} check again")
+        if self._frame.show_vertical_scrollbar:
             keys.append("pgup pgdn scroll")
-        self._frame.name_keys((*keys, "tab details", "esc cancel"))
-
-    def _shown(self, plan: Plan) -> Plan:
-        """The summary of a plan for many keys; a resumed one keeps its steps, which say what is done."""
-        if self._done:
-            return plan
-        return summarized(plan)
-
-    def _final_lines(self, width: int) -> Iterator[Spans]:
-        irreversible = [
-            numbered
-            for numbered in enumerate(self._shown(self._plan).steps, 1)
-            if plan_text.is_final(numbered, self._done)
-        ]
-        yield from plan_text.step_lines(irreversible[:_PINNED], width)
-        if more := len(irreversible[_PINNED:]):
-            yield ((f"   and {counted(more, 'more step')} that cannot be undone", TextRole.BAD),)
+        else:
+            keys.append("tab details")
+        self._frame.name_keys((*keys, "esc cancel"))
 
     @on(Input.Changed)
     def _update_verdict(self) -> None:
-        """Show the waived conditions, and enable the Apply button once nothing is missing."""
-        self._failed.update()
+        """Show the waived conditions, and enable the Apply button once they are waived and confirmed."""
+        for part in self._failed:
+            part.update()
         self._verdict.update(content([self._typing_note()]), layout=False)
         self._apply.disabled = bool(self.plan.unmet) or not self._matches
 
@@ -286,44 +398,126 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         """Return the fields that must still be filled in."""
         if not self._can_apply:
             return ()
-        blank = [reason for reason in self._reasons.values() if not reason.value.strip()]
-        if self._matches:
-            return blank
-        return [*blank, self._typed]
+        fields = [reason for reason in self._reasons.values() if not reason.value.strip()]
+        if not self._matches:
+            fields.append(self._typed)
+        return [*fields, *self._passwords.blank]
 
     @on(Input.Submitted)
     def _entered(self, event: Input.Submitted) -> None:
-        """Apply the plan if the last field was the confirmation; else go on to what is missing."""
-        if event.input is self._typed:
-            self._submit()
+        """Apply the plan if the last field was the confirmation or a password; else go on to what is missing."""
+        if event.input in self._reasons.values():
+            self.set_focus(next(iter(self._missing()), self._apply), scroll_visible=False)
         else:
-            self.set_focus(next(iter(self._missing()), self._apply))
+            self._submit()
 
     @on(Button.Pressed, "#apply")
     def _submit(self) -> None:
         """Apply the plan, or go to what is missing."""
-        missing = self._missing()
-        if not missing:
-            if self._can_apply and self.is_active:
-                self.dismiss(self.plan)
+        if self._busy or not self._can_apply or not self.is_active:
             return
-        if missing[0] is self._typed:
+        if missing := self._missing():
+            self._go_to(missing[0])
+        elif question := self._passwords.mistyped:
+            self._passwords.clear(question)
+            self._say(Mark.BAD, f"The two entries of the {question.prompt} differ")
+        elif self._actions and self._offer.questions:
+            self._work(partial(self._apply_if_accepted, self._actions, self.plan))
+        else:
+            self.dismiss(self.plan)
+
+    def _go_to(self, field: Input) -> None:
+        if field is self._typed:
             complaint = "nothing was typed"
             if self._typed.value:
                 complaint = f"{self._typed.value} does not match"
             self._verdict.update(content([(sign(Mark.BAD), (f" {complaint}", TextRole.BAD))]))
             self._typed.select_all()
-        self.set_focus(missing[0])
+        self.set_focus(field, scroll_visible=False)
+
+    async def _apply_if_accepted(self, actions: PlanActions, plan: Plan) -> None:
+        self._say(Mark.PENDING, "Checking what you typed; nothing is changed yet")
+        refusal = await actions.accept(self._passwords.answers)
+        if refusal is None:
+            if self.is_active:
+                self.dismiss(plan)
+            return
+        if not isinstance(refusal.error, Unreachable):
+            self._passwords.clear(refusal.question)
+        self._refused_logins += isinstance(refusal.error, PinRefused)
+        self._say(Mark.BAD, refusal_text(refusal, self._refused_logins))
+
+    def action_fix(self) -> None:
+        """Run the fix of a failed check, and check the plan again."""
+        check = self._chosen_check
+        if self._actions and check and check.fix:
+            self._work(partial(self._fix_and_check, self._actions, check.fix))
+
+    def action_check_again(self) -> None:
+        """Make the plan anew."""
+        if self._actions:
+            self._work(partial(self._fix_and_check, self._actions, None))
+
+    async def _fix_and_check(self, actions: PlanActions, fix: PlanFix | None) -> None:
+        if fix:
+            await actions.run_fix(fix, self._show_status)
+        if actions.check_again:
+            self._say(Mark.PENDING, "Checking again")
+            self.post_message(PlanReplaced(await actions.check_again()))
+
+    @on(PlanReplaced)
+    async def _replaced(self, event: PlanReplaced) -> None:
+        self._offer = event.offer
+        await self._show_anew(event.time)
+        if self._failed:
+            self._say(Mark.ATTENTION, f"Checked again: {counted(len(self._failed), 'check')} still failed")
+        else:
+            self._say(Mark.REPORTED, "Checked again: all checks passed")
+
+    def _work(self, work: Callable[[], Awaitable[None]]) -> None:
+        """Do one thing at a time in the background, and show its error."""
+
+        async def run() -> None:
+            try:
+                await work()
+            except HsmctlError as error:
+                self._say(Mark.BAD, capital(error_text(error)))
+            finally:
+                self._busy = False
+
+        if not self._busy:
+            self._busy = True
+            self.run_worker(run(), description="")
+
+    def _say(self, mark: Mark, text: str) -> None:
+        self._show_status(partial(wrap_spans, (sign(mark), (f" {text}", TextRole.PLAIN))))
+
+    def _show_status(self, lines: Status) -> None:
+        self._status.draw(lambda room: lines(room.width))
 
     @on(Check.Changed, "#clients")
-    def _toggled(self) -> None:
-        if self.is_active:
-            self.box_toggled = True
-            self.dismiss(None)
+    async def _toggled(self, event: Check.Changed) -> None:
+        if self._busy:
+            with self.prevent(Check.Changed):
+                event.checkbox.value = self._updates_clients
+            return
+        self._updates_clients = event.value
+        await self._show_anew(event.time, "#clients")
 
     @on(Button.Pressed, "#cancel")
     def _cancelled(self) -> None:
         self.dismiss(None)
+
+
+def refusal_text(refusal: Refusal, refused_logins: int) -> str:
+    """Say why a password was not accepted. `refused_logins` counts those that the window has sent in vain."""
+    prompt = refusal.question.prompt
+    if isinstance(refusal.error, LoginBlocked):
+        return f"This {prompt} was refused before, and was not sent again. Type another, or run :reset_login."
+    if isinstance(refusal.error, PinRefused):
+        tries = counted(refused_logins, "failed login")
+        return f"The {prompt} was refused ({tries} here). CloudHSM locks a user after 5, other tokens maybe sooner."
+    return capital(error_text(refusal.error))
 
 
 def _verb_of(title: str) -> str:

@@ -38,17 +38,19 @@ class PasswordWindow(ModalScreen[Secret | None]):
         self._first: Secret | None = None
         """The first entry of a new password."""
         self._typed = Input(password=True, compact=True)
+        self._title = capital(prompt)
         if prompt.kind is PromptKind.NEW_PASSWORD:
             note = "8 to 32 characters. You will type it twice."
         elif prompt.kind is PromptKind.MFA_CODE:
-            note = "6 digits. The role's credentials are shared with the AWS CLI."
+            self._title = f"MFA code of {prompt.owner.rpartition('/')[2]}"
+            note = f"Type the 6 digits of {prompt.owner}. The role's credentials are shared with the AWS CLI."
         else:
             note = "It is not shown and not saved."
         self._note = Static(content([((note, TextRole.MUTED),)]))
 
     def compose(self) -> ComposeResult:
         """A field that hides what is typed."""
-        with Frame(capital(self._prompt), ("enter submit", "esc cancel")):
+        with Frame(self._title, ("^j submit", "esc cancel")):
             yield self._typed
             yield self._note
 

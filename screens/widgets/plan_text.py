@@ -9,19 +9,21 @@ from itertools import groupby
 from textwrap import wrap
 
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.hints import ui_hint
 from hsmctl.screens.widgets.column import apart, wrap_spans
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 
+from hsmctl.access.actions import AccessAction
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import lasting
+from hsmctl.base.text_format import counted, lasting, some
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.key.rules.change_steps import KeyAction
 
 Numbered = tuple[int, Step]
 _MARGIN = 13
 """Width of the names of effects."""
+_HSM_CHANGES = {str(ClusterAction.CREATE_HSM): 1, str(ClusterAction.DELETE_HSM): -1}
 _FINGERPRINT = re.compile(r"SHA-256 ([0-9a-fA-F:]{64,})")
 
 
@@ -58,23 +60,63 @@ def step_lines(steps: Iterable[Numbered], width: int, done: Collection[int] = ()
             yield from wrap_spans(spans, width)
 
 
+def final_summary_lines(steps: Sequence[Step], width: int) -> Iterable[Spans]:
+    """Show steps that cannot be undone, and are too many to stay in sight, as one sentence."""
+    text = f"{len(steps)} steps cannot be undone"
+    names = [name for name in dict.fromkeys(map(lost_name, steps)) if name]
+    if names:
+        text += f", for {some(names)}"
+    return wrap_spans(((text, TextRole.BAD),), width)
+
+
+def lost_name(step: Step) -> str:
+    """Return the id or name of what a step deletes; empty if it concerns the whole target."""
+    match step.action:
+        case ClusterAction.DELETE_HSM:
+            return step.inputs.get("hsm", "")
+        case AccessAction.DELETE_USER:
+            return step.inputs.get("name", "")
+        case KeyAction.DELETE_KEY | KeyAction.COPY_KEY:
+            return bytes.fromhex(step.inputs.get("label", "")).decode(errors="replace") or step.inputs.get("id", "")
+    return ""
+
+
 def effect_lines(plan: Plan, width: int, cluster: Cluster | None = None) -> Iterator[Spans]:
-    """Show what the plan means for the cluster, the time and the bill, then its warnings."""
+    """Show what the plan means for the cluster, and how long it takes."""
     if cluster:
         for name, value in _hsm_effects(plan, cluster):
             yield from _fact(name, value, width)
     durations = [step.usual for step in plan.steps if step.usual]
     if len(durations) > 1:
         yield from _fact("Time", f"about {lasting(sum(durations, timedelta()))}", width)
-    yield from _fact("Cost", plan.cost, width)
+
+
+def cost_lines(plan: Plan, width: int) -> Iterable[Spans]:
+    """Show what the plan means for the bill, also if the price is not known."""
+    return _fact("Cost", plan.cost or _unpriced_cost(plan), width, TextRole.STRONG)
+
+
+def _unpriced_cost(plan: Plan) -> str:
+    changes = [_HSM_CHANGES[step.action] for step in plan.steps if step.action in _HSM_CHANGES]
+    added = sum(changes)
+    if added > 0:
+        return f"{counted(added, 'more HSM')}, billed by the hour (price_per_hour is not set)"
+    if added < 0:
+        return f"{counted(-added, 'HSM')} no longer billed"
+    if changes and changes[0] > 0:
+        return "1 more HSM, billed until the old one is deleted"
+    return ""
+
+
+def warning_lines(plan: Plan, width: int) -> Iterator[Spans]:
+    """Show what the operator should know before starting."""
     for warning in plan.warnings:
         yield from wrap_spans((sign(Mark.ATTENTION), (f" {capital(warning)}", TextRole.WARN)), width)
 
 
 def _hsm_effects(plan: Plan, cluster: Cluster) -> Iterator[tuple[str, str]]:
-    changes = {str(ClusterAction.CREATE_HSM): 1, str(ClusterAction.DELETE_HSM): -1}
     counts = [len(cluster.hsms)]
-    for change, run in groupby(changes[step.action] for step in plan.steps if step.action in changes):
+    for change, run in groupby(_HSM_CHANGES[step.action] for step in plan.steps if step.action in _HSM_CHANGES):
         counts.append(counts[-1] + change * len(list(run)))
     deleted_ids = {step.inputs.get("hsm") for step in plan.steps if step.action == ClusterAction.DELETE_HSM}
     if len(counts) > 1 and plan.noun in ("cluster", "hsm"):
@@ -130,7 +172,7 @@ def check_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans]:
         if check.waived:
             yield from wrap_spans((("  Waived: ", TextRole.MUTED), (check.waived, TextRole.PLAIN)), width)
         elif not check.holds and check.fix:
-            yield from wrap_spans((("  Fix: ", TextRole.MUTED), (ui_hint(check.fix), TextRole.ACCENT)), width)
+            yield from wrap_spans((("  Fix: ", TextRole.MUTED), (check.fix, TextRole.ACCENT)), width)
 
 
 def permission_lines(plan: Plan, width: int, command: str = "") -> Iterator[Spans]:
@@ -145,6 +187,8 @@ def plan_lines(plan: Plan, width: int) -> Iterator[Spans]:
     yield from step_lines(enumerate(plan.steps, 1), width)
     yield ()
     yield from effect_lines(plan, width)
+    yield from cost_lines(plan, width)
+    yield from warning_lines(plan, width)
     yield from permission_lines(plan, width)
     if checks := checks_of(plan):
         yield from ((), heading("Checks"), *check_lines(checks, width))

@@ -41,16 +41,17 @@ class WaitWindow(ModalScreen[None]):
         super().__init__(classes=f"{COVER} -unseen")
         self._what = what
         self._escaped: Future[None] | None = None
-        self._leaving = False
+        self.left = asyncio.Event()
+        """Set when the change has ended, or has started its operation."""
 
     def leave(self) -> None:
         """Uncover the screen below, as soon as no other window is above this one."""
-        self._leaving = True
+        self.left.set()
         self.on_screen_resume()
 
     def on_screen_resume(self) -> None:
         """Leave now if that was not possible earlier."""
-        if self._leaving and self.is_active:
+        if self.left.is_set() and self.is_active:
             cast("BaseApp[None]", self.app).key_queue.drop()
             self.dismiss(None)
 

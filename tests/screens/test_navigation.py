@@ -108,7 +108,7 @@ async def test_a_slip_in_a_new_password_is_corrected_in_its_window():
     async with opened() as stage:
         ask = password_asker(stage.app)
         connection = SimpleNamespace(asked=lambda prompt, _: ask(prompt))
-        answer = start(lambda: Passwords._typed(SimpleNamespace(connection=connection), "bob", None))
+        answer = start(lambda: Passwords.typed(SimpleNamespace(connection=connection), "bob", None))
         await stage.sees("New password of bob")
         burst(stage, "abc\r")
         await stage.sees("8 to 32")

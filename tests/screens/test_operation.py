@@ -95,7 +95,7 @@ async def test_what_goes_on_again_begins_where_it_stood(tmp_path: Path) -> None:
         (operation,) = connection.operations.all()
         started: list[int] = []
         stage.app.changed.subscribe(stage.app.screen, lambda fleet: started.extend(run.done for run in fleet.runs))
-        await stage.app.session.resume(operation)
+        await stage.app.session.resume(operation, playbook_of(connection, "cluster"))
         assert started[0] == 1
 
 
@@ -161,7 +161,7 @@ async def test_keys_of_one_burst_reach_the_window_that_the_first_ones_open(tmp_p
         await _armed_at_cluster(stage)
         for key in (":", *"remove", "enter", *HSMS[0][-6:], "enter"):
             stage.app.post_message(Key({":": "colon"}.get(key, key), key if len(key) == 1 else None))
-        await stage.sees("started; :operation shows the progress")
+        await stage.until(lambda: stage.app.session.fleet.runs, "the operation")
         await stage.settle()
         assert len(world.plane.held[CLUSTER].hsms) == 2
 
@@ -187,6 +187,7 @@ async def test_it_goes_on_wherever_one_looks_and_the_header_says_so(tmp_path: Pa
         await stage.sees("Create an HSM")
         await stage.pilot.press("right", "enter")
         await stage.sees_line("● 1 op")
+        await stage.sees_line("● Add 1 HSM to", "step 1/3")
         await stage.enter("stop")
         await stage.pilot.press("escape", "x")
         await stage.sees_line("● Add 1 HSM", "running")
@@ -194,6 +195,7 @@ async def test_it_goes_on_wherever_one_looks_and_the_header_says_so(tmp_path: Pa
         await stage.settle()
         await stage.sees_line("Add 1 HSM", "finished")
         assert len(world.plane.held[CLUSTER].hsms) == 4
+        assert not stage.app.screen.query("OperationStrip")
 
 
 async def test_a_plan_that_cannot_be_made_is_one_line() -> None:

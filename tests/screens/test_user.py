@@ -47,8 +47,10 @@ async def test_a_user_is_made_through_the_form_of_the_command_line(tmp_path: Pat
         await stage.pilot.press(*"bob", "down", "right", "right")
         await stage.sees("bob --role crypto-user")
         await stage.pilot.press("ctrl+j")
-        await stage.sees("bob", "Cancel", "Apply")
-        await stage.press("ctrl+j")
+        await stage.sees("bob", "Cancel", "Apply", "Password of admin", "New password of bob")
+        for field in stage.app.screen.query(Input):
+            field.value = "correct horse"
+        await stage.pilot.press("ctrl+j")
         await stage.sees_line("bob", "crypto-user", "full")
 
 

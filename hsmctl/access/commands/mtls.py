@@ -159,7 +159,7 @@ def _sources(session: Session, cluster_id: str) -> Precondition:
         problem="hosts other than the registered clients may reach the HSMs",
         holds=False,
         grade=Grade.INFERRED,
-        fix="hsmctl net exposure lists the sources; register them as clients, or add --allow-sources REASON",
+        fix="list the sources (hsmctl net exposure) and register them as clients, or add --allow-sources REASON",
         waiver="--allow-sources",
     )
     try:

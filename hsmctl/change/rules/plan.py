@@ -16,6 +16,8 @@ A step must mean the same in that process, which can have another folder, other 
   something of another machine, or a relative path, which earlier versions stored.
 - `uses` leaves out a file that is not needed any more, or whose content is proved by a stored digest. If a plan of an
   earlier version shows what a relative path meant, the runner's `upgrade` puts that into the step.
+
+If a step can prompt for a password that planning has not asked for, give its `Runner` a `secrets`.
 """
 
 from __future__ import annotations

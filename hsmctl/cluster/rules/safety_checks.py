@@ -136,7 +136,7 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
         holds=count >= 2 or not takes_active,
         inputs=leaving.inputs,
         why=f"currently {len(cluster.active_hsms)}",
-        fix="add an HSM first, or --allow-outage REASON",
+        fix=f"add an HSM first (hsmctl hsm add {cluster.cluster_id}), or --allow-outage REASON",
         waiver="--allow-outage",
     )
 
@@ -155,7 +155,7 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
         holds=zones_after >= min(2, zones_before) or zones_after == 0,
         inputs=leaving.inputs,
         why=f"currently {zones_before}",
-        fix="add an HSM in another AZ first, or --allow-single-az REASON",
+        fix=f"add an HSM in another AZ first (hsmctl hsm add {cluster.cluster_id}), or --allow-single-az REASON",
         waiver="--allow-single-az",
     )
 

@@ -5,7 +5,8 @@ The choice is a mapping of texts, because the journal stores it: `ca` is the kin
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 
 from hsmctl.base.clock import Clock
@@ -14,6 +15,7 @@ from hsmctl.base.output_files import check_outputs, write_output
 from hsmctl.base.pem import pem_blocks, read_certificates
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.base.text_file import read_bytes
+from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.io.certificate_rules import in_issuing_order
 from hsmctl.cluster.output_kinds import NEW_CA_FILE, NEW_CA_KEY
 from hsmctl.connection import Connection, Service
@@ -26,6 +28,7 @@ from hsmctl.token.rules.key_name import KeyName
 CaChoice = Mapping[str, str]
 
 _SOFTWARE = ("file", "new")
+_LOGIN_SECONDS = 60.0
 _HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --signed-cert FILE"
 
 
@@ -38,12 +41,15 @@ def passphrases(ask: Callable[[Prompt], Secret]) -> Callable[[CaChoice], Secret]
         if file:
             return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
         passphrase = ask(prompt)
-        is_new_key = choice["ca"] == "new" and not Path(choice["key"]).exists()
-        if is_new_key and ask(prompt.repeated()) != passphrase:
+        if _has_new_key(choice) and ask(prompt.repeated()) != passphrase:
             raise UsageError(prompt, "the two entries do not match", "try again")
         return passphrase
 
     return read
+
+
+def _has_new_key(choice: CaChoice) -> bool:
+    return choice["ca"] == "new" and not Path(choice["key"]).exists()
 
 
 class NamedAuthorities(Service):
@@ -120,6 +126,18 @@ class NamedAuthorities(Service):
         else:
             key = _read(choice["key"], _all_blocks).encode()
             matching_key(_read(choice["certificate"], _chain).encode(), key, self._passphrase(choice))
+
+    def secrets(self, choice: CaChoice) -> Iterator[StepSecret]:
+        """What opening the CA may prompt for."""
+        connection = self.connection
+        if choice.get("ca") == "token":
+            token = partial(connection.token, choice["token"])
+            yield StepSecret(
+                read=lambda: connection.login(token()),
+                test=lambda: connection.token_opener.look([token()], _LOGIN_SECONDS, lambda _, __: None),
+            )
+        elif choice.get("ca") in _SOFTWARE and not choice.get("passphrase_file"):
+            yield StepSecret(read=partial(self.check_usable, choice), is_new=_has_new_key(choice))
 
     def known_certificate(self, choice: CaChoice) -> str | None:
         """The CA's certificate or chain, PEM, if it can be read without a login; else None."""

@@ -1,0 +1,134 @@
+"""Find out which secrets an operation would prompt for, and take and test them before it starts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+
+from hsmctl.app.plans import playbook_of
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.secret import Prompt, PromptKind, Secret
+from hsmctl.change.operations import Playbook
+from hsmctl.change.rules.operation import Operation
+from hsmctl.change.rules.step_secret import StepSecret
+from hsmctl.connection import Connection
+
+_LOGIN_SECONDS = 60.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Question:
+    """A secret that must be typed."""
+
+    prompt: Prompt
+    is_new: bool = False
+    """Whether it is to be typed twice."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Refusal:
+    """Why the answer to a question was not accepted."""
+
+    question: Question
+    error: HsmctlError
+
+
+class _Unanswered(Exception):
+    """Ends the reading of a secret that would have to be typed."""
+
+    def __init__(self, prompt: Prompt) -> None:
+        super().__init__()
+        self.prompt = prompt
+
+
+class PlanSecrets:
+    """The secrets of one operation. They stay with its playbook: no other change uses or forgets them."""
+
+    def __init__(self, connection: Connection, operation: Operation) -> None:
+        """What was typed while the plan was made is taken over."""
+        self._ask = connection.ask
+        self._connection = connection.for_change()
+        self._operation = operation
+        self._secrets: dict[Question, StepSecret] = {}
+        self.playbook: Playbook = playbook_of(self._connection, operation.plan.noun)
+        """Runs the operation with the accepted answers."""
+
+    def questions(self) -> tuple[Question, ...]:
+        """What the unfinished steps would prompt for, each once."""
+        for secret in self._needed():
+            prompt = self._prompt_of(secret)
+            is_known = any(question.prompt == prompt for question in self._secrets)
+            if prompt is not None and not is_known:
+                self._secrets[Question(prompt=prompt, is_new=secret.is_new)] = secret
+        return tuple(self._secrets)
+
+    def accept(self, answers: Mapping[Question, Secret]) -> Refusal | None:
+        """Keep the answers for the operation, unless one is refused. No login is tried while an answer is unusable."""
+        refusal = self._read(answers) or self._test(answers)
+        if refusal:
+            self._connection.answers.discard(answers.values())
+            self._connection.passwords.discard(answers.values())
+        return refusal
+
+    def _read(self, answers: Mapping[Question, Secret]) -> Refusal | None:
+        for question, answer in answers.items():
+            self._connection.ask = partial(self._answer, answer)
+            try:
+                self._secrets[question].read()
+            except HsmctlError as error:
+                return Refusal(question=question, error=error)
+            finally:
+                self._connection.ask = self._ask
+        return None
+
+    def _test(self, answers: Mapping[Question, Secret]) -> Refusal | None:
+        for question in answers:
+            try:
+                self._secrets[question].test()
+            except HsmctlError as error:
+                return Refusal(question=question, error=error)
+        return None
+
+    def _prompt_of(self, secret: StepSecret) -> Prompt | None:
+        self._connection.ask = partial(self._answer, None)
+        try:
+            secret.read()
+        except _Unanswered as unanswered:
+            return unanswered.prompt
+        except HsmctlError:  # an earlier step may create what is missing; else its own step reports this
+            return None
+        finally:
+            self._connection.ask = self._ask
+        return None
+
+    def _answer(self, answer: Secret | None, prompt: Prompt) -> Secret:
+        if prompt.kind is PromptKind.MFA_CODE:  # it belongs to the AWS session, and expires in 30 seconds
+            return self._ask(prompt)
+        if answer is None:
+            raise _Unanswered(prompt)
+        return answer
+
+    def _needed(self) -> Iterator[StepSecret]:
+        operation = self.playbook.upgraded(self._operation)
+        for record in operation.left:
+            runner = self.playbook.runners.get(record.step.action)
+            if runner is None:
+                continue
+            for secret in runner.secrets(record.step, operation):
+                if record.changed:  # the step may have changed this password, and a login would count as a failure
+                    yield replace(secret, test=lambda: None)
+                else:
+                    yield secret
+        is_resumed = bool(operation.operation_id)
+        if is_resumed:  # a new plan has logged in to its tokens already
+            token_names = {name for uses in self.playbook.uses(operation) for name in uses.tokens if name}
+            yield from map(self._token_login, sorted(token_names))
+
+    def _token_login(self, name: str) -> StepSecret:
+        connection = self._connection
+        replica = partial(connection.replica, name, self._operation.plan.cluster_id)
+        return StepSecret(
+            read=lambda: connection.login(replica()),
+            test=lambda: connection.token_opener.look([replica()], _LOGIN_SECONDS, lambda _, __: None),
+        )

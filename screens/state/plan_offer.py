@@ -1,0 +1,33 @@
+"""A plan with all that its window offers: passwords to type, fixes to run, and the choice about client hosts."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from hsmctl.screens.state.command import UiCommand
+
+    from hsmctl.app.plan_secrets import Question
+    from hsmctl.change.rules.plan import Plan
+
+
+class PlanFix(NamedTuple):
+    """The command that fixes a failed check."""
+
+    title: str
+    command: UiCommand
+    arguments: str
+
+
+@dataclass(frozen=True, slots=True)
+class PlanOffer:
+    """A plan as it was last checked."""
+
+    plan: Plan
+    without_clients: Plan | None = None
+    """The same change without the update of the client hosts, if `plan` has one."""
+    questions: tuple[Question, ...] = ()
+    fixes: Mapping[str, PlanFix] = field(default_factory=dict)
+    """By the text of a failed check's fix."""

@@ -1,0 +1,69 @@
+"""The lines above the key line that show running operations."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.command_list import OPERATION
+from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.widgets.column import apart
+from hsmctl.screens.widgets.detail import Detail
+from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.header import KeyLine
+
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted, lasting, shortened
+
+_MOST_LINES = 2
+_SHORTEST_STEP = 16
+"""Columns from which the text of the step is shown."""
+
+
+class OperationStrip(Detail):
+    """A line for each running operation or command. It exists only while there is one, and has no timer."""
+
+    def show_running(self, runs: Sequence[RunningChange], commands: Sequence[str], now: datetime) -> None:
+        """Show operations, and the commands whose window was closed."""
+        self.draw(lambda room: strip_lines(runs, commands, now, room.width))
+
+    def on_click(self) -> None:
+        """Open the list of operations."""
+        self.post_message(KeyLine.Chosen(OPERATION))
+
+
+def strip_lines(runs: Sequence[RunningChange], commands: Sequence[str], now: datetime, width: int) -> list[Spans]:
+    """Show what is running, in two lines at most."""
+    lines = [progress_line(run, now, width) for run in runs]
+    lines += [
+        (sign(Mark.PENDING), (f" {capital(title)}", TextRole.STRONG), ("  no answer yet", TextRole.MUTED))
+        for title in commands
+    ]
+    if len(lines) > _MOST_LINES:
+        others = f" {counted(len(lines) - 1, 'more operation')} running"
+        return [lines[0], (sign(Mark.PENDING), (others, TextRole.PLAIN))]
+    return lines
+
+
+def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
+    """Show an operation's title, its step, and the time of that step against the usual one."""
+    steps = run.plan.steps
+    number = max(run.number, min(run.done + 1, len(steps)))
+    step = steps[number - 1]
+    spent = run.spent(number, now) or timedelta()
+    times = lasting(timedelta(seconds=int(spent.total_seconds())))
+    times_role = TextRole.PLAIN
+    if step.usual:
+        times += f", usually {lasting(step.usual)}"
+        if spent > step.usual:
+            times_role = TextRole.WARN
+    count = f"  step {number}/{len(steps)}"
+    room = width - len("● ") - len(count) - len(times) - 2
+    title = shortened(capital(run.title), max(_SHORTEST_STEP, room))
+    room -= len(title) + 1
+    step_text = ""
+    if room >= _SHORTEST_STEP:
+        step_text = f" {shortened(step.says, room)}"
+    left = sign(Mark.PENDING), (f" {title}", TextRole.STRONG), (count, TextRole.PLAIN), (step_text, TextRole.MUTED)
+    return apart(left, ((times, times_role),), width)

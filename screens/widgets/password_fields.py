@@ -1,0 +1,62 @@
+"""The fields of a plan's window for the passwords that its steps need."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.widgets.glyph import TextRole, content
+from textual.containers import HorizontalGroup
+from textual.widgets import Input, Static
+
+from hsmctl.app.plan_secrets import Question
+from hsmctl.base.secret import Secret
+from hsmctl.base.text_format import shortened
+
+_LONGEST_LABEL = 42
+
+
+class PasswordFields:
+    """A field for each question, and two for a password that nothing can test."""
+
+    def __init__(self, questions: Sequence[Question], typed: Mapping[str, str]) -> None:
+        """`typed` are texts to begin with, by the names of their fields."""
+        self._fields: dict[Question, list[Input]] = {}
+        for question in questions:
+            prompts = {str(question.prompt): ""}
+            if question.is_new:
+                prompts[str(question.prompt.repeated())] = "again"
+            self._fields[question] = [
+                Input(typed.get(name), placeholder=placeholder, name=name, password=True, compact=True)
+                for name, placeholder in prompts.items()
+            ]
+
+    def rows(self) -> Iterator[HorizontalGroup]:
+        """Yield a row for each question."""
+        labels = {question: shortened(capital(question.prompt), _LONGEST_LABEL) for question in self._fields}
+        width = max(map(len, labels.values()), default=0)
+        for question, fields in self._fields.items():
+            label = Static(content([((labels[question].ljust(width), TextRole.PLAIN),)]))
+            yield HorizontalGroup(label, *fields, classes="password")
+
+    @property
+    def blank(self) -> list[Input]:
+        """The fields that are still empty."""
+        return [field for fields in self._fields.values() for field in fields if not field.value]
+
+    @property
+    def mistyped(self) -> Question | None:
+        """The first question whose two entries differ."""
+        differing = (question for question, fields in self._fields.items() if fields[0].value != fields[-1].value)
+        return next(differing, None)
+
+    @property
+    def answers(self) -> dict[Question, Secret]:
+        """What was typed."""
+        return {question: Secret(fields[0].value) for question, fields in self._fields.items()}
+
+    def clear(self, question: Question) -> None:
+        """Empty the fields of one question, and put the cursor there."""
+        for field in self._fields[question]:
+            field.value = ""
+        self._fields[question][0].focus(scroll_visible=False)

@@ -1,0 +1,149 @@
+"""What a plan's window keeps in sight, and what it keeps of the typed text while passwords and fixes are tried."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from hsmctl.screens.state.plan_offer import PlanOffer
+from hsmctl.screens.views.plan_fixes import suggested_command
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
+from hsmctl.screens.widgets.plan_text import cost_lines
+from support.screens.stage import opened, staged
+from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, World
+from textual.widgets import Input
+
+from hsmctl.app.plan_secrets import Question, Refusal
+from hsmctl.base.errors import PinRefused
+from hsmctl.base.secret import Prompt, PromptKind, Secret
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.sync.holds import ClusterHolds
+
+CREATE = Step(action=ClusterAction.CREATE_HSM, says="create an HSM")
+WAIT = Step(action=ClusterAction.WAIT_HSM, says="wait", effect=Effect.WAIT)
+ADMIN = Question(prompt=Prompt(PromptKind.PASSWORD, "admin"))
+NEW = Question(prompt=Prompt(PromptKind.NEW_PASSWORD, "bob"), is_new=True)
+
+
+def _delete(hsm: str) -> Step:
+    return Step(action=ClusterAction.DELETE_HSM, says=f"delete {hsm}", effect=Effect.DESTROY, inputs={"hsm": hsm})
+
+
+def _plan(*steps: Step, **fields) -> Plan:
+    return Plan(title="scale", region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=CLUSTER, steps=steps, **fields)
+
+
+async def test_cost_warnings_and_irreversible_steps_are_in_sight_once() -> None:
+    priced = {"cost": "+1.60 USD per hour", "warnings": ("it is Friday",)}
+    many = [step for number in range(30) for step in (_delete(f"hsm-{number}"), WAIT)]
+    async with opened() as stage:
+        for plan, final in (
+            (_plan(CREATE, _delete("hsm-a"), **priced), "Delete hsm-a. This cannot be undone"),
+            (_plan(CREATE, _delete("hsm-a"), *[WAIT] * 30, **priced), "Delete hsm-a. This cannot be undone"),
+            (_plan(*many, **priced), "30 steps cannot be undone, for hsm-0, hsm-1, hsm-2 and 27 more"),
+        ):
+            await stage.app.push_screen(ConfirmWindow(plan))
+            await stage.sees(final, "+1.60 USD", "It is Friday")
+            await stage.pilot.pause()
+            assert [stage.text.count(text) for text in (final, "+1.60 USD", "It is Friday")] == [1, 1, 1]
+            stage.app.screen.action_page(9)
+            await stage.pilot.pause()
+            assert [stage.text.count(text) for text in (final, "+1.60 USD")] == [1, 1]
+            await stage.app.pop_screen()
+
+
+@pytest.mark.parametrize(
+    ("steps", "cost"),
+    [
+        ((CREATE, CREATE), "2 more HSMs, billed by the hour"),
+        ((_delete("a"),), "1 HSM no longer billed"),
+        ((CREATE, _delete("a")), "1 more HSM, billed until the old one is deleted"),
+    ],
+)
+def test_the_cost_is_named_without_a_price(steps, cost) -> None:
+    [line] = cost_lines(_plan(*steps), 100)
+    assert cost in line[-1][0]
+
+
+async def test_the_box_and_a_wrong_password_cost_nothing_else_that_was_typed() -> None:
+    unwell = Precondition(what="it is well", holds=False, waiver="--allow-degraded")
+    plan = _plan(_delete(HSMS[0]), WAIT, preconditions=(unwell,))
+    without_clients = replace(plan, steps=plan.steps[:1])
+    tried, results = [], []
+
+    async def accept(answers):
+        tried.append(answers)
+        if answers[ADMIN] != Secret("right"):
+            return Refusal(question=ADMIN, error=PinRefused("admin", "wrong"))
+        return None
+
+    window = ConfirmWindow(
+        PlanOffer(plan, without_clients, (ADMIN, NEW)), actions=PlanActions(accept=accept, run_fix=None)
+    )
+    async with opened() as stage:
+        await stage.app.push_screen(window, results.append)
+        await stage.pilot.pause()
+        for field, text in zip(window.query(Input), ("why", HSMS[0][-6:], "wrong", "horse", "house"), strict=True):
+            field.value = text
+        await stage.pilot.press("up", "space")
+        await stage.sees("[ ] Update the client hosts")
+        await stage.pilot.press("ctrl+j")
+        await stage.sees("The two entries of the new password of bob differ")
+        assert not tried
+        await stage.pilot.press("x", "enter", "x", "enter")
+        await stage.sees("The password of admin was refused (1 failed login here)")
+        assert [field.value for field in window.query(Input)] == ["why", HSMS[0][-6:], "", "x", "x"]
+        await stage.pilot.press("enter", *"right")
+        assert "right" not in stage.text
+        await stage.pilot.press("enter")
+        await stage.until(lambda: results, "the answer")
+    assert len(tried) == 2
+    assert results == [without_clients.waiving({"--allow-degraded": "why"})]
+
+
+async def test_the_fix_of_a_failed_check_has_its_own_plan_and_leads_back(tmp_path: Path) -> None:
+    world = World()
+    cluster = world.plane.held[CLUSTER]
+    world.plane.held[CLUSTER] = replace(cluster, hsms=cluster.hsms[:2])
+    async with staged(world.hsmctl(folder=tmp_path), (100, 40)) as stage:
+        stage.app.session.arming.arm()
+        await stage.press("2")
+        await stage.pilot.press("ctrl+d")
+        await stage.sees("1 ACTIVE HSM would remain", "^f  Add HSM")
+        stage.app.screen.query_one("#typed", Input).value = HSMS[0][-6:]
+        await stage.pilot.press("ctrl+f")
+        await stage.sees("Add 1 HSM to")
+        assert len(world.plane.held[CLUSTER].hsms) == 2
+        await stage.pilot.press("ctrl+j")
+        await stage.sees("Checked again", "matches")
+        await stage.misses("would remain")
+        assert len(world.plane.held[CLUSTER].hsms) == 3
+
+
+async def test_a_plan_is_checked_again_with_a_key(tmp_path: Path) -> None:
+    connection = World().hsmctl(folder=tmp_path)
+    connection.use(ClusterHolds).put(CLUSTER, "keys differ")
+    async with staged(connection, (100, 40)) as stage:
+        stage.app.session.arming.arm()
+        await stage.press("2")
+        await stage.pilot.press("ctrl+d")
+        await stage.sees("cannot be waived", " f  Release")
+        connection.use(ClusterHolds).release(CLUSTER, "they agree")
+        await stage.pilot.press("r")
+        await stage.sees("Checked again: all checks passed", "to confirm")
+
+
+@pytest.mark.parametrize(
+    ("hint", "command"),
+    [
+        ("hsmctl sync hold release c --reason TEXT", "hsmctl sync hold release c"),
+        ("add --now REASON, or first: hsmctl key disable 'a b'", "hsmctl key disable 'a b'"),
+        ("add an HSM first (hsmctl hsm add c), or --allow-outage REASON", "hsmctl hsm add c"),
+        ("change it on one of the clusters; hsmctl never overwrites a key", ""),
+        ("fix what hsmctl sync check reports", ""),
+    ],
+)
+def test_only_a_command_that_is_offered_is_a_fix(hint, command) -> None:
+    assert suggested_command(hint) == command
