@@ -447,7 +447,8 @@ def test_inactive_hsms_are_removed_first_then_those_with_the_fewest_keys() -> No
 
 
 def replacing_one_that_lacks_a_key(folder: Path):
-    outside, connection = opened(world.three_hsms(), folder)
+    outside = World()
+    connection = outside.hsmctl(world.aws_context(), folder=folder)
     outside.estate.keys[HSMS[1]] = [4.0] * 30
     waivers = {SafetyCheck.COUNTS: "it lacks a key"}
     plan = connection.use(Hsms).plan_replace(connection.account.only(None), HSMS[1], waivers, keep_ip=False)

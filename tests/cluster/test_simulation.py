@@ -1,4 +1,4 @@
-"""Plays random histories of changes and checks with faults and crashes; scripts/simulate plays any number of them."""
+"""Plays random histories of changes and checks with faults and crashes."""
 
 from __future__ import annotations
 
@@ -12,10 +12,11 @@ from support.cluster.simulation import failure, history, problem, shortest
 from hsmctl.connection import Connection
 
 
+@pytest.mark.parametrize("histories", [100, pytest.param(500, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("first", range(0, 40_000, 10_000))
-def test_no_short_history_breaks_a_promise(first: int) -> None:
+def test_no_short_history_breaks_a_promise(first: int, histories: int) -> None:
     short = (seed for seed in count(first) if len(history(seed)[1]) <= 5)
-    assert list(filter(None, map(failure, islice(short, 500)))) == []
+    assert list(filter(None, map(failure, islice(short, histories)))) == []
 
 
 @pytest.mark.parametrize(

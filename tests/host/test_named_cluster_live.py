@@ -104,6 +104,11 @@ def each_way(lab: OriginalAndCopy) -> tuple[tuple[str, str], ...]:
     return (lab.original, lab.copy), (lab.copy, lab.original)
 
 
+def pair(lab: OriginalAndCopy, reader: str, turn: int) -> tuple[str, str]:
+    """The cluster that a command names, and the other one; each command begins with another than the one before."""
+    return each_way(lab)[(list(READERS).index(reader) + turn) % 2]
+
+
 def run(lab: OriginalAndCopy, reader: str, cluster: str) -> tuple[Ended, set[str]]:
     """What a command answers, and the hosts that it asks."""
     change = f"--cluster {cluster} --dry-run"
@@ -116,24 +121,26 @@ def run(lab: OriginalAndCopy, reader: str, cluster: str) -> tuple[Ended, set[str
         ONLY_NOTE.unlink()
 
 
+@pytest.mark.parametrize("turn", [0, pytest.param(1, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("reader", READERS)
-def test_only_the_host_that_serves_the_cluster_is_asked(lab: OriginalAndCopy, reader: str) -> None:
-    for cluster, other in each_way(lab):
-        lab.point("app1", other)
-        lab.point("app2", cluster)
-        ended, hosts = run(lab, reader, cluster)
-        assert hosts == {"app2"}, ended.text
-        assert mark(other) not in ended.text
+def test_only_the_host_that_serves_the_cluster_is_asked(lab: OriginalAndCopy, reader: str, turn: int) -> None:
+    cluster, other = pair(lab, reader, turn)
+    lab.point("app1", other)
+    lab.point("app2", cluster)
+    ended, hosts = run(lab, reader, cluster)
+    assert hosts == {"app2"}, ended.text
+    assert mark(other) not in ended.text
 
 
+@pytest.mark.parametrize("turn", [1, pytest.param(0, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("reader", READERS)
-def test_without_such_a_host_the_answer_is_unknown(lab: OriginalAndCopy, reader: str) -> None:
-    for cluster, other in each_way(lab):
-        lab.point("app1", other)
-        lab.point("app2", other, cluster)
-        ended, hosts = run(lab, reader, cluster)
-        assert (hosts, ended.code in READERS[reader]) == (set(), True), ended.text
-        assert f"app1 serves {other}" in " ".join(ended.text.split())
+def test_without_such_a_host_the_answer_is_unknown(lab: OriginalAndCopy, reader: str, turn: int) -> None:
+    cluster, other = pair(lab, reader, turn)
+    lab.point("app1", other)
+    lab.point("app2", other, cluster)
+    ended, hosts = run(lab, reader, cluster)
+    assert (hosts, ended.code in READERS[reader]) == (set(), True), ended.text
+    assert f"app1 serves {other}" in " ".join(ended.text.split())
 
 
 @pytest.mark.parametrize("reader", DIRECT_READERS)

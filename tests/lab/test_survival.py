@@ -1,6 +1,6 @@
 """Proves that a lab survives kill -9 of any process at any moment: no token and no key is lost, `lab up` continues.
 
-`HSMCTL_SURVIVAL_ROUNDS` is the number of kills in each test; `HSMCTL_SURVIVAL_SEED` repeats an earlier run.
+`HSMCTL_SURVIVAL_ROUNDS` is the number of kills in each slow test; `HSMCTL_SURVIVAL_SEED` repeats an earlier run.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ UP_SECONDS, WORK_SECONDS = 3.0, 1.5
 """The latest time of a kill, in seconds."""
 LEGAL = (0, 3, 5, 7)
 """Allowed exit codes of a command during a kill: success, unknown, conflict, refused by the HSM."""
+pytestmark = pytest.mark.parametrize("rounds", [1, pytest.param(ROUNDS, marks=pytest.mark.slow)], ids=["once", "often"])
 _log = logging.getLogger(__name__)
 
 
@@ -52,9 +53,11 @@ def live(command: Command) -> LiveLab:
     return LiveLab(command.folder / "lab", OPTIONS)
 
 
-def test_lab_up_continues_after_a_kill_at_any_moment(command: Command, live: LiveLab, chance: Random) -> None:
+def test_lab_up_continues_after_a_kill_at_any_moment(
+    command: Command, live: LiveLab, chance: Random, rounds: int
+) -> None:
     kills = 0
-    while kills < ROUNDS:
+    while kills < rounds:
         moment, victim = chance.uniform(0.3, UP_SECONDS), chance.choice(VICTIMS)
         command.start(*UP)
         time.sleep(moment)
@@ -70,9 +73,9 @@ def test_lab_up_continues_after_a_kill_at_any_moment(command: Command, live: Liv
     _check_whole(command, live)
 
 
-def test_no_key_is_lost_while_keys_are_made(command: Command, live: LiveLab, chance: Random) -> None:
+def test_no_key_is_lost_while_keys_are_made(command: Command, live: LiveLab, chance: Random, rounds: int) -> None:
     promised = _check_whole(command, live)
-    for number in range(ROUNDS):
+    for number in range(rounds):
         moment, victim = chance.uniform(0, WORK_SECONDS), chance.choice(VICTIMS)
         makers = Makers(live, live.hsms(), chance)
         with makers.at_work(f"round-{number}"):

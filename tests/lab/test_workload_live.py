@@ -31,6 +31,7 @@ def test_two_users_create_use_and_delete_keys_on_every_hsm(cluster):
         for entries in audit_logs(cluster).values()
     ):
         assert time.monotonic() < deadline
+        time.sleep(0.3)
     streams = audit_logs(cluster)
     assert len(streams) == 2
     for entries in streams.values():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+from functools import cache
 from typing import Any
 
 import pytest
@@ -19,11 +20,16 @@ Spot = tuple[Any, Any, str]
 """A container, a key in it, and the path to it."""
 
 
+@cache
+def undamaged(name: str):
+    return ask(scenario(name))
+
+
 @pytest.mark.parametrize("section", sorted(set(ACTIONS) - {"Hsms", "Instances", "NatGateways", "PrefixLists"}))
 def test_an_unread_section_makes_a_verdict_unknown_or_leaves_it(section: str) -> None:
     for name in NAMES:
         document = scenario(name)
-        before = ask(document)
+        before = undamaged(name)
         document["snapshot"][section] = None
         after = ask(document)
         assert after.verdict in (before.verdict, NetVerdict.UNKNOWN)

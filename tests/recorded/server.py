@@ -21,6 +21,7 @@ import time
 from typing import Any, BinaryIO, NoReturn
 
 import boto3
+import botocore.hooks
 import botocore.loaders
 import botocore.session
 
@@ -44,11 +45,20 @@ def preload() -> None:
         program = sys.modules["hsmctl.lab_client.io.lab_program"]
         program._PROGRAM = (python, *program._PROGRAM[1:])
     botocore.loaders.create_loader = functools.cache(botocore.loaders.create_loader)  # each reads 10 MB of JSON
+    _share_event_checks()
     if caches := sys.modules.get("hsmctl.aws.sdk_caches"):
         boto3.setup_default_session(botocore_session=caches.with_shared_caches(botocore.session.Session()))
     for name in ("cloudhsmv2", "cloudtrail", "cloudwatch", "ec2", "kms", "logs", "sts"):
         boto3.client(name, region_name="us-east-1", aws_access_key_id="none", aws_secret_access_key="none")
     gc.freeze()  # what is shared between the processes stays shared
+
+
+def _share_event_checks() -> None:
+    """Let botocore rename and check its event handlers once, not for each session: that is half of a session's cost."""
+    hooks = botocore.hooks
+    hooks.accepts_kwargs = functools.lru_cache(maxsize=1024)(hooks.accepts_kwargs)
+    rename = functools.cache(hooks.EventAliaser(None)._alias_event_name)
+    hooks.EventAliaser._alias_event_name = staticmethod(rename)
 
 
 def serve() -> list[str]:

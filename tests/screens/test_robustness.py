@@ -13,12 +13,19 @@ from support.screens.stage import opened, staged
 from support.world import CLUSTER, World, aes, three_hsms
 
 
-async def test_every_screen_is_drawn_in_60_by_20_and_through_a_storm_of_resizes(every_frame) -> None:
+@pytest.mark.parametrize(
+    "sizes",
+    [
+        pytest.param([(1, 1), (60, 20)], id="smallest"),
+        pytest.param([(60, 20), (200, 60), (20, 5), (1, 1), (80, 24), (60, 20)], id="all", marks=pytest.mark.slow),
+    ],
+)
+async def test_every_screen_is_drawn_in_60_by_20_and_through_a_storm_of_resizes(sizes, every_frame) -> None:
     world = World(keys=(aes("鍵🔑-wide"), aes("[/bold]"), aes("\x1b[2J"), aes("plain")))
     async with opened(world, size=(60, 20)) as stage:
         for noun in NOUNS:
             stage.app.go(noun.name, stage.app.session.fleet.cluster(CLUSTER))
-            for size in ((60, 20), (200, 60), (20, 5), (1, 1), (80, 24), (60, 20)):
+            for size in sizes:
                 await stage.pilot.resize_terminal(*size)
             await stage.settle()
             assert isinstance(stage.app.screen, BaseScreen)

@@ -13,9 +13,17 @@ _FLAGS = ("_has_hover_style", "_has_focus_within", "_has_order_style", "_has_odd
 _parse = Stylesheet._parse_rules
 _apply = Stylesheet.apply
 _replace = Stylesheet.replace_rules
+_style_components = Stylesheet._process_component_classes
 _parsed = {}
+_themes = {}
 _sheets = {}
 _places = {}
+
+
+@dataclass
+class _Styles:
+    flags: dict[str, bool]
+    rules: dict | None
 
 
 @dataclass
@@ -24,40 +32,59 @@ class _Place:
 
     questions: list[tuple[int, frozenset[str]]]
     """The pseudo-classes that a rule asks for, by the node's position in the path."""
-    styles: dict = field(default_factory=dict)
-    """Flags and rules, by the answers."""
+    styles: dict[tuple, _Styles] = field(default_factory=dict)
+    """By the answers."""
 
 
 def remember_styles(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Stylesheet, "_parse_rules", _parse_once)
     monkeypatch.setattr(Stylesheet, "apply", _match_once)
     monkeypatch.setattr(Stylesheet, "replace_rules", staticmethod(_replace_if_changed))
+    monkeypatch.setattr(Stylesheet, "_process_component_classes", _style_components_if_changed)
 
 
 def _parse_once(sheet: Stylesheet, css: str, **options):
-    name = css, frozenset(options.items()), frozenset(sheet._variables.items())
+    if vars(sheet).get("named_variables") is not sheet._variables:
+        sheet.named_variables = sheet._variables
+        sheet.theme = _themes.setdefault(frozenset(sheet._variables.items()), len(_themes))
+    name = css, frozenset(options.items()), sheet.theme
     if name not in _parsed:
         _parsed[name] = _parse(sheet, css, **options)
     return _parsed[name]
 
 
 def _match_once(sheet: Stylesheet, node: DOMNode, *, animate: bool = False, cache: object = None) -> None:
-    path = node.css_path_nodes
-    name = _number(sheet), *[(type(each), each._id, frozenset(each._classes)) for each in path]
-    if name not in _places:
-        _places[name] = _Place(_questions(sheet, path))
-    place = _places[name]
-    answers = tuple([path[position].has_pseudo_classes(asked) for position, asked in place.questions])
-    if answers not in place.styles:
+    styles, answers = _look_up(sheet, node)
+    if answers not in styles:
         node.applied_rules = None
         _apply(sheet, node, animate=animate)
-        place.styles[answers] = {flag: getattr(node, flag) for flag in _FLAGS}, node.applied_rules
+        styles[answers] = _Styles({flag: getattr(node, flag) for flag in _FLAGS}, node.applied_rules)
         return
-    flags, rules = place.styles[answers]
-    vars(node).update(flags)
-    if rules:
+    vars(node).update(styles[answers].flags)
+    if rules := styles[answers].rules:
         _replace_if_changed(node, rules, animate)
     sheet._process_component_classes(node)
+
+
+def _style_components_if_changed(sheet: Stylesheet, node: DOMNode) -> None:
+    components = [styles.node for styles in node._component_styles.values()]
+    if not components or not all(_is_current(sheet, component) for component in components):
+        _style_components(sheet, node)
+
+
+def _is_current(sheet: Stylesheet, node: DOMNode) -> bool:
+    styles, answers = _look_up(sheet, node)
+    return answers in styles and styles[answers].rules == vars(node).get("applied_rules")
+
+
+def _look_up(sheet: Stylesheet, node: DOMNode) -> tuple[dict[tuple, _Styles], tuple]:
+    """The styles that are known for the place of a node, and the node's answers to the questions of that place."""
+    path = node.css_path_nodes
+    name = _number(sheet), *[(type(each), each._id, frozenset(each._classes)) for each in path]
+    place = _places.get(name)
+    if place is None:
+        place = _places[name] = _Place(_questions(sheet, path))
+    return place.styles, tuple([path[position].has_pseudo_classes(asked) for position, asked in place.questions])
 
 
 def _replace_if_changed(node: DOMNode, rules: dict, animate: bool = False) -> None:

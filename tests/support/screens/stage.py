@@ -21,6 +21,8 @@ NEVER = 3_600.0
 """A refresh interval longer than any test, in seconds."""
 PATIENCE = 30.0
 """Seconds until a wait fails; enough for a busy machine."""
+HELD_AFTER = 5.0
+"""Seconds after which a request counts as held up by the test itself."""
 
 
 @dataclass(frozen=True)
@@ -68,9 +70,12 @@ class Stage:
         await self._until(lambda text: part not in text, (f"the absence of {part}",))
 
     async def settle(self) -> None:
-        """Wait until all requests are answered and the screen is drawn."""
+        """Wait until all requests are answered, and those that follow from the answers, and the screen is drawn."""
         await self.app.workers.wait_for_complete()
         await self.pilot.pause()
+        deadline = time.monotonic() + HELD_AFTER
+        while not all(worker.is_finished for worker in self.app.workers) and time.monotonic() < deadline:
+            await self.pilot.pause()
 
     async def press(self, *keys: str) -> None:
         """Press keys and wait until their requests are answered."""
