@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from hsmctl.screens.state.command import UiCommand
 
     from hsmctl.app.plan_secrets import Question
+    from hsmctl.aws.cluster import Cluster
     from hsmctl.change.rules.plan import Plan
 
 
@@ -31,3 +32,5 @@ class PlanOffer:
     questions: tuple[Question, ...] = ()
     fixes: Mapping[str, PlanFix] = field(default_factory=dict)
     """By the text of a failed check's fix."""
+    cluster: Cluster | None = None
+    """The cluster whose HSMs it changes, as it was when the plan was made."""

@@ -21,6 +21,7 @@ from hsmctl.app.plans import client_choice, with_warnings
 from hsmctl.base.errors import HsmctlError
 from hsmctl.change.rules.operation import Operation, StepState, new_operation
 from hsmctl.change.rules.plan import Plan
+from hsmctl.cluster.rules.actions import ClusterAction
 
 if TYPE_CHECKING:
     from hsmctl.screens.state.context_session import ContextSession
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
 PLAN_SECONDS = 300.0
 """Time limit for making a plan, which reads safety checks from AWS and HSMs and may list all keys twice."""
 CANCELLED = "cancelled; nothing was changed"
+_HSM_ACTIONS = (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM)
 _OPERATIONS = "operation"
 """The group of the workers that wait for operations and commands."""
 
@@ -102,9 +104,7 @@ async def confirm_and_apply(
         if offer:
             actions = PlanActions(accept=review.accept, run_fix=review.run_fix, check_again=partial(review.offer, make))
             where = context_name(session)
-            confirmed = await window.ask(
-                ConfirmWindow(offer, cluster_of=session.fleet.cluster, where=where, command=command, actions=actions)
-            )
+            confirmed = await window.ask(ConfirmWindow(offer, where=where, command=command, actions=actions))
     except HsmctlError as error:
         screen.warn(error_text(error))
         return False
@@ -162,9 +162,13 @@ class _Review:
             if choice.updating != choice.leaving_alone:
                 variants.append(choice.leaving_alone)
         plans = [connection.operations.with_preconditions(variant) for variant in variants]
+        cluster = None
+        if plans[0].cluster_id and any(step.action in _HSM_ACTIONS for step in plans[0].steps):
+            cluster = connection.account.cluster(plans[0].cluster_id)
         without_clients = plans[1] if len(plans) > 1 else None
         secrets = PlanSecrets(connection, new_operation("", plans[0]))
-        return PlanOffer(plans[0], without_clients, secrets.questions(), plan_fixes(plans, self._screen)), secrets
+        fixes = plan_fixes(plans, self._screen)
+        return PlanOffer(plans[0], without_clients, secrets.questions(), fixes, cluster), secrets
 
     async def offer_to_resume(self, operation: Operation) -> PlanOffer:
         """Find out what the unfinished steps need."""

@@ -36,7 +36,6 @@ from textual.screen import ModalScreen
 from textual.widget import Widget
 from textual.widgets import Button, Collapsible, Input, Static
 
-from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, LoginBlocked, PinRefused, Unreachable
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Secret
@@ -134,15 +133,14 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         target: str = "",
         done: Collection[int] = (),
         *,
-        cluster_of: Callable[[str], Cluster | None] = lambda _: None,
         where: str = "",
         command: str = "",
         actions: PlanActions | None = None,
     ) -> None:
         """`target` is the id of what the plan changes; by default the plan's own.
 
-        `done` are the numbers of steps that are already done, if the plan is resumed. `cluster_of` finds the cluster
-        that it changes, `where` is the context, and `command` the shell command that makes the plan.
+        `done` are the numbers of steps that are already done, if the plan is resumed. `where` is the context,
+        and `command` the shell command that makes the plan.
         """
         super().__init__()
         if isinstance(offer, Plan):
@@ -150,7 +148,6 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         self._offer = offer
         self._target = target
         self._done = done
-        self._cluster_of = cluster_of
         self._where = where
         self._command = command
         self._actions = actions
@@ -241,8 +238,7 @@ class ConfirmWindow(ModalScreen[Plan | None]):
             yield part
 
     def _effects(self, plan: Plan) -> Iterator[Widget]:
-        cluster = self._cluster_of(plan.cluster_id) if plan.cluster_id else None
-        effects = partial(plan_text.effect_lines, plan, cluster=cluster)
+        effects = partial(plan_text.effect_lines, plan, cluster=self._offer.cluster)
         cost = partial(plan_text.cost_lines, plan)
         if any(effects(0)) or any(cost(0)) or plan.warnings:
             warnings = partial(plan_text.warning_lines, plan)
@@ -295,7 +291,8 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         yield from plan_text.check_lines([check], width)
         part = self._failed[index]
         if part.fix and not check.waived:
-            key = self._key("f") if part is self._chosen_check else "↑↓"
+            is_chosen = self._chosen_check is not None and self._chosen_check.fix == part.fix
+            key = self._key("f") if is_chosen else "↑↓ f"
             yield ("  ", TextRole.PLAIN), *keycap(key, part.fix.title)
 
     @property

@@ -61,9 +61,8 @@ def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
     count = f"  step {number}/{len(steps)}"
     room = width - len("● ") - len(count) - len(times) - 2
     title = shortened(capital(run.title), max(_SHORTEST_STEP, room))
-    room -= len(title) + 1
     step_text = ""
-    if room >= _SHORTEST_STEP:
-        step_text = f" {shortened(step.says, room)}"
+    if room - len(title) > _SHORTEST_STEP:
+        step_text = f" {step.says}"
     left = sign(Mark.PENDING), (f" {title}", TextRole.STRONG), (count, TextRole.PLAIN), (step_text, TextRole.MUTED)
     return apart(left, ((times, times_role),), width)

@@ -8,6 +8,7 @@ from hsmctl.screens.state.command_list import COMMON
 from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.fix import fix_action, open_fix
 from hsmctl.screens.views.registry import commands_by_screen
+from hsmctl.screens.widgets.wait_window import WaitWindow
 from support.screens.operation_world import BEGUN, with_operation
 from support.screens.stage import Stage, staged
 from support.world import CLUSTER, HSMS, World
@@ -59,8 +60,7 @@ async def test_no_command_without_arguments(tmp_path: Path) -> None:
             stage.app.go(noun, stage.app.session.fleet.cluster(CLUSTER))
             await stage.settle()
             await stage.app.current_screen.perform(command)
-            if command.form:
-                await stage.sees("esc c")  # cancels a plan, or closes a result
+            await stage.until(lambda: not isinstance(stage.app.screen, WaitWindow), "the next window")
             await _close(stage)
             assert _state(world) == before, command.name
 
