@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
 import boto3
 import pytest
 from slow.interruptions import die_at
+from slow.process_watch import watching_processes
 from support.forked_runs import data, hsmctl, own_lab, require
 
 pytestmark = pytest.mark.slow
@@ -28,7 +27,7 @@ def test_an_empty_lab_gets_a_usable_cluster() -> None:
 
 
 def test_every_password_can_be_in_aws_with_the_client_behind_exec() -> None:
-    with own_lab("--empty") as folder, watching(folder) as seen:
+    with own_lab("--empty") as folder, watching_processes() as seen:
         use_aws_and_exec(folder)
         hsmctl(UP)
         check_usable(folder)
@@ -44,7 +43,7 @@ def test_every_password_can_be_in_aws_with_the_client_behind_exec() -> None:
 
 
 def test_it_is_killed_in_every_step_and_nothing_happens_twice() -> None:
-    with own_lab("--empty") as folder, watching(folder) as seen:
+    with own_lab("--empty") as folder, watching_processes() as seen:
         use_aws_and_exec(folder)
         for step in data(f"{UP} --dry-run", "steps"):
             # Before a purchase a kill only adds the wait for a request that was never sent: test_killed_changes.py
@@ -95,33 +94,10 @@ def passwords(*more: str) -> dict[str, str]:
     return {each["username"]: each["password"] for each in map(json.loads, texts)}
 
 
-@contextmanager
-def watching(folder: Path) -> Iterator[set[bytes]]:
-    """Collect the arguments and environments of the processes that run in the folder or name it."""
-    seen: set[bytes] = set()
-    over = threading.Event()
-
-    def collect() -> None:
-        while not over.wait(0.1):
-            for process in Path("/proc").glob("[0-9]*"):
-                with suppress(OSError):
-                    words = (process / "cmdline").read_bytes()
-                    if bytes(folder) in words or (process / "cwd").readlink().is_relative_to(folder):
-                        seen.update((words, (process / "environ").read_bytes()))
-
-    thread = threading.Thread(target=collect)
-    thread.start()
-    try:
-        yield seen
-    finally:
-        over.set()
-        thread.join()
-
-
 def leaks(folder: Path, seen: set[bytes], secrets: list[str]) -> Iterator[object]:
     """The processes and files that show a password; the lab's AWS and HSMs keep them, its client host must not."""
     texts: dict[object, bytes] = {text: text for text in tuple(seen)}
-    assert any(b"cloudhsm_cli" in text for text in texts.values())
+    assert any(b"cloudhsm_cli" in text and bytes(folder) in text for text in texts.values())
     for path in folder.rglob("*"):
         if path.is_file() and (not path.is_relative_to(folder / "lab") or path.is_relative_to(folder / "lab/client")):
             texts[path] = path.read_bytes()

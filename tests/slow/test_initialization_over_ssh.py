@@ -1,21 +1,19 @@
 """From an empty lab to a cluster under quorum and mutual TLS, over real SSH, with the commands an operator types.
 
-Passwords are typed at a terminal. Meanwhile every process of this machine, and in the end every file, is searched for
-them.
+Passwords are typed at a terminal. Meanwhile every new process of this machine, and in the end every file, is searched
+for them.
 """
 
 from __future__ import annotations
 
 import secrets
 import shlex
-import threading
 import time
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from slow.process_watch import watching_processes
 from support.forked_runs import CLIENT, Operator, data, hsmctl, own_lab, require, shell
 
 pytestmark = pytest.mark.slow
@@ -28,12 +26,14 @@ def test_initialization_quorum_and_mutual_tls_show_no_password() -> None:
     require("openssl", "openssl")
     with own_lab("--empty") as folder:
         session = Initialization(folder)
-        with searching(session.passwords) as seen:
+        with watching_processes() as seen:
             session.activate()
             session.admins()
             session.approved_user()
             session.mutual_tls()
-        assert [*seen, *session.written()] == []
+        assert any(b"cloudhsm_cli" in text and bytes(folder) in text for text in seen)
+        assert [text for text in seen if session.shows_password(text)] == []
+        assert session.written() == []
 
 
 class Initialization:
@@ -149,42 +149,11 @@ class Initialization:
         shell(f"umask 077; openssl {shlex.join(words)}")
         return str(self.folder / words[words.index("-out") + 1])
 
-    def written(self) -> Iterator[str]:
+    def written(self) -> list[Path]:
         """Files with a password in them, the sinks and the lab's own secrets apart."""
         own = {self.folder / "admin", self.folder / "admin2"}
-        for path in self.folder.rglob("*"):
-            if path.is_file() and path not in own and path.parent.name != "secrets":
-                content = path.read_bytes()
-                if any(password.encode() in content for password in self.passwords.values()):
-                    yield str(path)
+        files = (path for path in self.folder.rglob("*") if path.is_file() and path not in own)
+        return [path for path in files if path.parent.name != "secrets" and self.shows_password(path.read_bytes())]
 
-
-@contextmanager
-def searching(passwords: dict[str, str]) -> Iterator[set[str]]:
-    """Search the arguments and environments of all processes for the passwords, again and again."""
-    found: set[str] = set()
-    over = threading.Event()
-
-    def search() -> None:
-        while not over.wait(0.05):
-            for process in Path("/proc").glob("[0-9]*"):
-                found.update(_shows(process, [each.encode() for each in [*passwords.values()]]))
-
-    thread = threading.Thread(target=search)
-    thread.start()
-    try:
-        yield found
-    finally:
-        over.set()
-        thread.join()
-
-
-def _shows(process: Path, wanted: list[bytes]) -> Iterator[str]:
-    """What of a process shows a password; one that is gone shows nothing."""
-    for name in ("cmdline", "environ"):
-        try:
-            text = (process / name).read_bytes()
-        except OSError:
-            continue
-        if any(each in text for each in wanted):
-            yield f"{name} of process {process.name}"
+    def shows_password(self, text: bytes) -> bool:
+        return any(password.encode() in text for password in self.passwords.values())
