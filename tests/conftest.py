@@ -12,6 +12,7 @@ from hypothesis.internal.conjecture import providers
 from support import fork_server
 
 from hsmctl.lab_client.io import lab_program
+from hsmctl.token.io import agent_channel
 
 pytest_plugins = ["slow.plugin"]
 
@@ -47,12 +48,14 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "slow: a long scenario; runs only if -m names this marker")
-    if not hasattr(config, "workerinput") and "slow" not in config.option.markexpr:
+    if not hasattr(config, "workerinput"):
         servers = ExitStack()
         config.add_cleanup(servers.close)
         servers.enter_context(fork_server.serving(with_moto=bool(config.getoption("numprocesses", None))))
     if python := os.environ.get(fork_server.VARIABLE):
         lab_program._PROGRAM = (python, *lab_program._PROGRAM[1:])
+        if "slow" in config.option.markexpr:
+            agent_channel.AGENT = (python, *agent_channel.AGENT[1:])
 
 
 def pytest_collection_modifyitems(config, items):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shlex
 import socket
 import sys
@@ -13,6 +14,7 @@ from pathlib import Path
 
 import pytest
 from slow.scratch_host import on_scratch_host
+from support import fork_server
 from support.forked_runs import ANY, CLIENT, data, hsmctl, own_lab, require, shell
 from support.host import sshd
 
@@ -28,12 +30,13 @@ HOME = Path("/opt/cloudhsm")
 def lab_with_user(options: str) -> Iterator[list[str]]:
     """A lab whose client `own` is the user alice behind an sshd with default limits; yields the ids of the HSMs.
 
-    She can read the client's files in /opt/cloudhsm, and write none of them.
+    She can read the client's files in /opt/cloudhsm, and write none of them. Her cloudhsm-cli is no fork of root's.
     """
     with own_lab(options) as folder:
         folder.chmod(0o755)
         shell(f"""useradd -p '*' -d / alice && rm -rf {HOME} && cp -r {CLIENT} {HOME} && cd {HOME} &&
-            sed -i 's|{folder / CLIENT}|{HOME}|' bin/* etc/*.cfg && chmod -R go+rX .""")
+            sed -i 's|{folder / CLIENT}|{HOME}|' bin/* etc/*.cfg && chmod -R go+rX . &&
+            sed -i 's|{os.environ[fork_server.VARIABLE]}|{sys.executable}|' bin/*""")
         with sshd.running(sshd.prepared(folder / "sshd")) as server:
             with Path("lab/client/ssh_config").open("a") as file:
                 file.write(server.client_config("own"))

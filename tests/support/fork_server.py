@@ -1,7 +1,7 @@
 """Starts the lab's programs as forks of processes that have imported them, which saves most of their CPU time.
 
 `serving` writes a stand-in for Python that passes its arguments, streams and signals to such a fork. A lab that a real
-`hsmctl` process starts, and every lab of the slow tests, still runs on new interpreters.
+`hsmctl` process starts still runs on new interpreters. Slow tests fork the agent too.
 """
 
 import atexit
@@ -28,6 +28,7 @@ IMPORTS = {
     "commands": ("hsmctl.lab.__main__", "hsmctl.lab.hsm.program_clone", "hsmctl.lab.hsm.managed_hsm"),
     "supervisor": ("hsmctl.lab.__main__", "hsmctl.lab.supervisor", "werkzeug.serving", "botocore.session"),
     "cli": ("hsmctl.lab.client.cloudhsm_cli", "encodings.idna"),
+    "agent": ("hsmctl.agent.__main__", "pkcs11", "pkcs11._pkcs11", "pkcs11.util.ec", "pkcs11.util.rsa"),
 }
 """What the server of each program imports. The first is the program itself."""
 MOTO = ("ec2", "s3", "iam", "sts", "logs", "cloudwatch", "secretsmanager", "ssm")
@@ -40,6 +41,8 @@ words = sys.argv[1:]
 program = None
 if words[:3] == ["-P", "-m", "hsmctl.lab"]:
     program = "supervisor" if words[3] == "serve" else "commands"
+if words[:3] == ["-P", "-m", "hsmctl.agent"]:
+    program = "agent"
 # The lab knows its other client hosts by their processes, and an isolated client needs its own namespace.
 if words[:3] == ["-P", "-m", "hsmctl.lab.client.cloudhsm_cli"] and "/clients/" not in words[3]:
     program = "cli" if posix.readlink("/proc/self/ns/mnt") == {namespace!r} else None
