@@ -1,4 +1,4 @@
-"""What pytest does differently for slow tests: it skips those that this machine cannot run, and says so at the end."""
+"""How pytest runs slow tests: the longest first, none that this machine cannot run, and a list of those at the end."""
 
 from __future__ import annotations
 
@@ -7,6 +7,25 @@ from collections.abc import Iterator
 
 import pytest
 from support.unavailable import Unavailable
+
+LONGEST = (
+    "test_busy_lab.py",
+    "test_posture_fixes.py",
+    "test_key_and_user_faults.py",
+    "test_killed_changes.py",
+    "test_cluster_up.py",
+    "test_network_faults.py",
+    "test_each_hsm.py",
+    "test_integrations.py",
+    "test_key_table.py",
+    "test_zone_loss.py",
+)
+"""These files start first, so that the others run while they wait, and all processes end together."""
+
+
+def pytest_collection_modifyitems(items):
+    ranks = {f"tests/slow/{name}": rank for rank, name in enumerate(LONGEST)}
+    items.sort(key=lambda item: ranks.get(item.nodeid.partition("::")[0], len(ranks)))
 
 
 @pytest.hookimpl(wrapper=True)
