@@ -23,7 +23,12 @@ LONGEST = (
 """These files start first, so that the others run while they wait, and all processes end together."""
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
+    """Slow tests of other folders stay together by file, as their neighbors do; here a shared lab needs a mark."""
+    for item in items:
+        if item.get_closest_marker("slow") and not item.nodeid.startswith("tests/slow/"):
+            item.add_marker(pytest.mark.xdist_group(item.path.stem))
     ranks = {f"tests/slow/{name}": rank for rank, name in enumerate(LONGEST)}
     items.sort(key=lambda item: ranks.get(item.nodeid.partition("::")[0], len(ranks)))
 
