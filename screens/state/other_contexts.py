@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from hsmctl.base.errors import HsmctlError
 from hsmctl.base.secret import Prompt, Secret
+from hsmctl.base.settings import Context
 from hsmctl.base.settings_loader import LAB, config_path, folders, load, read
 from hsmctl.connection import Connection
 
@@ -27,14 +29,14 @@ class OtherContexts:
         """Return their names."""
         environ = self.command.environ
         has_lab = (folders(environ).lab_home / "context.toml").exists()
-        names = list(read(config_path(environ)))
+        names = list(self._configured())
         if has_lab:
             names.append(LAB)
         return sorted(names)
 
     def regions(self) -> Sequence[str]:
         """Return the regions named in the configuration; others can be typed."""
-        contexts = read(config_path(self.command.environ)).values()
+        contexts = self._configured().values()
         return sorted({context.region for context in contexts if context.region})
 
     def open(self, context: str | None, region: str | None) -> Connection:
@@ -52,3 +54,10 @@ class OtherContexts:
         if self.ask:
             connection.ask = self.ask
         return connection
+
+    def _configured(self) -> Mapping[str, Context]:
+        """Return the contexts of the file; none while it is invalid, as during an edit. `open` then names the fault."""
+        try:
+            return read(config_path(self.command.environ))
+        except HsmctlError:
+            return {}

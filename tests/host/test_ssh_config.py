@@ -182,3 +182,10 @@ def test_an_ssh_that_hangs_is_given_up_at_the_deadline(tmp_path: Path) -> None:
     with pytest.raises(Unreachable, match="timed out"):
         SshConfig(None, os.fspath(program)).settings(SshAddress(host="app1"), began + 0.2)
     assert time.monotonic() - began < 20
+
+
+def test_an_ssh_that_cannot_be_started_is_named(tmp_path):
+    program = tmp_path / "ssh"
+    program.touch()
+    with pytest.raises(UsageError, match="ssh cannot be started: Permission denied"):
+        read(tmp_path, "", program=str(program))

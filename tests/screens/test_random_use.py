@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import pytest
+from support.screens.contexts import configured
 from support.screens.random_use import confine, use_at_random
 from support.screens.stage import opened
+from support.world import World, aws_context
 from textual.events import Key, MouseDown, MouseUp
 
 
@@ -44,3 +46,10 @@ async def test_keys_after_quit_are_dropped():
         stage.app.exit()
         await stage.app.on_event(Key("colon", ":"))
         assert not stage.app.screen.query("CommandLine")
+
+
+def test_a_configuration_that_is_broken_meanwhile_offers_no_context(tmp_path):
+    contexts = configured(tmp_path, World().hsmctl(aws_context()))
+    assert contexts.contexts() == ["prod"]
+    (tmp_path / "config.toml").write_text("[context.")
+    assert (contexts.contexts(), contexts.regions()) == ([], [])

@@ -104,7 +104,7 @@ def _state(state: HsmState) -> Fault:
 def _failed(world: FaultyWorld) -> None:
     """AWS could not create a fourth HSM."""
     cluster = world.plane.held[CLUSTER]
-    new = replace(hsm("hsm-ddddddddddd", f"{REGION}a", None, HsmState.DEGRADED), eni_id=None, message=CREATION_FAILED)
+    new = replace(hsm("hsm-ddddddddddd", f"{REGION}a", None, HsmState.DEGRADED), eni_id="", message=CREATION_FAILED)
     world.plane.held[CLUSTER] = replace(cluster, hsms=(*cluster.hsms, new))
 
 

@@ -187,6 +187,9 @@ class SshConfig:
             )
         except FileNotFoundError:
             return None
+        except OSError as error:
+            why = f"{self._program} cannot be started: {error.strerror}"
+            raise UsageError(f"no SSH settings for {address.host}", why, HINT) from error
         except subprocess.TimeoutExpired as error:
             raise Unreachable(f"no SSH settings for {address.host}", "ssh -G timed out", HINT) from error
         if run.returncode:

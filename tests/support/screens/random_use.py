@@ -75,7 +75,7 @@ async def _session(user: RandomUser, chance: random.Random, folder: Path, until:
     answers = LateAnswers(chance.randrange(2**32))
     failing = healthy()
     connections = [answers.delay(connection) for connection in _connections(failing, folder)]
-    other_contexts = configured(folder, *connections)
+    other_contexts = configured(folder, *(each for each in connections if each.context.name != "lab"))
     chance.shuffle(connections)
     others = connections[1 : chance.choice((1, 1, 2))]
     options = {"every": 2.0, "others": others, "other_contexts": other_contexts, "start_on": "overview"}

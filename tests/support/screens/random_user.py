@@ -19,7 +19,7 @@ HANG = 30.0
 """Seconds in which the app must have taken the events so far; enough for a busy machine."""
 
 _MOVING = ("up", "down", "down", "left", "right", "tab", "shift+tab", "pageup", "pagedown", "home", "end")
-_ANSWERING = ("enter", "enter", "ctrl+j", "ctrl+j", "ctrl+j", "escape", "escape", "space", "f", "y")
+_ANSWERING = ("enter", "enter", "ctrl+j", "ctrl+j", "ctrl+j", "escape", "escape", "escape", "space", "f", "y")
 _CONTROL = ("backspace", "delete", "ctrl+d", "ctrl+s", "ctrl+p", "ctrl+u", "ctrl+w", "ctrl+a", "ctrl+c", "f1")
 _CHARACTERS = string.ascii_letters + string.digits + string.punctuation + "é鍵"
 _TEXTS = (
@@ -51,7 +51,7 @@ _TEXTS = (
     "x" * 300,
     "",
 )
-_SIZES = ((80, 24), (80, 24), (99, 35), (100, 36), (120, 40), (120, 40), (200, 60), (60, 20), (20, 5), (1, 1))
+_SIZES = (*[(80, 24)] * 6, (99, 35), (100, 36), (120, 40), (200, 60), (60, 20), (40, 12), (20, 5), (1, 1))
 _PAUSES = (0.0, 0.0, 0.005, 0.02, 0.06)
 
 
@@ -69,7 +69,7 @@ class RandomUser:
         """Send a burst of events as a terminal does, and wait until the app has taken them."""
         screen_name = type(app.screen).__name__
         self.seen[screen_name] += 1
-        for _ in range(self._random.choice((1, 1, 1, 2, 5))):
+        for _ in range(self._random.choice((1, 1, 2, 4, 12))):
             for event in self._gesture(app):
                 self.sent += 1
                 self.last_events.append(f"{screen_name}: {event!r}")
