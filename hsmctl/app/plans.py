@@ -70,9 +70,12 @@ def next_command(session: Session, plan: Plan, found: Mapping[str, str]) -> str:
     actions = {step.action: step for step in plan.steps}
     cluster = found.get("cluster_id", plan.cluster_id or "")
     command = next((each for action, each in _NEXT_BY_ACTION.items() if action in actions), _NEXT_BY_NOUN[plan.noun])
+    context = session.connection.context
     if plan.noun == "key" and not cluster:
-        configured = any(token.name == plan.subject for token in session.connection.context.tokens)
+        configured = any(token.name == plan.subject for token in context.tokens)
         command = "key list --on {subject}" if configured else "token list"
+    elif plan.noun == "key" and not (context.tokens or context.conveniences.hsms_are_tokens):
+        command = "sync check {cluster}"
     elif plan.noun == "kms" and any(action.endswith("-kms-key") for action in actions):
         command = "kms key list"
     elif plan.subject == "clients" and plan.noun == "client":

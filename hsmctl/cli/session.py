@@ -309,6 +309,12 @@ class Session:
             else:
                 for cluster in connection.account.clusters():
                     replicas += connection.replicas(cluster)
+        elif plain_names and not replicas:
+            raise Conflict(
+                f"no token {plain_names[0]}",
+                f"context {connection.context.name or 'without a name'} has no tokens",
+                toml_hint("add a token for each cluster, such as its PKCS#11 library", table="tokens"),
+            )
         # The id of a cluster stands for all its HSMs.
         named_cluster_ids = {replica.cluster_id for replica in replicas} & set(plain_names)
         replica_names = [name for name in plain_names if name not in named_cluster_ids]

@@ -26,6 +26,7 @@ from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.cluster_attributes import ClusterAttributes
+from hsmctl.key.cluster_keys import ClusterKeys
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import (
@@ -272,13 +273,21 @@ class KeyChange(Service):
             changed_token = ChangedToken(name=replica.name, identity=identity, inputs=inputs)
             return ChosenKeys(replica, changed_token, keys, ())
 
-        listed = self.connection.token_opener.look(scope.replicas, seconds, look)
+        if scope.replicas[0].cli_user:
+            listed = self._listed_by_cli(scope.replicas[0], seconds)
+        else:
+            listed = self.connection.token_opener.look(scope.replicas, seconds, look)
         chosen = tuple(choose(listed.keys))
         if not chosen:
             where = scope.cluster_id or listed.replica.name
             raise Conflict("no matching key", f"no key on {where} matches", "hsmctl key list")
         check_no_backing_key(chosen)
         return listed._replace(chosen=chosen)
+
+    def _listed_by_cli(self, replica: Replica, seconds: float) -> ChosenKeys:
+        inputs = self.use(PlannedTokens).cli_inputs(replica)
+        changed_token = ChangedToken(name=replica.name, identity=replica.cluster_id, inputs=inputs)
+        return ChosenKeys(replica, changed_token, self.use(ClusterKeys).listed(replica, seconds), ())
 
     def _on_no_other(self, scope: ChangeScope, replica: Replica, chosen: Sequence[Key], seconds: float) -> set[Key]:
         """The keys that only this replica is known to have; of a cluster that is seen as one token, none."""

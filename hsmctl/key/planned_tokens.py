@@ -12,7 +12,7 @@ from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Connection, Service
 from hsmctl.key.rules.change_steps import TokenInputs
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.replica import CLI_ADDRESS, Replica
 from hsmctl.token.token_opener import exact_identity, permanent_identity
 
 _STEP_SECONDS = 60.0
@@ -37,6 +37,10 @@ class PlannedTokens(Service):
         user = self.connection.login(replica).user
         return TokenInputs(name=replica.name, token=exact_identity(replica, token), user=user).stored_as(end)
 
+    def cli_inputs(self, replica: Replica) -> dict[str, str]:
+        """The same for a cluster without a token."""
+        return TokenInputs(name=replica.name, token=CLI_ADDRESS, user=replica.cli_user).stored_as("on")
+
     def replica(self, inputs: Mapping[str, str], cluster_id: str | None, end: str = "on") -> Replica:
         """The replica of a step; it is not contacted.
 
@@ -44,6 +48,8 @@ class PlannedTokens(Service):
             Conflict: The context has no such replica, or logs in as another user, who has other keys.
         """
         planned = TokenInputs.at(inputs, end)
+        if planned.token == CLI_ADDRESS:
+            return Replica.through_cli(planned.name, planned.user or "")
         replica = self.connection.replica(planned.name, cluster_id or None)
         user = self.connection.login(replica).user
         if planned.user not in (None, user):

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from support.command_run import hsmctl
-from support.world import HSMS, World
+from support.world import HSMS, World, aws_context
 
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.host.rules.reported import ReportedKey
@@ -41,6 +41,34 @@ def test_a_key_is_shared_and_unshared(tmp_path: Path) -> None:
     assert (ran.code, world.consoles.cluster.keys[0].shared) == (0, {"bob": "full", "carol": "full"}), ran.err
     assert hsmctl(world, "key", "unshare", REFERENCE, "--with", "bob", folder=tmp_path).code == 0
     assert world.consoles.cluster.keys[0].shared == {"carol": "full"}
+
+
+@pytest.mark.parametrize("chosen", [(LABEL,), (REFERENCE,), ("--filter", "db-* owner:crypto_user")])
+def test_a_context_without_tokens_shares_through_cloudhsm_cli_alone(tmp_path: Path, chosen: tuple[str, ...]) -> None:
+    world = cluster()
+    for verb, shared in (("share", {"bob": "full"}), ("unshare", {})):
+        ran = hsmctl(world, "key", verb, *chosen, "--with", "bob", context=aws_context(), folder=tmp_path)
+        assert (ran.code, world.consoles.cluster.keys[0].shared) == (0, shared), ran.err
+        assert "next: hsmctl sync check" in ran.out + ran.err
+
+
+def test_the_keys_of_another_user_are_shared_with_the_login_of_their_owner(tmp_path: Path) -> None:
+    world = cluster(owners={"bob": "full"})
+    share = ("key", "share", LABEL, "--owner", "Bob", "--with", "carol")
+    assert "use --cluster instead of --on" in hsmctl(world, *share, "--on", HSMS[0], folder=tmp_path).err
+    ran = hsmctl(world, *share, folder=tmp_path)
+    assert (ran.code, world.consoles.cluster.keys[0].shared) == (0, {"carol": "full"}), ran.err
+
+
+def test_other_commands_and_a_context_without_a_crypto_user_still_need_a_token(tmp_path: Path) -> None:
+    for words, context in (
+        (("key", "share", LABEL, "--with", "bob"), replace(aws_context(), user="")),
+        (("key", "disable", LABEL), aws_context()),
+        (("sync", "diff", "orders", "copy"), aws_context()),
+    ):
+        error = hsmctl(cluster(), *words, context=context, folder=tmp_path).err
+        assert "has no tokens" in error
+        assert "[[context.prod.tokens]]" in error
 
 
 QUORUM = {"manage_quorum": 2, "use_quorum": 2, "shared": {"bob": "full"}}

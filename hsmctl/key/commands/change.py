@@ -40,6 +40,7 @@ from hsmctl.token.rules.key_pairs import group_of, other_halves, with_unknown_ha
 from hsmctl.token.rules.key_purpose import parse_attributes
 from hsmctl.token.token_opener import no_hsm_error
 
+_OWNER = "Crypto user who owns the keys and logs in. Default: that of the token, or else of the context."
 _FILTER = "All keys that match these terms, as in key list; they are shown first. Only id:HEX matches an id."
 _LOOKUP_SECONDS = 60.0
 _bundle_option = click.option(
@@ -365,6 +366,7 @@ def rotate_key(
 def _sharing_options(function: Callable[..., int]) -> Callable[..., int]:
     """The options of `share` and `unshare`."""
     _bundle_option(function)
+    click.option("--owner", metavar="USER", default="", help=_OWNER)(function)
     click.option("--with", "users", metavar="USER", multiple=True, required=True, help="Crypto user; can be repeated.")(
         function
     )
@@ -382,15 +384,15 @@ def share_keys(
     keys: tuple[str, ...],
     terms: str,
     users: tuple[str, ...],
+    owner: str,
     bundle: str,
 ) -> int:
     """Let other crypto users use keys of a cluster. This uses cloudhsm-cli on a client host.
 
     A pair is shared as a whole. Only the owner can still change, wrap, share or delete a key.
     """
-    return _change_sharing(
-        session, choice, options, keys, terms, SharingWanted(users=users, shared=True, bundle=bundle)
-    )
+    wanted = SharingWanted(users=users, shared=True, bundle=bundle)
+    return _change_sharing(session, _as_owner(choice, owner), options, keys, terms, wanted)
 
 
 @verb(
@@ -409,12 +411,21 @@ def unshare_keys(
     keys: tuple[str, ...],
     terms: str,
     users: tuple[str, ...],
+    owner: str,
     bundle: str,
 ) -> int:
     """Stop sharing keys of a cluster with other crypto users. This uses cloudhsm-cli on a client host."""
-    return _change_sharing(
-        session, choice, options, keys, terms, SharingWanted(users=users, shared=False, bundle=bundle)
-    )
+    wanted = SharingWanted(users=users, shared=False, bundle=bundle)
+    return _change_sharing(session, _as_owner(choice, owner), options, keys, terms, wanted)
+
+
+def _as_owner(choice: TokenChoice, owner: str) -> TokenChoice:
+    """Sharing needs no token. Raises UsageError if both a token and an owner are named."""
+    if not owner:
+        return replace(choice, needs_token=False)
+    if choice.name:
+        raise UsageError("--owner and --on", "a token logs in as its own user", "use --cluster instead of --on")
+    return replace(choice, needs_token=False, owner=check_name(owner))
 
 
 def _change_sharing(

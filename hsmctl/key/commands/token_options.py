@@ -39,6 +39,10 @@ class TokenChoice:
     time_limit: float
     names: list[KeyName] = field(default_factory=list, compare=False)
     """The keys that the command has named."""
+    needs_token: bool = True
+    """False for a command that cloudhsm-cli can do alone."""
+    owner: str = ""
+    """For such a command, the crypto user who logs in instead of a token's."""
 
     @property
     def seconds(self) -> float:
@@ -118,12 +122,24 @@ class TokenChoice:
         if uri:
             wanted = self.of(uri).name
         if wanted is None:
-            return self.session.replicas(self.cluster)
+            return self._through_cli() or self.session.replicas(self.cluster)
         name = token_name(context, wanted)
         if context.conveniences.hsms_are_tokens and "=" not in name:
             # A lab's context may have tokens in addition to its HSMs; both can be named.
             return self.session.replicas(self.cluster, [name])
         return named(self.session.replicas(self.cluster), [name])
+
+    def _through_cli(self) -> tuple[Replica, ...]:
+        """The cluster itself, if an owner is named, or if the context has a crypto user but no token."""
+        connection = self.session.connection
+        has_tokens = connection.context.tokens or connection.context.conveniences.hsms_are_tokens
+        if self.needs_token or (has_tokens and not self.owner):
+            return ()
+        cluster = connection.account.only(self.cluster)
+        user = self.owner or connection.context_of(cluster).user.lower()
+        if not user:
+            return ()
+        return (Replica.through_cli(cluster.cluster_id, user),)
 
     def all(self) -> tuple[Replica, ...]:
         """Like `replicas`; in a lab without a selection, also the context's tokens."""

@@ -117,7 +117,7 @@ def _key_checks(
             f"{owner} owns {name}",
             f"{owner} does not own {name}",
             why,
-            "run the command in a context that logs in as the owner",
+            "name its owner with --owner USER",
             f"not owned by {owner}",
         )
     if key.coverage != FULL:

@@ -8,6 +8,9 @@ from datetime import datetime
 from hsmctl.base.evidence import Outcome
 from hsmctl.token.rules.key import Key
 
+CLI_ADDRESS = "cloudhsm-cli"
+"""The address of a cluster that is reached through a client host alone, without a token."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Replica:
@@ -27,6 +30,13 @@ class Replica:
     """The CloudHSM type, such as `hsm2m.medium`, which sets the capacity; empty for other tokens."""
     expected_cluster: str = field(default="", compare=False)
     """For a CloudHSM library whose token names no cluster: the cluster that was asked about, which it must serve."""
+    cli_user: str = ""
+    """For a cluster that is reached without a token: the crypto user who logs in."""
+
+    @classmethod
+    def through_cli(cls, cluster_id: str, user: str) -> Replica:
+        """A cluster without a token, for what cloudhsm-cli does alone."""
+        return cls(name=cluster_id, address=CLI_ADDRESS, cluster_id=cluster_id, cli_user=user)
 
     def __str__(self) -> str:
         """The name, as messages print it."""
