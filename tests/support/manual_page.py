@@ -2,7 +2,7 @@
 
 The steps of a page are its TOML blocks, its console blocks, and the commands in its sentences. They run as printed,
 except that example ids and addresses become the lab's and every context gets `emulator = true`. Addresses are also
-the region, the place of the SSH configuration, and that of /opt/cloudhsm.
+the region, the place of the SSH configuration, and that of /opt/cloudhsm. An `sh` block is for another machine.
 """
 
 from __future__ import annotations
@@ -15,15 +15,23 @@ import tomllib
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from zipfile import ZipFile
 
-from support.forked_runs import Ended, Operator, hsmctl
+from support.forked_runs import Ended, Operator, hsmctl, shell
 from support.lab.rehearsal import Rehearsal
 
-import hsmctl as package
+from hsmctl.base.manual_pages import manual_text
 
-MANUAL = Path(package.__file__).parent / "manual"
+PASSPHRASE = "of the CA key"
+"""What the reader types when openssl asks."""
 _SECONDS = 120
 _STEP = re.compile(r"```(?P<language>\w*)\n(?P<block>.*?)```|`(?P<inline>hsmctl\s[^`]+)`", re.S)
+_EXAMPLE_INSTANCES = {
+    "app1": "i-0a1b2c3d4e5f60718",
+    "app2": "i-1b2c3d4e5f6071829",
+    "app3": "i-2c3d4e5f60718293a",
+    "app4": "i-3d4e5f60718293a4b",
+}
 _ONLY_EMULATOR = 'default_context = "emulator"\n[context.emulator]\nemulator = true\n'
 
 
@@ -34,13 +42,21 @@ class Step:
 
 
 class ManualPage:
-    """One page and how far it was followed. Its settings go into `config`, merged with those that are there."""
+    """One page and how far it was followed. Its settings go into `config`, merged with those that are there.
 
-    def __init__(self, name: str, lab: Rehearsal, config: str, operator: Operator | None = None) -> None:
+    With `procedure`, it is only the part from that heading to the next "If it stops".
+    """
+
+    def __init__(
+        self, name: str, lab: Rehearsal, config: str, operator: Operator | None = None, *, procedure: str = ""
+    ) -> None:
         self._lab = lab
         self._config = lab.folder / config
         self._operator = operator
-        self.steps = list(_steps((MANUAL / f"{name}.md").read_text()))
+        self.text = manual_text(name)
+        if procedure:
+            self.text = self.text.split(f"# {procedure}\n")[1].split("# If it stops\n")[0]
+        self.steps = list(_steps(self.text))
         """Those that are left."""
         self.replacements = _example_ids(lab)
         """The lab's words by the example's; add the placeholders of a page."""
@@ -67,6 +83,11 @@ class ManualPage:
         """Run the first command that has this text; its exit code is `code`, or that of its `# exit` comment, or 0."""
         return self._run(self._step(text), code)
 
+    def script(self) -> str:
+        """The only `sh` block."""
+        (block,) = re.findall(r"```sh\n(.*?)```", self.text, re.S)
+        return block
+
     def leave_out(self, *texts: str) -> None:
         """Drop the first step with each text."""
         for text in texts:
@@ -87,6 +108,9 @@ class ManualPage:
     def type(self, line: str, code: int = 0) -> Ended:
         """Run a command line with the page's configuration, also one that the page does not print."""
         program, *words = shlex.split(self._replaced(line), comments=True)
+        if program == "openssl":  # without a terminal, it reads a passphrase from standard input
+            ended = shell(shlex.join(("setsid", "--wait", program, *words)), (code,), f"{PASSPHRASE}\n" * 2)
+            return Ended(ended.returncode, ended.stdout, ended.stderr, seconds=0, cpu=0, mebibytes=0)
         assert program == "hsmctl", line
         config = self._config
         if "--profile" in words and not config.exists():  # without a file there is no place for emulator = true
@@ -121,8 +145,11 @@ def prepare_reader(lab: Rehearsal) -> None:
     (lab.folder / ".ssh" / "config").write_text(re.sub(r"(?m)^Host (\w+)$", r"Host \1.internal", entries))
     for host in lab.hosts:
         lab.allow_sudo(host)
-    for root in map(Path, lab.settings["hardware_roots"]):
-        (lab.folder / root.name).write_text(root.read_text())
+    aws_root, manufacturer_root = map(Path, lab.settings["hardware_roots"])
+    (lab.folder / "AWS_CloudHSM_Root-G1.crt").write_text(aws_root.read_text())
+    with ZipFile(lab.folder / "liquidsecurity2_ar_v1.zip", "w") as archive:
+        archive.write(aws_root, "a-root-that-signed-other-hardware.crt")
+        archive.write(manufacturer_root, manufacturer_root.name)
 
 
 def _steps(page: str) -> Iterator[Step]:
@@ -142,7 +169,7 @@ def _example_ids(lab: Rehearsal) -> dict[str, str]:
     return {
         "eu-central-1": settings["region"],
         "111122223333": settings["account_id"],
-        "i-0a1b2c3d4e5f60718": lab.hosts["app1"].source,
+        **{_EXAMPLE_INSTANCES[name]: host.source for name, host in lab.hosts.items()},
         **dict(zip(("subnet-0a1b2c3d", "subnet-1a2b3c4d"), settings["subnets"].values(), strict=False)),
     }
 
