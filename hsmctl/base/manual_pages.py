@@ -52,7 +52,7 @@ def page_names() -> list[str]:
 
 def manual_text(name: str) -> str:
     """The Markdown of a page, or of a named section as a page of its own."""
-    if name in page_names():
+    if name not in SECTIONS:
         return (MANUAL / f"{name}.md").read_text(encoding="utf-8")
     section = SECTIONS[name]
     _, _, rest = manual_text(section.page).partition(f"\n## {section.heading}\n")

@@ -20,7 +20,7 @@ from support.world import World, customer_ca
 from hsmctl import __version__
 from hsmctl.app.root import DAILY, NOUNS, root
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.manual_pages import SECTIONS, page_names
+from hsmctl.base.manual_pages import SECTIONS
 from hsmctl.cli.verb import Noun, Verb
 
 
@@ -199,7 +199,7 @@ def test_pages_and_named_sections_are_listed_with_title_and_first_sentence() -> 
     assert set(listed) <= set(re.findall(r"[\w-]+", hsmctl(World(), "help").out))
 
 
-@pytest.mark.parametrize("name", sorted(SECTIONS.keys() - page_names()))
+@pytest.mark.parametrize("name", SECTIONS)
 def test_the_name_of_a_released_page_shows_its_section(name: str) -> None:
     section = SECTIONS[name]
     title, first, *_, last, pointer = hsmctl(World(), "help", name).out.split("\n\n")

@@ -100,7 +100,7 @@ def test_a_page_names_all_that_there_is(page: str, words: list[str]) -> None:
 
 def test_help_lists_every_page() -> None:
     listed = [name for names in _CHAPTERS.values() for name in names]
-    assert sorted(listed) == sorted(PAGES.keys() - SECTIONS.keys())
+    assert sorted(listed) == sorted(PAGES)
 
 
 @pytest.mark.parametrize("name", TEXTS)
@@ -122,7 +122,7 @@ def test_every_topic_that_a_message_names_exists() -> None:
 
 
 def test_no_example_or_table_stands_twice() -> None:
-    written = "\n".join(text for name, text in PAGES.items() if name not in ("commands", *SECTIONS))
+    written = "\n".join(text for name, text in PAGES.items() if name != "commands")
     blocks = re.findall(r"(?ms)^```\w+\n.*?^```$", written) + re.findall(r"(?m)(?:^\|.*\n)+", written)
     assert not [block for block, count in Counter(blocks).items() if count > 1]
 

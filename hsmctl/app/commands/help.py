@@ -76,7 +76,7 @@ def noun(session: Session, topic: tuple[str, ...]) -> int:
 
 def topic_names() -> list[str]:
     """The pages and the named sections, sorted."""
-    return sorted({*page_names(), *SECTIONS})
+    return sorted([*page_names(), *SECTIONS])
 
 
 def schema_names(folder: Path) -> tuple[str, ...]:
