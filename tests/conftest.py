@@ -54,8 +54,7 @@ def pytest_configure(config):
         servers.enter_context(fork_server.serving(with_moto=bool(config.getoption("numprocesses", None))))
     if python := os.environ.get(fork_server.VARIABLE):
         lab_program._PROGRAM = (python, *lab_program._PROGRAM[1:])
-        if "slow" in config.option.markexpr:
-            agent_channel.AGENT = (python, *agent_channel.AGENT[1:])
+        agent_channel.AGENT = (python, *agent_channel.AGENT[1:])
 
 
 def pytest_collection_modifyitems(config, items):

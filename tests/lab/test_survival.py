@@ -95,6 +95,7 @@ def _check_whole(command: Command, live: LiveLab) -> set[Key]:
     status = live.start()
     assert status.healthy
     for node in status.nodes:
+        assert 0 < node.pss_kib < 40 * 1024
         unfinished = list((live.folder / "nodes" / node.hsm_id / "quarantine").glob("*/*.object"))
         assert node.quarantined == len(unfinished)
         assert (f"{node.hsm_id} has {len(unfinished)} unfinished" in up.text) == bool(unfinished)

@@ -165,6 +165,7 @@ class Player:
             "TZ": "UTC",
             "AWS_EC2_METADATA_DISABLED": "true",
             "AWS_ENDPOINT_URL": "http://127.0.0.1:9",
+            "MOTO_EC2_LOAD_DEFAULT_AMIS": "false",
         }
 
     def run(self, entry: Entry) -> tuple[Entry, dict[str, Any]]:

@@ -33,6 +33,11 @@ LATER = ("hsmctl.lab", "hsmctl.screens", "hsmctl.agent", "hsmctl.__main__")
 
 def preload() -> None:
     """Import what commands import, so that a run takes as long as its work."""
+    if python := os.environ.get("TESTS_FORKING_PYTHON"):  # see support/fork_server.py
+        agent = importlib.import_module("hsmctl.token.io.agent_channel")
+        agent.AGENT = (python, *agent.AGENT[1:])
+        lab = importlib.import_module("hsmctl.lab_client.io.lab_program")
+        lab._PROGRAM = (python, *lab._PROGRAM[1:])
     pending = list(pkgutil.iter_modules(hsmctl.__path__, "hsmctl."))
     while pending:
         module = pending.pop()
@@ -41,9 +46,6 @@ def preload() -> None:
             pending += pkgutil.iter_modules(getattr(found, "__path__", []), f"{module.name}.")
     for name in ("cryptography.x509", "hsmctl.__main__"):
         importlib.import_module(name)
-    if python := os.environ.get("TESTS_FORKING_PYTHON"):  # see support/fork_server.py
-        program = sys.modules["hsmctl.lab_client.io.lab_program"]
-        program._PROGRAM = (python, *program._PROGRAM[1:])
     botocore.loaders.create_loader = functools.cache(botocore.loaders.create_loader)  # each reads 10 MB of JSON
     _share_event_checks()
     if caches := sys.modules.get("hsmctl.aws.sdk_caches"):

@@ -1,7 +1,7 @@
-"""Starts the lab's programs as forks of processes that have imported them, which saves most of their CPU time.
+"""Starts the lab's programs and the agent as forks of processes that have imported them, to save CPU time.
 
 `serving` writes a stand-in for Python that passes its arguments, streams and signals to such a fork. A lab that a real
-`hsmctl` process starts still runs on new interpreters. Slow tests fork the agent too.
+`hsmctl` process starts still runs on new interpreters, as in tests/lab/test_survival.py.
 """
 
 import atexit
@@ -21,12 +21,15 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from types import SimpleNamespace
 
 VARIABLE = "TESTS_FORKING_PYTHON"
 """Names the stand-in for other processes of the tests."""
 IMPORTS = {
     "commands": ("hsmctl.lab.__main__", "hsmctl.lab.hsm.program_clone", "hsmctl.lab.hsm.managed_hsm"),
     "supervisor": ("hsmctl.lab.__main__", "hsmctl.lab.supervisor", "werkzeug.serving", "botocore.session"),
+    "hsm": ("hsmctl.lab.hsm.__main__", "hsmctl.lab.hsm.provision", "hsmctl.agent.operations", "cryptography.x509"),
+    "configure": ("hsmctl.lab.client.configure", "botocore.session"),
     "cli": ("hsmctl.lab.client.cloudhsm_cli", "encodings.idna"),
     "agent": ("hsmctl.agent.__main__", "pkcs11", "pkcs11._pkcs11", "pkcs11.util.ec", "pkcs11.util.rsa"),
 }
@@ -43,6 +46,8 @@ if words[:3] == ["-P", "-m", "hsmctl.lab"]:
     program = "supervisor" if words[3] == "serve" else "commands"
 if words[:3] == ["-P", "-m", "hsmctl.agent"]:
     program = "agent"
+if words[:3] == ["-P", "-m", "hsmctl.lab.client.configure"] and "--cluster-id" in words:
+    program = "configure"
 # The lab knows its other client hosts by their processes, and an isolated client needs its own namespace.
 if words[:3] == ["-P", "-m", "hsmctl.lab.client.cloudhsm_cli"] and "/clients/" not in words[3]:
     program = "cli" if posix.readlink("/proc/self/ns/mnt") == {namespace!r} else None
@@ -74,6 +79,38 @@ def serving(*, with_moto: bool) -> Iterator[None]:
             yield
 
 
+class _ForkedHsm:
+    """The part of Popen that the supervisor uses. It needs no stand-in, which could not pass on SIGSTOP."""
+
+    def __init__(self, command: list[str], **_: object) -> None:
+        commands, answers = os.pipe(), os.pipe()
+        self.stdin, self.stdout = os.fdopen(commands[1], "wb"), os.fdopen(answers[0], "rb")
+        request = marshal.dumps((command[4:], str(Path.cwd()), dict(os.environb), 0o077))
+        with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as server:
+            server.connect(str(Path(command[0]).with_name("hsm")))
+            socket.send_fds(server, [request], [commands[0], answers[1], 2])
+            self.pid = int(server.recv(16))
+            self._process = os.fdopen(os.pidfd_open(self.pid), "rb")
+        os.close(commands[0])
+        os.close(answers[1])
+
+    def poll(self, seconds: float | None = 0) -> str | None:
+        ended = select.select([self._process], [], [], seconds)[0]
+        return "an unknown code" if ended else None
+
+    def wait(self, seconds: float | None = None) -> str:
+        if code := self.poll(seconds):
+            return code
+        raise subprocess.TimeoutExpired("hsm", seconds)
+
+    def send_signal(self, number: int) -> None:
+        with suppress(ProcessLookupError):
+            signal.pidfd_send_signal(self._process.fileno(), number)
+
+    def kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
+
+
 def _start_servers(folder: Path, services: list[str]) -> tuple[str, socket.socket]:
     """Fork a server at the first request for its program; returns only there."""
     waiting = {}
@@ -102,6 +139,9 @@ def _next_request(listeners: list[socket.socket]) -> socket.socket:
 def _import(program: str, services: list[str]) -> None:
     for module in IMPORTS[program]:
         importlib.import_module(module)
+    if program == "supervisor":
+        starter = SimpleNamespace(**vars(subprocess) | {"Popen": _ForkedHsm})
+        sys.modules["hsmctl.lab.hsm.process"].subprocess = starter
     if program == "supervisor" and services:
         importlib.import_module("moto.moto_server.werkzeug_app")
         for service in services:
@@ -121,7 +161,7 @@ def _serve(listener: socket.socket) -> socket.socket:
 
 
 def _become(client: socket.socket) -> None:
-    """Take over what the stand-in was started with, and end if it is killed."""
+    """Take over what the stand-in was started with."""
     request, streams, *_ = socket.recv_fds(client, 1 << 17, 3)
     words, folder, environment, mask = marshal.loads(request)
     os.setsid()
@@ -137,9 +177,12 @@ def _become(client: socket.socket) -> None:
     os.environ.clear()
     os.environb.update(environment)
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+
+
+def _end_with(client: socket.socket) -> None:
+    """Let the end of the connection, when the stand-in is killed, send SIGIO to this process."""
     fcntl.fcntl(client, fcntl.F_SETOWN, os.getpid())
-    fcntl.fcntl(client, fcntl.F_SETFL, os.O_ASYNC)  # the end of the connection sends SIGIO
-    client.send(b"%d" % os.getpid())
+    fcntl.fcntl(client, fcntl.F_SETFL, os.O_ASYNC)
 
 
 def _run(module: str) -> int:
@@ -165,6 +208,9 @@ def main(folder: str, *services: str) -> None:
     program, listener = _start_servers(Path(folder), list(services))
     client = _serve(listener)
     _become(client)
+    if program != "hsm":
+        _end_with(client)
+    client.send(b"%d" % os.getpid())
     code = _run(IMPORTS[program][0].removesuffix(".__main__"))
     client.send(b"%d" % code)
     os._exit(code)
