@@ -27,6 +27,7 @@ from hsmctl.base.settings_clusters import (
 )
 from hsmctl.base.settings_hints import SET_TOKEN_CLUSTER, toml_hint
 from hsmctl.base.settings_loader import config_path, load_lab_context
+from hsmctl.base.settings_tokens import has_only_tokens
 
 if TYPE_CHECKING:
     from hsmctl.aws.account import Account
@@ -110,6 +111,18 @@ class Connection:
             twin.hosts = self.hosts  # it keeps its SSH connections open
         return twin
 
+    def for_one_reading(self) -> Connection:
+        """The same connection for many reads at one moment: it asks AWS each question once, and must change nothing."""
+        from hsmctl.aws.account import Account
+
+        _ = self.clients, self.consoles  # made now, so that both use the same connections to hosts
+        twin = copy(self)
+        twin._parts = {}
+        vars(twin).pop("console", None)  # it asks the account
+        twin.account = Account(lambda: self.aws, self.context)
+        twin.account.keep_answers()
+        return twin
+
     @property
     def context(self) -> Context:
         """The context in force."""
@@ -191,7 +204,10 @@ class Connection:
         """The caller and the clusters."""
         from hsmctl.aws.account import Account
 
-        return Account(self.aws, self.context)
+        if has_only_tokens(self.context):  # its changes need no AWS, so wrong AWS settings must not stop them
+            return Account(lambda: self.aws, self.context)
+        aws = self.aws  # opened before threads ask
+        return Account(lambda: aws, self.context)
 
     @cached_property
     def bucket(self) -> Bucket | None:

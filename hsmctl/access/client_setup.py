@@ -294,18 +294,25 @@ class ClientSetups(Service):
         host_names = tuple(hosts) or self.connection.host_names(cluster, self.connection.clients.names())
 
         def look(host: str) -> tuple[ClientFinding, ...]:
-            state = self.connection.clients.look(host)
-            if served_ids := self._served_instead(cluster, state):
-                return (self._other_cluster_finding(cluster, host, served_ids),)
-            findings = self._findings(cluster, state)
-            has_cli = any(component.name == "cli" for component in state.components)
-            accepts_clients = bool(cluster.active_hsms) and cluster.state not in _BEFORE_TLS
-            if connect and has_cli and accepts_clients:
-                # It ends early, so that the other findings are not lost with a connection that hangs.
-                return *findings, self._connection_finding(cluster, host, findings, deadline - seconds / 10)
-            return findings
+            connect_until = None
+            if connect:  # it ends early, so that the other findings are not lost with a connection that hangs
+                connect_until = deadline - seconds / 10
+            return self.check_state(cluster, self.connection.clients.look(host), connect_until=connect_until)
 
         return each(host_names, look, clock=self.clock, deadline=deadline)
+
+    def check_state(
+        self, cluster: Cluster, state: ClientState, *, connect_until: float | None
+    ) -> tuple[ClientFinding, ...]:
+        """Check a host that was read; until `connect_until`, cloudhsm-cli tries to connect from there."""
+        if served_ids := self._served_instead(cluster, state):
+            return (self._other_cluster_finding(cluster, state.host, served_ids),)
+        findings = self._findings(cluster, state)
+        has_cli = any(component.name == "cli" for component in state.components)
+        accepts_clients = bool(cluster.active_hsms) and cluster.state not in _BEFORE_TLS
+        if connect_until is not None and has_cli and accepts_clients:
+            return *findings, self._connection_finding(cluster, state.host, findings, connect_until)
+        return findings
 
     def plan_configure(self, cluster: Cluster, host: str, pair: CertificatePaths | None = None) -> Plan:
         """Plan to write the addresses of the cluster's HSMs, and a client certificate if given, into every component.

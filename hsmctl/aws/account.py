@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
 from concurrent.futures import Future
+from functools import cached_property
 from threading import Lock, Thread
 from typing import Any, TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState
-from hsmctl.aws.session import Aws, Caller
+from hsmctl.aws.session import Aws, Caller, StsIdentity
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Failed
@@ -28,12 +29,21 @@ class Account:
     then asks each question once. Whatever waits for a change, or checks before one, must not keep answers.
     """
 
-    def __init__(self, aws: Aws, context: Context) -> None:
-        self._aws = aws
-        self._identity = aws.identity(context.account_id)
+    def __init__(self, open_aws: Callable[[], Aws], context: Context) -> None:
+        """`open_aws` is called at the first question."""
+        self._open_aws = open_aws
+        self._account_id = context.account_id
         self._wanted = tuple(context.clusters)
         self._lock = Lock()
         self._kept: dict[Hashable, Future[Any]] | None = None
+
+    @cached_property
+    def _aws(self) -> Aws:
+        return self._open_aws()
+
+    @cached_property
+    def _identity(self) -> StsIdentity:
+        return self._aws.identity(self._account_id)
 
     @property
     def region(self) -> str:

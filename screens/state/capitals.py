@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 
 _ABBREVIATIONS = {
-    word.lower(): word for word in ("ARN", "AZ", "CA", "CSR", "HSM", "HSMs", "ID", "IP", "KMS", "MFA", "TLS", "UTC")
+    word.lower(): word
+    for word in ("ARN", "AZ", "CA", "CSR", "HSM", "HSMs", "ID", "IP", "KMS", "MFA", "SDK", "TLS", "UTC")
 }
 _FIRST_WORD = re.compile(r"(?!hsmctl)[a-z]+(?=[ ,]|: |$)")
 

@@ -199,6 +199,8 @@ _KEYCAPS = {
     "slash": "/",
     "question_mark": "?",
     "plus": "+",
+    "at": "@",
+    "number_sign": "#",
     "equals_sign": "=",
     "ctrl+d": "^d",
     "right": "→",

@@ -33,18 +33,19 @@ FLEET = _screen("fleet", "Clusters", "0", "show all clusters, the worst first", 
 OVERVIEW = _of_cluster("overview", "Overview", "1,v", "show whether all is well with a cluster")
 CLUSTER = _of_cluster("cluster", "HSMs", "2", "list a cluster's HSMs", "hsms")
 KEY = _of_cluster_or_token("key", "Keys", "3,K", "browse the keys of a cluster or token")
-SYNC = _of_cluster_or_token("sync", "Sync", "4,s", "show whether every HSM or token has every key")
+SYNC = _of_cluster_or_token("sync", "Sync", "4,s", "show whether every HSM has every key and user")
 NET = _of_cluster("net", "Network", "5,n", "show which client can reach which HSM", "network")
 USER = _of_cluster("user", "Users", "6,u", "list a cluster's users and quorum settings")
 BACKUPS = _of_cluster("backups", "Backups", "7", "list a cluster's backups", "backup")
 TIMELINE = _of_cluster("timeline", "Events", "8,t", "show what happened to a cluster and who did it", "events")
 MORE = UiCommand(name="more", help="list the other screens", key="9")
 TABS = (OVERVIEW, CLUSTER, KEY, SYNC, NET, USER, BACKUPS, TIMELINE, MORE)
-TOKENS = _screen("token", "Tokens", "P", "list the PKCS#11 tokens, and open their keys", "tokens")
+TOKENS = _screen("token", "Tokens", "number_sign", "list the PKCS#11 tokens, and open their keys", "tokens")
 TOKEN_TABS = (TOKENS, KEY, SYNC, MORE)
 """The tabs of a token that belongs to no cluster."""
 
 ATTENTION = _screen("attention", "Problems", "exclamation_mark", "list all problems and their fixes", "problems")
+CLIENTS = _screen("clients", "Clients", "at", "check, add and configure the client hosts")._replace(available=uses_aws)
 HSM = _screen("hsm", "HSM", "H", "show one HSM: plots, audit log and network")._replace(
     takes=ArgumentKind.HSM, available=uses_aws
 )
@@ -61,6 +62,7 @@ LAB = _screen("lab", "Lab", "L", "show the lab; inject faults, play scenarios").
 OTHER_SCREENS = (
     FLEET,
     ATTENTION,
+    CLIENTS,
     TOKENS,
     HSM,
     INITIALIZATION,
@@ -118,10 +120,6 @@ EVIDENCE = UiCommand(
     takes=ArgumentKind.BUNDLE,
     available=about_cluster,
 )
-COMPARE = form_command("diff", "compare the keys of two clusters or tokens", "sync", "diff", changes=False)._replace(
-    label="compare two"
-)
-RESET_LOGIN = form_command("reset_login", "clear hsmctl's failed-login guard", "login", "reset", changes=False)
 SORT = UiCommand(name="sort", help="sort by the next column, or by the named one", key="o", takes=ArgumentKind.COLUMN)
 TURN = UiCommand(name="turn", help="reverse the sort order", key="O")
 HIDE = UiCommand(name="hide", help="hide a column, or show it again", takes=ArgumentKind.COLUMN)

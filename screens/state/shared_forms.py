@@ -4,6 +4,16 @@ from __future__ import annotations
 
 from hsmctl.screens.state.command import form_command, report_command
 
+COMPARE = form_command(
+    "diff",
+    "compare the keys with those of another cluster or token",
+    "sync",
+    "diff",
+    changes=False,
+    label="compare with",
+    key="equals_sign",
+)
+RESET_LOGIN = form_command("reset_login", "clear hsmctl's failed-login guard", "login", "reset", changes=False)
 FAILED_LOGINS = report_command("failed_logins", "list the users whose password was refused", "login", "status")
 MECHANISMS = report_command("mechanisms", "list the mechanisms of the token", "token", "show")
 TEST_TOKEN = form_command(
@@ -13,4 +23,15 @@ TEST_TOKEN = form_command(
     "doctor",
     changes=False,
     label="test mechanisms",
+)
+EXPOSURE = report_command(
+    "exposure",
+    "list what can reach the HSMs but is no client of the context",
+    "net",
+    "exposure",
+    label="who else can connect",
+)
+LINKS = report_command("links", "show the health of peerings, VPN tunnels and Direct Connect", "net", "links")
+COLLECT = form_command(
+    "save_network", "save a snapshot of the network to a file", "net", "collect", changes=False, label="save snapshot"
 )

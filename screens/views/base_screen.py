@@ -165,6 +165,8 @@ class BaseScreen(DataScreen):
             values |= {name: (value,) for name, value in ids.items() if value and form.field(name)}
         if self.token:
             values |= token_values(form, self.token.name)
+        if self.token and not self.cluster and form.path[0] in ("key", "token") and form.field("cluster"):
+            values["cluster"] = ()  # so that it is not asked for
         return values
 
     def form_subject(self, form: Form) -> Sequence[Spans]:  # noqa: ARG002 - for the screens that have something to tell

@@ -20,11 +20,11 @@ from hsmctl.screens.state.command_list import (
     RELEASE,
     REMOVE,
     REPLACE,
-    RESET_LOGIN,
 )
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.problem_screens import screen_of
+from hsmctl.screens.state.shared_forms import RESET_LOGIN
 from hsmctl.screens.state.short_names import state_word, zone_names
 from hsmctl.screens.views.cluster_details import certificate_lines, change_lines
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen

@@ -102,7 +102,12 @@ class Navigation:
         screen = self._screen
         if name:
             return screen.session.fleet.cluster(name) or screen.hsmctl_app.sessions.fleet.cluster(name)
-        return screen.cluster or screen.hsmctl_app.last_cluster
+        if cluster := screen.cluster or screen.hsmctl_app.last_cluster:
+            return cluster
+        clusters = screen.hsmctl_app.sessions.fleet.clusters or ()
+        if screen.token and len(clusters) == 1:
+            return clusters[0]
+        return None
 
     def _token(self, noun: str, name: str) -> ShownToken | None:
         """Return the token whose screen is meant: the named one, unless a cluster has that name, or the current one."""

@@ -16,6 +16,7 @@ _SCREENS = {
     "user": "user.UserScreen",
     "ceremony": "initialization.InitializationScreen",
     "timeline": "timeline.TimelineScreen",
+    "clients": "clients.ClientsScreen",
     "token": "tokens.TokensScreen",
     "kms": "kms.KmsScreen",
     "posture": "posture.PostureScreen",

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import (
     ACTIONS,
     ARM,
@@ -19,6 +20,8 @@ from hsmctl.screens.state.command_list import (
     PAUSE,
     REFRESH,
     TABS,
+    TOKEN_TABS,
+    TOKENS,
 )
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.views.command_menu import CommandMenu
@@ -58,7 +61,9 @@ class ScreenBars:
         if self._screen.noun != FLEET.name:
             from hsmctl.screens.widgets.tabs import ViewTabs
 
-            self._tabs = ViewTabs(_tab_of(self._screen.noun), {tab: self._menu.shortcut(tab) for tab in TABS})
+            self._tabs = ViewTabs(
+                _tab_of(self._screen.noun), {tab: self._menu.shortcut(tab) for tab in _tabs_of(self._screen)}
+            )
             yield self._tabs
 
     def update(self) -> None:
@@ -95,6 +100,14 @@ class ScreenBars:
             self._strip = OperationStrip()
             screen.mount(self._strip, before=self.key_line)
         self._strip.show_running(runs, commands, screen.session.connection.clock.now())
+
+
+def _tabs_of(screen: DataScreen) -> Sequence[UiCommand]:
+    """Return the tabs. Those that need a cluster are left out where the screen cannot have one."""
+    of_lone_token = screen.token is not None and not screen.token.entry.cluster
+    if of_lone_token or screen.noun == TOKENS.name or not screen.session.uses_aws:
+        return TOKEN_TABS
+    return TABS
 
 
 def _tab_of(noun: str) -> str:

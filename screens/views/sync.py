@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.check_summary import AgreeingKeys
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster, form_command, report_command
-from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, COMPARE, EVIDENCE, FILTER, FIX, HOLD, RELEASE
+from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, FIX, HOLD, RELEASE
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.shared_forms import COMPARE
 from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.views import sync_coverage, sync_evidence, sync_matrix
 from hsmctl.screens.views.check_verdict import check_scope, check_verdict
@@ -64,9 +65,8 @@ if TYPE_CHECKING:
 
 Row = Compared | sync_matrix.Line
 _PAST_CHECKS = report_command("history", "list the checks of the last 7 days", "sync", "history", key="h")
-_COMPARE = COMPARE._replace(key="equals_sign")
 FORMS = (
-    _COMPARE,
+    COMPARE,
     form_command("repair_key", "make a key's attributes or sharing equal on all HSMs", "sync", "repair")._replace(
         available=about_cluster
     ),
@@ -149,7 +149,7 @@ class SyncScreen(ClusterOrTokenScreen):
         """The commands in the key line; `f` is named after its step."""
         fix = fix_action(self.selected_fix)
         fold_label = "fold keys" if self._unfolded else "all keys"
-        commands = (CHECK, EVIDENCE, ALL_KEYS._replace(label=fold_label), FILTER, _PAST_CHECKS, _COMPARE)
+        commands = (CHECK, EVIDENCE, ALL_KEYS._replace(label=fold_label), FILTER, _PAST_CHECKS, COMPARE)
         if fix and fix.line != CHECK.name:
             return FIX._replace(label=fix.title), *commands
         return commands

@@ -8,11 +8,11 @@ from functools import partial
 from typing import ClassVar
 
 from hsmctl.screens.state.command import UiCommand, has_several_tokens
-from hsmctl.screens.state.command_list import CHECK, COMPARE, DESCRIBE, FILTER, KEY, OPEN, RESET_LOGIN, SYNC
+from hsmctl.screens.state.command_list import CHECK, DESCRIBE, FILTER, KEY, OPEN, SYNC
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.hints import error_hint
 from hsmctl.screens.state.session_group import SessionGroup
-from hsmctl.screens.state.shared_forms import FAILED_LOGINS, MECHANISMS, TEST_TOKEN
+from hsmctl.screens.state.shared_forms import COMPARE, FAILED_LOGINS, MECHANISMS, RESET_LOGIN, TEST_TOKEN
 from hsmctl.screens.state.token_reader import TokenReader
 from hsmctl.screens.views.check_verdict import check_verdict, token_status
 from hsmctl.screens.views.overall_screen import OverallScreen
@@ -35,7 +35,7 @@ from hsmctl.token.rules.mechanism import TokenFacts
 _MECHANISMS = MECHANISMS._replace(key="i")
 _TEST = TEST_TOKEN._replace(key="T")
 _COMPARE_ALL = CHECK._replace(
-    label="compare keys", help="check now that every token has every key", available=has_several_tokens
+    label="check sync", help="check now that every token has every key", available=has_several_tokens
 )
 _NO_TOKEN: tuple[Spans, ...] = (
     (("The context has no PKCS#11 token.", TextRole.STRONG),),

@@ -113,6 +113,11 @@ def is_undeclared(command: UiCommand) -> bool:
     return command.name == " ".join(command.form)
 
 
+def is_shell_only(name: str) -> bool:
+    """Return whether the UI refuses a shell command, such as `sync watch`."""
+    return bool(_SHELL_ONLY.fullmatch(name))
+
+
 def _shell_command(words: Sequence[str], declared: Sequence[UiCommand]) -> UiCommand | None:
     """Return the command that opens the form of the shell command with which these words begin."""
     from hsmctl.app import forms
@@ -126,7 +131,7 @@ def _shell_command(words: Sequence[str], declared: Sequence[UiCommand]) -> UiCom
     form = forms.form(path)
     name = " ".join(path)
     available: Callable[[CommandTarget], bool]
-    if _SHELL_ONLY.fullmatch(name):
+    if is_shell_only(name):
         available = _in_shell
     elif path[0] == "lab":
         available = in_lab

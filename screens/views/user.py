@@ -12,10 +12,10 @@ from typing import ClassVar
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
-from hsmctl.screens.state.command_list import DESCRIBE, FILTER, FIX, RESET_LOGIN
+from hsmctl.screens.state.command_list import DESCRIBE, FILTER, FIX
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.events import event_mark, event_title
-from hsmctl.screens.state.shared_forms import FAILED_LOGINS
+from hsmctl.screens.state.shared_forms import FAILED_LOGINS, RESET_LOGIN
 from hsmctl.screens.views.cluster_details import change_lines
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.data_screen import Description

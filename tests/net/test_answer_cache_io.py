@@ -84,7 +84,7 @@ def test_answers_from_distant_times_are_marked_mixed(runs: Runs) -> None:
 def test_accounts_do_not_share_cached_answers(runs: Runs) -> None:
     runs.collect()
     other = runs.service()
-    other.connection.account = Account(FakeAws(FakePlane(), account="999988887777"), Context())
+    other.connection.account = Account(lambda: FakeAws(FakePlane(), account="999988887777"), Context())
     assert runs.collect(other).calls == CALLS
 
 

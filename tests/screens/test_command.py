@@ -9,7 +9,7 @@ from threading import Event
 from typing import cast
 
 import pytest
-from hsmctl.screens.state.command import ArgumentKind, UiCommand, completions
+from hsmctl.screens.state.command import UiCommand, completions
 from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, COMMON, COPY, DESCRIBE, NOUNS, SYNC
 from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.cluster import ClusterScreen
@@ -182,7 +182,7 @@ async def test_q_quits() -> None:
 
 def test_completion_offers_screens_first() -> None:
     assert completions("s", COMMON, lambda _: ()) == ("sync", "shell", "sort", "save", "stop")
-    assert completions("sync cl", COMMON, lambda takes: ["cluster-1"] if takes is ArgumentKind.CLUSTER else []) == (
+    assert completions("sync cl", COMMON, lambda takes: ["cluster-1"] if takes is SYNC.takes else []) == (
         "sync cluster-1",
     )
     assert completions("copy x", COMMON, lambda _: ["x"] if _ else []) == ()

@@ -27,9 +27,6 @@ SPARE = replace(DEV, name="spare")
 class NoAws:
     """Fails the test at any use of AWS."""
 
-    def identity(self, _) -> NoAws:
-        return self
-
     def __getattr__(self, name: str):
         raise AssertionError(f"AWS was asked for {name}")
 

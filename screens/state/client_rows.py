@@ -1,0 +1,287 @@
+"""A row for each client host: the clusters that it serves, what `client check` finds there, and its last test."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from hsmctl.screens.state.mark_rank import rank
+from hsmctl.screens.state.short_names import listed
+
+from hsmctl.access.client_setup import FIXED_BY_ADDRESSES, OTHER_CLUSTER, ClientSetups
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.fanout import within
+from hsmctl.base.findings import FindingLevel
+from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.marks import Mark
+from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.text_format import counted
+from hsmctl.connection import Connection
+from hsmctl.host.rules.client_check import ClientFinding, ClientState
+from hsmctl.host.rules.probe import LOCAL
+from hsmctl.host.rules.serving import hsm_addresses
+from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.past_probe import PastProbe, past_probes
+from hsmctl.state.known_problems import recall
+from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
+from hsmctl.sync.known_problems import remember
+from hsmctl.sync.rules.known_problems import of_client
+
+CHECK_SECONDS = 20.0
+"""Time limit for one host, as in `client check`."""
+_FIXED_BY_HSMCTL = (*FIXED_BY_ADDRESSES, "CA", "mode", "retry mode")
+"""The findings for which `client fix` has a step."""
+
+
+class ClusterCheck(NamedTuple):
+    """What was found on a host for one cluster."""
+
+    cluster: Cluster
+    findings: Sequence[ClientFinding]
+
+
+class HostReading(NamedTuple):
+    """The client installation of a host, and its check for each cluster that it should serve."""
+
+    state: ClientState
+    checks: Sequence[ClusterCheck]
+    is_set_up: bool
+    """Whether it is configured for any cluster of the region."""
+
+
+class ClientRow(NamedTuple):
+    """What is known about one client of the context."""
+
+    entry: ClientEntry
+    given: Sequence[Cluster]
+    """The clusters to which the context gives it."""
+    outcome: Outcome[HostReading] | None = None
+    """None until it has answered, and for a client that cannot be asked."""
+    probes: Sequence[PastProbe] = ()
+    path_problems: Sequence[Problem] = ()
+    """What the status finds on its network path, worst first."""
+
+    @property
+    def name(self) -> str:
+        """Its name in the context."""
+        return self.entry.name
+
+    @property
+    def is_readable(self) -> bool:
+        """Whether hsmctl can run programs on it."""
+        return self.entry.remote or self.entry.name == LOCAL
+
+    @property
+    def reading(self) -> HostReading | None:
+        """Its answer."""
+        if isinstance(self.outcome, Ok):
+            return self.outcome.value
+        return None
+
+    @property
+    def error(self) -> HsmctlError | None:
+        """Why it could not be read."""
+        if isinstance(self.outcome, Failed):
+            return self.outcome.error
+        return None
+
+    @property
+    def clusters(self) -> Sequence[Cluster]:
+        """The clusters that it was checked for; until it has answered, the one that the context gives it."""
+        if self.reading:
+            return [check.cluster for check in self.reading.checks]
+        if len(self.given) == 1:
+            return self.given
+        return ()
+
+    @property
+    def problems(self) -> list[tuple[Cluster, ClientFinding]]:
+        """The findings that did not pass, worst first."""
+        if self.reading is None:
+            return []
+        findings = [(check.cluster, finding) for check in self.reading.checks for finding in check.findings]
+        problems = [problem for problem in findings if problem[1].level is not FindingLevel.OK]
+        return sorted(problems, key=lambda problem: rank(problem[1].level.mark))
+
+    @property
+    def cluster(self) -> Cluster | None:
+        """The cluster that commands about it concern: that of its worst problem, or its first."""
+        if problems := self.problems:
+            return problems[0][0]
+        return next(iter(self.clusters), None)
+
+    @property
+    def sdk(self) -> str:
+        """The versions of its components."""
+        if self.reading is None:
+            return ""
+        return ", ".join(sorted({component.version for component in self.reading.state.components} - {""}))
+
+    @property
+    def configuration(self) -> tuple[Mark, str]:
+        """The result of its check in a few words, or what is wrong with its network path if that is worse."""
+        mark, words = self._check_result
+        if self.path_problems and rank(self.path_problems[0].mark) < rank(mark):
+            return self.path_problems[0].mark, f"network: {self.path_problems[0].brief}"
+        return mark, words
+
+    @property
+    def _check_result(self) -> tuple[Mark, str]:
+        if not self.is_readable:
+            return Mark.UNPROVEN, "not checked: it has no SSH host"
+        if self.error:
+            return Mark.UNREADABLE, f"UNKNOWN: {self.error.why or self.error}"
+        if self.reading is None:
+            return Mark.PENDING, "checking"
+        if problems := self.problems:
+            worst = problems[0][1]
+            return worst.level.mark, finding_words(worst)
+        if not self.reading.checks:
+            return Mark.ATTENTION, "configured for no cluster here"
+        findings = [finding for check in self.reading.checks for finding in check.findings]
+        connections = [finding.says for finding in findings if finding.what == "connection"]
+        if len(connections) < len(self.reading.checks):
+            return Mark.REPORTED, "passed; connection not tested"
+        if len(connections) == 1:
+            return Mark.REPORTED, connections[0]
+        return Mark.REPORTED, f"connected to {counted(len(connections), 'cluster')}"
+
+    @property
+    def failed_probes(self) -> list[PastProbe]:
+        """The HSMs that its last test did not reach, or could not try."""
+        failed = [probe for probe in self.probes if probe.verdict is not NetVerdict.REACHABLE]
+        return sorted(failed, key=lambda probe: rank(probe.verdict.mark))
+
+    @property
+    def last_test(self) -> tuple[Mark, str, datetime] | None:
+        """The result of its last connection test, with the time of its oldest part."""
+        if not self.probes:
+            return None
+        hsms = {probe.hsm_id for probe in self.probes}
+        failed = self.failed_probes
+        reached = hsms - {probe.hsm_id for probe in failed}
+        mark = Mark.REPORTED
+        if failed:
+            mark = failed[0].verdict.mark
+        return mark, f"{len(reached)}/{len(hsms)}", min(probe.at for probe in self.probes)
+
+    @property
+    def mark(self) -> Mark:
+        """The worse of its check and its last test."""
+        marks = [self.configuration[0]]
+        if test := self.last_test:
+            marks.append(test[0])
+        return min(marks, key=rank)
+
+    @property
+    def fix(self) -> Fix:
+        """The next step; a command if hsmctl has one."""
+        if self.error:
+            return Fix(says=self.error.hint)
+        if self.reading and not self.reading.is_set_up and self.given:
+            return self._command("add", "Set it up")
+        for cluster, finding in self.problems:
+            if finding.what in _FIXED_BY_HSMCTL and finding.what != OTHER_CLUSTER:
+                return self._command("fix", "Fix its configuration", cluster)
+        if self.failed_probes or self.path_problems:
+            return Fix(command="hsmctl net explain", title="Show the blocked hop")
+        if problems := self.problems:
+            return Fix(says=problems[0][1].fix)
+        return NO_FIX
+
+    def _command(self, verb: str, title: str, cluster: Cluster | None = None) -> Fix:
+        options: tuple[str, ...] = ()
+        if cluster := cluster or self.cluster:
+            options = ("--cluster", cluster.cluster_id)
+        return Fix(command=Fix.run("client", verb, self.name, *options).command, title=title)
+
+
+def finding_words(finding: ClientFinding) -> str:
+    """Return a finding with what it is about, unless its words name that."""
+    if finding.what in ("connection", "port", OTHER_CLUSTER):
+        return finding.says
+    return f"{finding.what}: {finding.says}"
+
+
+def clients_verdict(rows: Sequence[ClientRow]) -> tuple[Mark, str, str]:
+    """Return the sign, the word and the sentence for all hosts; it passes only what was seen."""
+    if not rows:
+        return Mark.UNPROVEN, "empty", "No client hosts"
+    total = counted(len(rows), "client")
+    troubled = [row for row in rows if row.mark in (Mark.BAD, Mark.ATTENTION, Mark.PARTIAL)]
+    unknown = [row.name for row in rows if row.mark is Mark.UNREADABLE]
+    if troubled:
+        says = f"Problems on {len(troubled)} of {total}: {listed([row.name for row in troubled], 3)}"
+        if unknown:
+            says += f"; could not check {listed(unknown, 2)}"
+        if any(row.mark is Mark.BAD for row in troubled):
+            return Mark.BAD, "failed", says
+        return Mark.ATTENTION, "warning", says
+    if unknown:
+        return Mark.UNREADABLE, "unknown", f"Could not check {len(unknown)} of {total}: {listed(unknown, 3)}"
+    readable = [row for row in rows if row.is_readable]
+    if awaited := [row.name for row in readable if row.outcome is None]:
+        return Mark.PENDING, "checking", f"Waiting for {listed(awaited, 3)}"
+    if not readable:
+        return Mark.UNPROVEN, "not checked", "No client has an SSH host; Network (5) shows their paths"
+    says = f"No problems found on {counted(len(readable), 'client')}"
+    if unchecked := len(rows) - len(readable):
+        says += f"; {unchecked} without an SSH host not checked"
+    return Mark.REPORTED, "passed", says
+
+
+def path_problems(problems: Iterable[Problem], host: str) -> list[Problem]:
+    """Return the problems of a host's network path. Its row has its check and its test from their own sources."""
+    of_host = (problem for problem in problems if problem.client == host and problem.topic is StatusTopic.REACH)
+    return [problem for problem in of_host if problem.cause not in (Cause.CLIENT_SETUP, Cause.PROBE_FAILED)]
+
+
+def given_clusters(connection: Connection, clusters: Iterable[Cluster], host: str) -> list[Cluster]:
+    """Return the clusters to which the context gives a host."""
+    return [cluster for cluster in clusters if connection.host_names(cluster, (host,))]
+
+
+def read_host(connection: Connection, host: str) -> HostReading:
+    """Check a host for the clusters that it serves or should serve, and store the result for their status.
+
+    Raises:
+        HsmctlError: the host or AWS did not answer in time.
+    """
+    deadline = connection.clock.monotonic() + CHECK_SECONDS
+    setups = connection.use(ClientSetups)
+    state = within(lambda: connection.clients.look(host), host, clock=connection.clock, deadline=deadline)
+    clusters = connection.account.clusters()
+    served_ids = setups.ownership().clusters_of(state)
+    given = given_clusters(connection, clusters, host)
+    expected = [
+        cluster for cluster in clusters if cluster.cluster_id in served_ids or _names(connection, cluster, host)
+    ]
+    if not expected and len(given) == 1:
+        expected = given
+    checks = []
+    for cluster in expected:
+        findings = setups.check_state(cluster, state, connect_until=deadline)
+        own_findings = [finding for finding in findings if finding.what != OTHER_CLUSTER]
+        remember(connection.history, cluster.cluster_id, of_client(host, own_findings), connection.clock.now())
+        checks.append(ClusterCheck(cluster, findings))
+    return HostReading(state, checks, is_set_up=bool(served_ids))
+
+
+def _names(connection: Connection, cluster: Cluster, host: str) -> bool:
+    """Return whether the cluster's own table in the context lists the host."""
+    tables = connection.context.cluster
+    table = tables.get(cluster.cluster_id) or tables.get(cluster.name)
+    return table is not None and host in (table.clients or ())
+
+
+def read_probes(connection: Connection, clusters: Iterable[Cluster]) -> dict[str, list[PastProbe]]:
+    """Return the stored connection tests by cluster id, without those of HSMs that are gone."""
+    probes = {}
+    for cluster in clusters:
+        addresses = hsm_addresses(cluster)
+        stored = past_probes(recall(connection.history, cluster.cluster_id))
+        probes[cluster.cluster_id] = [probe for probe in stored if probe.address in addresses]
+    return probes

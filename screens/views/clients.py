@@ -1,0 +1,390 @@
+"""The client hosts of a context: the clusters that each serves, its SDK, its configuration and its last test."""
+
+from __future__ import annotations
+
+from asyncio import Semaphore
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+from functools import partial
+from typing import ClassVar
+
+from hsmctl.screens.state.background_threads import THREADS, call
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.client_rows import (
+    CHECK_SECONDS,
+    ClientRow,
+    ClusterCheck,
+    HostReading,
+    clients_verdict,
+    finding_words,
+    given_clusters,
+    path_problems,
+    read_host,
+    read_probes,
+)
+from hsmctl.screens.state.cluster_problems import problems_of
+from hsmctl.screens.state.command import UiCommand, form_command, report_command
+from hsmctl.screens.state.command_list import DESCRIBE, FIX, PROBE, SHELL
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.hints import error_hint, error_text
+from hsmctl.screens.state.mark_rank import rank
+from hsmctl.screens.state.shared_forms import COLLECT, EXPOSURE, LINKS
+from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.screens.views.fix import fix_action
+from hsmctl.screens.views.row_data import RowData
+from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.widgets.detail import heading
+from hsmctl.screens.widgets.facts import Fact, finding_lines, muted_lines, section
+from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, role, sign
+from hsmctl.screens.widgets.table import Table
+from textual import work
+from textual.geometry import Size
+
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.findings import FindingLevel
+from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.text_format import age
+from hsmctl.connection import Connection
+from hsmctl.host.rules.probe import PORTS, probe_targets
+from hsmctl.net.probe import NetProbes
+from hsmctl.net.rules.past_probe import PastProbe
+
+ADD = form_command("add_client", "make a host a client of a cluster", "client", "add", label="add", key="plus")
+REMOVE = form_command(
+    "remove_client",
+    "take this host out of the cluster's security group",
+    "client",
+    "remove",
+    label="remove",
+    key="ctrl+d",
+)._replace(at_once=True)
+CHECK_HOSTS = UiCommand(name="check_clients", label="check", help="check every host again, without a login", key="c")
+TEST = PROBE._replace(label="test", help="test the connection from this host to every HSM", key="T")
+CONFIGURE = form_command("configure", "write the HSMs' addresses to this host", "client", "configure", key="w")
+FORMS = (
+    CONFIGURE,
+    form_command("fix_client", "fix what the check found on this host", "client", "fix", label="fix configuration"),
+    form_command("install_ca", "install the customer CA on this host", "client", "install-ca", label="install CA"),
+    form_command("add_trust_anchor", "register the CA of client certificates", "mtls", "register"),
+    form_command("remove_trust_anchor", "remove a CA of client certificates", "mtls", "deregister"),
+    form_command("enforce_mtls", "require a client certificate", "mtls", "enforce", label="enforce mTLS"),
+    form_command("release_mtls", "allow clients without a certificate", "mtls", "release", label="stop enforcing mTLS"),
+)
+MTLS = report_command("mtls_status", "show trust anchors and client certificates", "mtls", "status", label="show mTLS")
+_AT_ONCE = THREADS // 2
+"""The most hosts that are read at a time, so that hosts that hang leave threads for everything else."""
+_NO_HOST: tuple[Spans, ...] = (
+    (("This context has no client host.", TextRole.STRONG),),
+    (("A client host runs the CloudHSM client. hsmctl reaches it with SSH.", TextRole.MUTED),),
+    (),
+    keycap("+", "Add a client host"),
+)
+
+
+class ClientsScreen(BaseScreen):
+    """A row for each client of the context, worst first."""
+
+    commands: ClassVar[tuple[UiCommand, ...]] = (
+        *BaseScreen.commands,
+        ADD,
+        REMOVE,
+        CHECK_HOSTS,
+        TEST,
+        *FORMS,
+        MTLS,
+        EXPOSURE,
+        LINKS,
+        COLLECT,
+    )
+    has_verdict = True
+
+    def __init__(self, session: ContextSession) -> None:
+        self._readings: RowData[HostReading] = RowData(self)
+        self._probes: Mapping[str, Sequence[PastProbe]] = {}
+        self._testing: set[str] = set()
+        self._turns = Semaphore(_AT_ONCE)
+        self.hosts: Table[ClientRow] = Table(self._columns(), lambda row: row.name, id="clients", empty=_NO_HOST)
+        super().__init__(session, self.hosts)
+
+    @property
+    def cluster(self) -> Cluster | None:
+        """The cluster of the selected host; else the last one shown, or the only one."""
+        if self.hosts.current and self.hosts.current.cluster:
+            return self.hosts.current.cluster
+        return self.hsmctl_app.last_cluster or super().cluster
+
+    @property
+    def selected_id(self) -> str | None:
+        """The name of the selected host."""
+        if self.hosts.current:
+            return self.hosts.current.name
+        return None
+
+    @property
+    def selected_fix(self) -> Fix:
+        """The next step for the selected host."""
+        if self.hosts.current:
+            return self.hosts.current.fix
+        return NO_FIX
+
+    @property
+    def data_time(self) -> datetime | None:
+        """When the last host answered."""
+        return self._readings.at
+
+    @property
+    def current_commands(self) -> tuple[UiCommand, ...]:
+        """The commands in the key line."""
+        if self.hosts.current is None:
+            return (ADD,)
+        commands = (ADD, CHECK_HOSTS, TEST, CONFIGURE, REMOVE, SHELL, DESCRIBE)
+        if fix_action(self.selected_fix):
+            return FIX, *commands
+        return commands
+
+    def on_mount(self) -> None:
+        """Check the hosts."""
+        super().on_mount()
+        self.reload()
+
+    def on_screen_resume(self) -> None:
+        """Show the tests that were run on another screen."""
+        self._read_probes()
+
+    def reload(self) -> None:
+        """Check all hosts again; AWS is asked once for all of them."""
+        connection = self.session.connection.for_one_reading()
+        for row in self._rows():
+            if row.is_readable:
+                self._readings.read(row.name, partial(self._check, connection, row.name))
+        self.show()
+
+    def show(self) -> None:
+        """Show the answers so far."""
+        rows = sorted(self._rows(), key=lambda row: min(rank(row.mark), rank(Mark.PENDING)))
+        self.hosts.show(rows)
+        note = ""
+        if self._readings.awaited:
+            note = "checking…"
+        self.verdict.draw(lambda room: verdict_lines(*clients_verdict(rows), room.width, note))
+        self.detail.update()
+
+    def action_refresh(self) -> None:
+        """Check all hosts again."""
+        self.reload()
+
+    def action_check_clients(self) -> None:
+        """Check all hosts again."""
+        self.reload()
+
+    def action_probe(self) -> None:
+        """Test the connections of the selected host."""
+        row = self.hosts.current
+        if row is None:
+            self.warn("no host is selected")
+        elif not row.entry.remote:
+            self.warn(f"{row.name} has no SSH host to test from")
+        elif not any(cluster.active_hsms for cluster in row.clusters):
+            self.warn(f"{row.name} has no cluster with an ACTIVE HSM to test")
+        elif row.name not in self._testing:
+            self._test(row)
+
+    async def action_shell(self, name: str = "") -> None:
+        """Open a shell on the selected host."""
+        await super().action_shell(name or self.selected_id or "")
+
+    def form_values(self, form: Form) -> FieldValues | None:
+        """Fill in the selected host and its cluster; a cluster that is only a guess is asked for."""
+        row = self.hosts.current
+        if form.path[0] != "client":
+            return self.cluster_values(form)
+        clusters: Sequence[Cluster] = self.fleet.clusters or ()
+        host = self._host_of(form)
+        if row and host:
+            clusters = row.clusters or clusters
+        values = {}
+        if len(clusters) == 1 and form.field("cluster"):
+            values["cluster"] = (clusters[0].cluster_id,)
+        if host:
+            values["host"] = (host,)
+        if host and form.field("all_hosts"):
+            return {**values, "all_hosts": ()}
+        return values
+
+    def form_subject(self, form: Form) -> Sequence[Spans]:
+        """Name the host to change."""
+        if host := self._host_of(form):
+            return [((f"  {host}", TextRole.STRONG),)]
+        return ()
+
+    def _host_of(self, form: Form) -> str:
+        """Return the selected host, if the form is about it: one that is a client already is not added again."""
+        row = self.hosts.current
+        if row is None or form.path[0] != "client" or not form.field("host"):
+            return ""
+        lacks_set_up = row.reading is not None and not row.reading.is_set_up
+        if form.path == ADD.form and not lacks_set_up:
+            return ""
+        return row.name
+
+    def _rows(self) -> Iterator[ClientRow]:
+        connection = self.session.connection
+        for entry in connection.context.clients:
+            given = given_clusters(connection, self.fleet.clusters or (), entry.name)
+            row = ClientRow(entry, given, self._readings.outcomes.get(entry.name))
+            stored = (probe for cluster in row.clusters for probe in self._probes.get(cluster.cluster_id, ()))
+            problems = (problem for cluster in row.clusters for problem in problems_of(cluster, self.fleet))
+            yield row._replace(
+                probes=[probe for probe in stored if probe.client == entry.name],
+                path_problems=path_problems(problems, entry.name),
+            )
+
+    async def _check(self, connection: Connection, host: str) -> HostReading:
+        async with self._turns:
+            reading = await call(partial(read_host, connection, host), seconds=CHECK_SECONDS + 10.0)
+        for check in reading.checks:
+            await self.session.read_stored(check.cluster)
+        await self._take_probes()
+        return reading
+
+    @work(group="probes", exclusive=True)
+    async def _read_probes(self) -> None:
+        await self._take_probes()
+        self.show()
+
+    async def _take_probes(self) -> None:
+        try:
+            self._probes = await call(partial(read_probes, self.session.connection, self.fleet.clusters or ()))
+        except HsmctlError as error:
+            self.warn(error_text(error))
+
+    @work(group="test")
+    async def _test(self, row: ClientRow) -> None:
+        self._testing.add(row.name)
+        self.hosts.redraw()
+        try:
+            for cluster in row.clusters:
+                await call(partial(_probe, self.session.connection, row.name, cluster), seconds=CHECK_SECONDS + 10.0)
+                await self.session.read_stored(cluster)
+        except HsmctlError as error:
+            self.warn(error_text(error))
+        finally:
+            self._testing.discard(row.name)
+        await self._take_probes()
+        self.update_data(self.fleet)
+
+    def _test_cell(self, row: ClientRow) -> Spans:
+        if row.name in self._testing:
+            return sign(Mark.PENDING), (" testing", TextRole.MUTED)
+        if row.last_test is None:
+            return (("never", TextRole.MUTED),)
+        mark, reached, at = row.last_test
+        return sign(mark), (f" {reached}", TextRole.PLAIN), (f" {self._age(at)}", TextRole.MUTED)
+
+    def _age(self, moment: datetime) -> str:
+        return f"{age(self.session.connection.clock.now(), moment)} ago"
+
+    def _columns(self) -> tuple[TableColumn[ClientRow], ...]:
+        def test_text(row: ClientRow) -> str:
+            return "".join(text for text, _ in self._test_cell(row))
+
+        return (
+            TableColumn(heading=("CLIENT",), text=lambda row: row.name, draw=_name, width=8, grows=True),
+            TableColumn(heading=("CLUSTER",), text=_clusters, width=8, grows=True),
+            TableColumn(heading=("SDK",), text=lambda row: row.sdk or "–", width=6, grows=True),
+            TableColumn(
+                heading=("CONFIGURATION",),
+                text=lambda row: row.configuration[1],
+                draw=_configuration,
+                width=20,
+                fills=True,
+            ),
+            TableColumn(heading=("LAST TEST",), text=test_text, draw=self._test_cell, width=9, grows=True),
+            TableColumn(heading=("FIX",), text=_fix_title, role=TextRole.ACCENT, width=4, grows=True, from_width=100),
+        )
+
+    def _detail(self, room: Size) -> list[Spans]:
+        row = self.hosts.current
+        if row is None:
+            return []
+        lines = list(self._problem_lines(row, room.width))
+        if action := fix_action(row.fix):
+            lines += [keycap("f", action.title), ()]
+        lines += section("Host", _host_facts(row), room.width)
+        if not row.is_readable:
+            lines += muted_lines("Only its network path is known, which Network (5) shows.", room.width)
+        if row.reading:
+            for check in row.reading.checks:
+                lines += section(f"Passed for {cluster_name(check.cluster)}", _passed_facts(check), room.width)
+            lines.append(heading("Components"))
+            for component in row.reading.state.components:
+                words = " ".join(filter(None, (component.name, component.version, component.path)))
+                lines += muted_lines(words, room.width)
+        return lines
+
+    def _problem_lines(self, row: ClientRow, width: int) -> Iterator[Spans]:
+        if row.error:
+            yield from finding_lines(Mark.UNREADABLE, str(row.error), f"Next: {error_hint(row.error)}", width)
+        components: dict[tuple[Mark, str, str], list[str]] = {}  # components often have the same problem
+        for cluster, finding in row.problems:
+            says = finding_words(finding)
+            if len(row.clusters) > 1:
+                says += f" ({cluster_name(cluster)})"
+            components.setdefault((finding.level.mark, says, finding.fix), []).append(finding.component)
+        for (mark, says, fix), names in components.items():
+            yield from finding_lines(mark, f"{', '.join(names)}: {says}", f"Next: {fix}", width)
+        for problem in row.path_problems:
+            yield from finding_lines(problem.mark, problem.says, "", width)
+        for probe in row.failed_probes:
+            title = f"The test {self._age(probe.at)} did not reach {probe.hsm_id}"
+            yield from finding_lines(probe.verdict.mark, title, capital(probe.why), width)
+
+
+def _probe(connection: Connection, host: str, cluster: Cluster) -> None:
+    """Test a host's connections, on a thread; the results are stored."""
+    deadline = connection.clock.monotonic() + CHECK_SECONDS
+    targets = probe_targets(cluster, PORTS[:1])
+    list(connection.use(NetProbes).probe([host], targets, deadline=deadline, cluster_id=cluster.cluster_id))
+
+
+def _name(row: ClientRow) -> Spans:
+    return sign(row.mark), (f" {row.name}", TextRole.STRONG)
+
+
+def _clusters(row: ClientRow) -> str:
+    return ", ".join(map(cluster_name, row.clusters)) or "–"
+
+
+def _configuration(row: ClientRow) -> Spans:
+    mark, words = row.configuration
+    if mark.tone is Tone.GOOD:
+        return ((words, TextRole.MUTED),)
+    return ((words, role(mark)),)
+
+
+def _fix_title(row: ClientRow) -> str:
+    if action := fix_action(row.fix):
+        return action.title
+    if row.fix:
+        return "See details"
+    return ""
+
+
+def _host_facts(row: ClientRow) -> Iterator[Fact]:
+    entry = row.entry
+    yield "SSH", "@".join(filter(None, (entry.user, entry.host)))
+    yield "Port", str(entry.port or "")
+    yield "Reached with", " ".join(entry.exec[:1])
+    yield "In AWS", entry.source
+
+
+def _passed_facts(check: ClusterCheck) -> Iterable[Fact]:
+    """Return what passed in every component, each once."""
+    failed = {finding.what for finding in check.findings if finding.level is not FindingLevel.OK}
+    passed = (finding for finding in check.findings if finding.what not in (*failed, "version"))
+    return dict.fromkeys((finding.what, finding.says) for finding in passed)

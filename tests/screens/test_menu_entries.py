@@ -1,0 +1,75 @@
+"""Every shell command of the four core jobs has a key or a menu entry, or a reason to be run in a shell only."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from importlib import import_module
+
+from hsmctl.screens.views.registry import commands_by_screen
+from hsmctl.screens.views.unavailable_command import is_shell_only
+
+from hsmctl.app import forms
+from hsmctl.app.root import MODULES
+from hsmctl.cli.verb import Noun
+
+NOUNS = ("cluster", "hsm", "backup", "client", "user", "quorum", "mtls", "login", "sync", "net", "key", "token")
+OWN_WAYS = {
+    "cluster list": ("fleet", "fleet"),
+    "cluster show": ("fleet", "describe"),
+    "cluster wait": ("fleet", "every"),
+    "cluster init status": ("ceremony", "ceremony"),
+    "hsm list": ("cluster", "cluster"),
+    "hsm wait": ("cluster", "every"),
+    "backup show": ("backups", "describe"),
+    "backup check": ("backups", "backups"),
+    "client list": ("clients", "clients"),
+    "client check": ("clients", "check_clients"),
+    "user list": ("user", "user"),
+    "quorum status": ("user", "user"),
+    "quorum token": ("user", "user"),
+    "sync check": ("sync", "check"),
+    "sync evidence": ("sync", "evidence"),
+    "sync hold set": ("sync", "hold"),
+    "sync hold release": ("sync", "release"),
+    "net explain": ("net", "net"),
+    "net probe": ("net", "probe"),
+    "key list": ("key", "key"),
+    "key find": ("key", "filter"),
+    "token list": ("token", "token"),
+}
+"""What a screen does by itself instead of running the command: the screen, and its command."""
+SHELL_ONLY = {
+    "sync watch": "it does not end; the Sync screen checks with one key",
+    "key bench": "its figures would include the load of the UI, and it cannot be stopped from there",
+}
+
+
+def commands_of(noun: Noun, path: tuple[str, ...]) -> Iterator[str]:
+    for name in noun.list_commands(None):
+        command = noun.get_command(None, name)
+        if isinstance(command, Noun):
+            yield from commands_of(command, (*path, name))
+        else:
+            yield " ".join((*path, command.name))
+
+
+def test_every_command_of_the_core_jobs_is_offered_or_has_a_reason_not_to_be() -> None:
+    commands = {path for name in NOUNS for path in commands_of(import_module(MODULES[name]).noun, (name,))}
+    with_form = {" ".join(command.form) for _, command in commands_by_screen()}
+    assert commands - with_form == {*OWN_WAYS, *SHELL_ONLY}
+    assert set(OWN_WAYS.values()) <= {(screen, command.name) for screen, command in commands_by_screen()}
+    assert set(filter(is_shell_only, commands)) == set(SHELL_ONLY)
+
+
+def test_an_entry_asks_to_allow_changes_exactly_if_its_command_makes_one() -> None:
+    for command in {command for _, command in commands_by_screen() if command.form[:1] in zip(NOUNS)}:
+        form = forms.form(command.form)
+        assert command.changes == form.changes, command.name
+        assert not (command.at_once and form.changes and not form.plans), command.name
+
+
+def test_a_name_means_one_shell_command_on_all_screens() -> None:
+    forms_by_name = {}
+    for screen, command in commands_by_screen():
+        if screen != "ceremony":  # its steps take precedence only while a cluster needs them
+            assert forms_by_name.setdefault(command.name, command.form) == command.form, command.name
