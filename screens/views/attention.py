@@ -12,7 +12,7 @@ from hsmctl.screens.views.check_verdict import hsm_tiles
 from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.fleet_table import fleet_verdict
 from hsmctl.screens.views.overall_screen import OverallScreen
-from hsmctl.screens.views.problem_panel import problem_columns, problem_keys
+from hsmctl.screens.views.problem_panel import problem_columns, problem_keys, show_problems
 from hsmctl.screens.widgets.facts import problem_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole
 from hsmctl.screens.widgets.table import Table
@@ -67,7 +67,8 @@ class AttentionScreen(OverallScreen):
         problems = self._sessions.problems
         fleet = self.fleet
         self.verdict.draw(lambda room: fleet_verdict(fleet, problems, room.width))
-        self.problems.show(problems, problem_columns(problems, self.session.connection.clock.now, of_several=True))
+        columns = problem_columns(problems, self.session.connection.clock.now, of_several=True)
+        show_problems(self.problems, problems, columns)
 
     def describe(self, width: int) -> Description | None:
         """The selected finding in full."""
@@ -76,6 +77,13 @@ class AttentionScreen(OverallScreen):
             return (problem.brief or "finding", problem_lines((problem,), width))
         return None
 
+    async def action_fix(self) -> None:
+        """Open the fix of the selected problem; if that is gone, only select the next."""
+        if self.problems.is_selection_gone:
+            self.problems.action_move(1)
+        else:
+            await super().action_fix()
+
     def action_open(self) -> None:
         """Open the screen about the selected finding."""
         if self.problems.current:
@@ -83,6 +91,8 @@ class AttentionScreen(OverallScreen):
 
     def _detail(self, room: Size) -> list[Spans]:
         problem = self.problems.current
+        if self.problems.is_selection_gone:
+            return [((" The problem that was selected is gone. ↑ or ↓ selects another.", TextRole.MUTED),)]
         if problem is None:
             return []
         lines = [*problem_lines((problem,), room.width), (), problem_keys(problem, 0)]

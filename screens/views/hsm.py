@@ -23,6 +23,7 @@ from hsmctl.screens.state.command_list import (
 )
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.hsm_figures import HsmFigures, figures_by_zone
 from hsmctl.screens.state.hsm_series import USUAL_SPAN, HsmHistory, read_history
 from hsmctl.screens.state.reachability import Reachability
 from hsmctl.screens.state.read_network import read_paths
@@ -32,7 +33,6 @@ from hsmctl.screens.views.data_screen import Description, Location
 from hsmctl.screens.views.hsm_details import client_lines, health_lines, hsm_description, hsm_findings, peer_lines
 from hsmctl.screens.views.measure_panel import MeasurePanel
 from hsmctl.screens.views.timeline import EVENT_COLUMNS, TimelineRow, event_details, parse_time
-from hsmctl.screens.views.zone_cards import HsmFigures, figures_by_zone
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import Detail, note_lines
 from hsmctl.screens.widgets.facts import hsm_facts, section
@@ -120,6 +120,7 @@ class HsmScreen(ClusterBaseScreen):
         self._peers = Detail()
         self._figures: Sequence[HsmFigures] = ()
         self.entries: Table[TimelineRow] = Table(_COLUMNS, lambda row: row.identity, id="audit", empty=_READING)
+        self.entries.shows_newest = True
         super().__init__(session, cluster, self.entries)
 
     @property
@@ -163,7 +164,8 @@ class HsmScreen(ClusterBaseScreen):
     def body(self) -> ComposeResult:
         """The verdict, keys and sessions beside those of the peers, and the audit log beside the details."""
         yield self.verdict
-        yield Area(*self._plots.values(), Panel("Peers", self._peers, id="peers"), id="measures", classes="row")
+        peers = Panel("Peers", self._peers, id="peers")
+        yield Area(*self._plots.values(), peers, id="measures", classes="row")
         self.list_panel.entitle("Audit log (UTC)")
         yield Split(self.list_panel, self.detail_panel, classes="-beside")
 
@@ -211,6 +213,7 @@ class HsmScreen(ClusterBaseScreen):
     def action_sessions(self) -> None:
         """Show or hide logins and logouts."""
         self._shows_logins = not self._shows_logins
+        self.entries.expect_other_items()
         self._fill()
 
     def action_since(self, wanted: str = "") -> None:
@@ -224,6 +227,7 @@ class HsmScreen(ClusterBaseScreen):
         if timedelta(minutes=1) <= span <= LONGEST:
             self._span = span
             self._tail = AuditTail()
+            self.entries.expect_other_items()
             self.reload()
         else:
             self.warn(f"choose a period from 1m to {LONGEST.days}d")
@@ -309,6 +313,9 @@ class HsmScreen(ClusterBaseScreen):
                     if behind:
                         peers_note = f", peers {most_keys:,}"
                     plot.show(series.samples, history.since, history.until, peers_note)
+        shown_plots = [plot for plot in self._plots.values() if not plot.is_silent]
+        self.set_class(not shown_plots, "-no-plot")
+        self.set_class(len(shown_plots) > 1, "-two-plots")
 
     def _detail(self, room: Size) -> list[Spans]:
         if self.hsm is None:

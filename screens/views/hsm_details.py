@@ -8,16 +8,16 @@ from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_problems import problems_of_hsm
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.hints import next_step_text
+from hsmctl.screens.state.hsm_figures import HsmFigures
 from hsmctl.screens.state.hsm_series import HsmHistory, HsmSeries
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import Reachability
 from hsmctl.screens.views.fix import fix_action
-from hsmctl.screens.views.zone_cards import HsmFigures
 from hsmctl.screens.widgets.column import apart
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.facts import finding_lines, hsm_facts, section
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
-from hsmctl.screens.widgets.plot import bar_line, over_time
+from hsmctl.screens.widgets.plot import bar_line, is_worth_plotting, over_time
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster, Hsm
@@ -53,13 +53,17 @@ def health_lines(history: HsmHistory, width: int) -> Iterator[Spans]:
     """Show a line for each measure that has no plot of its own."""
     yield heading("Health", f"last {age(history.until, history.since)}")
     for series in history.series:
-        if series.name in ("keys", "sessions"):
+        has_plot = is_worth_plotting(series.samples)
+        if series.name in ("keys", "sessions") and (has_plot or series.error):
             continue
         name = f" {series.name.capitalize()}".ljust(_NAME), TextRole.MUTED
         if series.error:
             yield name, sign(Mark.UNREADABLE), (f" {series.error}", TextRole.PLAIN)
         elif not series.samples:
             yield name, (series.absent, TextRole.MUTED)
+        elif not has_plot:
+            note = "unchanged" if len({sample.value for sample in series.samples}) == 1 else "changed"
+            yield name, _latest(series), (f"{note}, last value at {series.samples[-1].at:%H:%M}", TextRole.MUTED)
         else:
             bars = over_time(series.samples, history.since, history.until, max(1, width - _NAME - _VALUE))
             yield name, _latest(series), *bar_line(bars, alarm=series.alarm)

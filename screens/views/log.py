@@ -154,6 +154,7 @@ class LogScreen(BaseScreen):
 
     def _listed(self, records: Sequence[Record]) -> None:
         self._failed = sum(record.mark is Mark.BAD for record in records)
+        self.records.shows_newest = True
         self.records.show(records)
 
     def _verdict(self, records: Sequence[Record], width: int) -> list[Spans]:

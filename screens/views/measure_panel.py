@@ -9,7 +9,7 @@ from hsmctl.screens.widgets.column import apart
 from hsmctl.screens.widgets.detail import Detail, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from hsmctl.screens.widgets.panel import Panel
-from hsmctl.screens.widgets.plot import over_time
+from hsmctl.screens.widgets.plot import is_worth_plotting, over_time
 from textual.geometry import Size
 from textual.widgets import Sparkline
 
@@ -22,32 +22,37 @@ _COLUMNS = 480
 
 
 class MeasurePanel(Panel):
-    """The newest value, a Sparkline, and a time axis. Sparkline has no gaps, so the axis has a dot for each."""
+    """The newest value, a Sparkline, and a time axis; hidden while it has nothing to say.
+
+    Sparkline has no gaps, so the axis has a dot for each.
+    """
 
     def __init__(self, title: str, *, id: str) -> None:
         self._head = Detail(classes="head")
         self._plot = Sparkline(summary_function=max)
         self._axis = Detail(classes="axis")
-        super().__init__(title, self._head, self._plot, self._axis, note="CloudWatch", id=id)
-        self.show_words(Mark.PENDING, "Reading")
+        super().__init__(title, self._head, self._plot, self._axis, note="CloudWatch", id=id, classes="-silent")
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether it has neither a plot nor an error to show."""
+        return self.has_class("-silent")
 
     def show_words(self, mark: Mark, why: str) -> None:
         """Say why there is no plot."""
+        self.remove_class("-silent")
         self._plot.visible = False
         self._head.draw(lambda room: note_lines(sign(mark), why, room.width))
         self._axis.show([])
 
     def show(self, samples: Sequence[Sample], since: datetime, until: datetime, beside: str = "") -> None:
         """Plot the values of a period. The plot begins below the lowest, so that a single key makes a step."""
-        if not samples:
-            self.show_words(Mark.UNPROVEN, "No value in this period")
+        self.set_class(not is_worth_plotting(samples), "-silent")
+        if self.is_silent:
             return
         low = min(sample.value for sample in samples)
         high = max(sample.value for sample in samples)
-        if low < high:
-            floor = max(0.0, low - (high - low) / 2)
-        else:
-            floor = 0.0
+        floor = max(0.0, low - (high - low) / 2)
         bars = over_time(samples, since, until, _COLUMNS)
         self._plot.visible = True
         self._plot.data = [floor, *(floor if value is None else value for value in bars)]
@@ -55,10 +60,7 @@ class MeasurePanel(Panel):
             (f" {samples[-1].value:,.0f}", TextRole.STRONG),
             (f" at {samples[-1].at:%H:%M}{beside}", TextRole.PLAIN),
         )
-        if low < high:
-            span = f"{low:,.0f} to {high:,.0f}"
-        else:
-            span = "constant"
+        span = f"{low:,.0f} to {high:,.0f}"
         self._head.draw(lambda room: [apart(latest, ((span, TextRole.MUTED),), room.width)])
 
         def axis(room: Size) -> list[Spans]:

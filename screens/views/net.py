@@ -198,7 +198,9 @@ class NetScreen(ClusterBaseScreen):
         self._error: HsmctlError | None = None
         self._hsm = ""
         """The HSM chosen by the operator; empty shows the worst path of each client."""
-        self.matrix: Table[ClientPaths] = Table((), lambda paths: (paths.client, paths.port, paths.family), id="net")
+        self.matrix: Table[ClientPaths] = Table(
+            (), lambda paths: (paths.name, paths.client, paths.port, paths.family), id="net"
+        )
         self._verdict: tuple[Mark, str, str] | None = None
         super().__init__(session, cluster, self.matrix)
         self._path = TintedDetail()

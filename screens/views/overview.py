@@ -26,35 +26,46 @@ from hsmctl.screens.state.command_list import (
     REPLACE,
 )
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.hsm_figures import figures_by_zone
 from hsmctl.screens.state.mark_rank import is_problem
 from hsmctl.screens.views import recent_events
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.data_screen import Description
-from hsmctl.screens.views.overview_panels import READING, CapacityPanel, backup_lines, client_lines
-from hsmctl.screens.views.problem_panel import ProblemPanel
-from hsmctl.screens.views.zone_cards import HsmTile, ZoneCards, figures_by_zone, show_series
+from hsmctl.screens.views.hsm_details import hsm_description
+from hsmctl.screens.views.measure_panel import MeasurePanel
+from hsmctl.screens.views.overview_panels import (
+    READING,
+    CapacityPanel,
+    ClientRow,
+    backup_lines,
+    client_columns,
+    client_rows,
+    no_client_lines,
+)
+from hsmctl.screens.views.problem_panel import ProblemPanel, problem_keys
+from hsmctl.screens.views.zone_cards import HsmClicked, ZoneCards
 from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.column import apart
 from hsmctl.screens.widgets.detail import Detail, fact_lines
 from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, problem_lines
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
+from hsmctl.screens.widgets.table import Table
 from textual import on, work
 from textual.app import ComposeResult
+from textual.events import DescendantFocus, Key
 from textual.geometry import Size
-from textual.widgets import Sparkline
+from textual.widget import Widget
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Ok
-from hsmctl.base.text_format import age
 from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.status.rules.timeline import Timeline
 
 
 class OverviewScreen(ClusterBaseScreen):
-    """The first tab."""
+    """The first tab. Keys act on what was selected last: an HSM, a problem or a client."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (
         *ClusterBaseScreen.commands,
@@ -68,26 +79,32 @@ class OverviewScreen(ClusterBaseScreen):
     )
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        self._problems_panel = ProblemPanel(session.connection.clock.now, of_several=False)
+        self._problems_panel = ProblemPanel(session.connection.clock.now, of_several=False, keys=self._problem_keys)
         self._zones = ZoneCards()
         self._capacity = CapacityPanel()
-        self._clients = Detail()
+        self._clients: Table[ClientRow] = Table((), lambda client: client.name, id="clients", empty=READING)
         self._backups = Detail()
         self._events = Detail()
-        self._sessions = Sparkline(summary_function=max)
-        self._sessions_head = Detail()
-        self._sessions_axis = Detail()
-        self._timeline: Timeline | HsmctlError | None = None
+        self._sessions = MeasurePanel("Sessions, all HSMs", id="sessions")
+        self._recent_events: recent_events.RecentEvents | HsmctlError | None = None
+        self._part: Widget | None = None
+        """Where the selection is. A window or a command line takes the focus, but does not change that."""
+        self._explained_client = ""
         super().__init__(session, cluster, self._problems_panel.table)
 
     @property
     def problem(self) -> Problem | None:
-        """The selected problem."""
-        return self._problems_panel.table.current
+        """The problem whose explanation is shown, unless an HSM or client is selected that does not have it."""
+        problem = self._problems_panel.table.current
+        if problem and self._is_of_selection(problem):
+            return problem
+        return None
 
     @property
     def selected_id(self) -> str:
-        """The HSM of the selected problem, or the cluster."""
+        """The selected HSM or client, the HSM of the selected problem, or the cluster."""
+        if name := self._selected_hsm or self._selected_client:
+            return name
         if self.problem and self.problem.hsms:
             return self.problem.hsms[0]
         return self.cluster.cluster_id
@@ -102,9 +119,30 @@ class OverviewScreen(ClusterBaseScreen):
         """The commands in the key line."""
         if needs_initialization(self):
             return INITIALIZATION, FLEET
-        if self.problem:
-            return (OPEN, FIX, CHECK, FLEET)
+        fix = (FIX,) if self.problem else ()
+        if self._selected_hsm:
+            return (OPEN, *fix, REPLACE, REMOVE)
+        if self._selected_client or self.problem:
+            return (OPEN, *fix, CHECK, FLEET)
         return (CHECK, ADD, FLEET)
+
+    @property
+    def _selected_hsm(self) -> str:
+        return self._zones.selected if self._part is self._zones else ""
+
+    @property
+    def _selected_client(self) -> str:
+        if self._part is self._clients and self._clients.current:
+            return self._clients.current.name
+        return ""
+
+    def _is_of_selection(self, problem: Problem) -> bool:
+        """Whether it is a problem of the selected HSM or client; any, if the selection is in their list."""
+        if self._part is self._zones:
+            return self._selected_hsm in (*problem.hsms, *problem.cut_off_hsms)
+        if self._part is self._clients:
+            return bool(problem.client) and problem.client == self._selected_client
+        return True
 
     @property
     def _status(self) -> ClusterStatus | None:
@@ -119,8 +157,7 @@ class OverviewScreen(ClusterBaseScreen):
             yield self._capacity
         with Area(classes="row rest"):
             yield Panel("Recent events (UTC)", self._events, id="events")
-            plot = self._sessions_head, self._sessions, self._sessions_axis
-            yield Panel("Sessions, all HSMs", *plot, note="CloudWatch", id="sessions")
+            yield self._sessions
 
     def on_mount(self) -> None:
         """Read the events as well."""
@@ -138,10 +175,13 @@ class OverviewScreen(ClusterBaseScreen):
         now = self.session.connection.clock.now
         self.verdict.draw(cache(self._verdict))  # it shows no age, so the same lines serve until there is new data
         self._problems_panel.show(self.cluster_problems())
-        if self.problem and self.focused is None:
-            self.set_focus(self.table)
+        if self.table.current and self.focused is None:
+            self.set_focus(self._part or self.table)
         self._show_zones()
-        self._clients.draw(partial(client_lines, status))
+        clients = client_rows(status)
+        self._clients.can_focus = bool(clients)
+        self._clients.show(clients, client_columns(clients))
+        self._clients.set_empty_text(no_client_lines(status))
         self._backups.draw(lambda room: backup_lines(status, now(), room))
         self._capacity.show(cluster, status)
         self._show_sessions()
@@ -151,9 +191,9 @@ class OverviewScreen(ClusterBaseScreen):
     async def _read_events(self) -> None:
         read = partial(recent_events.read_recent_events, self.session.connection, self.cluster.cluster_id)
         try:
-            self._timeline = await call(read, seconds=2 * recent_events.SECONDS)
+            self._recent_events = await call(read, seconds=2 * recent_events.SECONDS)
         except HsmctlError as error:
-            self._timeline = error
+            self._recent_events = error
         self._events.update()
 
     def reload(self) -> None:
@@ -166,26 +206,119 @@ class OverviewScreen(ClusterBaseScreen):
         self.reload()
 
     def action_open(self) -> None:
-        """Open the evidence of the selected problem, or the HSMs."""
-        if self.problem:
+        """Open the selected HSM, the paths of the selected client, the evidence of the problem, or the HSMs."""
+        if self._selected_hsm:
+            self.action_go("hsm", self._selected_hsm)
+        elif self._selected_client:
+            self.hsmctl_app.go("net", self.cluster, self._selected_client)
+        elif self.problem:
             self.navigation.open_problem(self.problem)
-        else:
+        elif not self._select_problem():
             self.action_go("cluster")
+
+    async def action_fix(self) -> None:
+        """Open the fix of the problem that is explained. If there is none, only show the one that is next."""
+        if self.problem or not self._select_problem():
+            await super().action_fix()
+
+    async def action_shell(self, name: str = "") -> None:
+        """Open a shell on the named or the selected client host."""
+        await super().action_shell(name or self._selected_client)
 
     def action_evidence(self, name: str = "") -> None:
         """Save the evidence in the Sync tab, which shows what goes into the file."""
         self.runner.hand_over("sync", EVIDENCE, name)
 
     def describe(self, width: int) -> Description | None:
-        """The selected problem in full, and the facts of the cluster."""
+        """The selected HSM, or the selected problem in full and the facts of the cluster."""
+        for hsm in self.cluster.hsms:
+            if hsm.hsm_id == self._selected_hsm:
+                return hsm.hsm_id, hsm_description(self.cluster, hsm, self.fleet, width)
         problem_text = []
         if self.problem:
             problem_text = [*problem_lines((self.problem,), width), ()]
         return cluster_title(self.cluster), [*problem_text, *fact_lines(cluster_facts(self.cluster), width)]
 
-    @on(HsmTile.Clicked)
-    def _tile_clicked(self, event: HsmTile.Clicked) -> None:
-        self.action_go("hsm", event.hsm_id)
+    def on_key(self, event: Key) -> None:
+        """Let the arrow keys lead from the HSMs to the problems to the clients, and back."""
+        focused = self.focused
+        if focused is None and event.key in ("up", "down", "left", "right"):
+            self._focus_next((self._zones, self.table, self._clients))
+        elif not isinstance(focused, Table):
+            return
+        elif event.key in ("left", "right"):
+            self._focus_next((self._zones,))
+        elif focused.is_selection_gone:
+            return
+        elif event.key == "up" and focused.cursor == 0:
+            self._focus_next((self.table, self._zones))
+        elif event.key == "down" and focused is self.table and focused.cursor + 1 >= focused.counts[0]:
+            self._focus_next((self._clients,))
+        else:
+            return
+        event.stop()
+
+    @on(ZoneCards.Left)
+    def _below_zones(self) -> None:
+        self._focus_next((self.table, self._clients))
+
+    def _focus_next(self, parts: Sequence[Widget]) -> None:
+        """Move the selection to the first of these parts that has something to select."""
+        for part in parts:
+            is_empty = isinstance(part, Table) and not part.counts[0]
+            if part.focusable and not is_empty and part is not self.focused:
+                self.set_focus(part)
+                self._select_part(part)
+                return
+
+    @on(DescendantFocus)
+    def _focus_moved(self) -> None:
+        if self.focused in (self._zones, self.table, self._clients):
+            self._select_part(self.focused)
+
+    def _select_part(self, part: Widget | None) -> None:
+        if part is not self._part:
+            self._part = part
+            self._zones.show_selection(shown=part is self._zones)
+            self._selection_moved()
+
+    @on(HsmClicked)
+    def _hsm_clicked(self, event: HsmClicked) -> None:
+        """Select the HSM; open it if it is selected already."""
+        was_selected = event.hsm_id == self._selected_hsm
+        self._zones.select(event.hsm_id)
+        self.set_focus(self._zones)
+        self._select_part(self._zones)
+        if event.wants_menu:
+            self.action_actions()
+        elif was_selected:
+            self.action_open()
+
+    @on(Table.Moved, "#clients")
+    def _client_shown(self) -> None:
+        """The table also says this after a refresh, which must not move the cursor among the problems."""
+        if self._selected_client != self._explained_client:
+            self._selection_moved()
+
+    @on(ZoneCards.Moved)
+    def _selection_moved(self) -> None:
+        """Explain the problem of the HSM or client that the user has selected."""
+        self._explained_client = self._selected_client
+        if self.problem is None and self._part is not self.table:
+            self._select_problem()
+        self._problems_panel.table.explain_again()
+        self.update_header()
+
+    def _select_problem(self) -> bool:
+        """Put the cursor on the worst problem of the selection, and return whether it has one."""
+        problem = next(filter(self._is_of_selection, self.table.rows.shown), None)
+        return problem is not None and self.table.select(problem.identity)
+
+    def _problem_keys(self, problem: Problem, width: int) -> Spans:
+        """Offer only keys that act on this problem."""
+        if not self._is_of_selection(problem):
+            return ()
+        return problem_keys(problem, width, opens=not (self._selected_hsm or self._selected_client))
 
     def _show_zones(self) -> None:
         size = self.app.size
@@ -218,8 +351,8 @@ class OverviewScreen(ClusterBaseScreen):
         return [*verdict_lines(*cluster_verdict(cluster, self.fleet), room.width, note, most=2), tuple(areas)]
 
     def _event_lines(self, room: Size) -> Sequence[Spans]:
-        if self._timeline:
-            return list(recent_events.event_lines(self._timeline, self.cluster.cluster_id, room))
+        if self._recent_events:
+            return list(recent_events.event_lines(self._recent_events, room))
         return READING
 
     def _show_sessions(self) -> None:
@@ -233,18 +366,8 @@ class OverviewScreen(ClusterBaseScreen):
         for sample in (sample for of_hsm in series for sample in of_hsm):
             sums[sample.at] += int(sample.value)
             hsm_counts[sample.at] += 1
-        minutes = sorted(at for at in sums if hsm_counts[at] == max(hsm_counts.values()))
-        values = [sums[at] for at in minutes]
-        show_series(self._sessions, values)
-        if not (values and facts):
-            self._sessions_head.show([((" ? No values yet", TextRole.MUTED),)])
-            self._sessions_axis.show([])
-            return
-        latest = (f" {values[-1]:,}", TextRole.STRONG), (" now", TextRole.PLAIN)
-        peak = ((f"peak {max(values):,}", TextRole.MUTED),)
-        first = ((f" {age(facts.at, minutes[0])} ago", TextRole.MUTED),)
-        self._sessions_head.draw(lambda room: [apart(latest, peak, room.width)])
-        if len(values) > 1:
-            self._sessions_axis.draw(lambda room: [apart(first, (("now", TextRole.MUTED),), room.width)])
-        else:
-            self._sessions_axis.show([((" The chart needs more values", TextRole.MUTED),)])
+        most_hsms = max(hsm_counts.values(), default=0)
+        samples = [Sample(at, sums[at]) for at in sorted(sums) if hsm_counts[at] == most_hsms]
+        until = facts.at if facts else self.session.connection.clock.now()
+        since = samples[0].at if samples else until
+        self._sessions.show(samples, since, until)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import date, datetime, timedelta
+from typing import NamedTuple
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.widgets.column import apart, fit_spans, wrap_spans
+from hsmctl.screens.widgets.column import TableColumn, apart, fit_spans, wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
@@ -20,13 +21,16 @@ from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import age, counted
 from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.status.rules.client_findings import has_reached_all
-from hsmctl.status.rules.problem import StatusTopic
+from hsmctl.status.rules.facts import ClientReach, Facts
+from hsmctl.status.rules.problem import Cause, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
 _DAYS = 10
 _ROOMY = 34
 """Width from which a summary has room for long texts."""
+_NOT_CONNECTED = {Cause.NOT_CONNECTED: "not connected"}
+"""What a client's row says where the brief form of its problem would not do."""
 READING: list[Spans] = [(SPACE, sign(Mark.PENDING), (" reading", TextRole.MUTED))]
 
 
@@ -47,52 +51,72 @@ def _row(mark: Mark | None, name: str, value: str | Spans, width: int) -> Spans:
     return apart((SPACE, bullet, (f" {name}", TextRole.PLAIN)), right, width)
 
 
-def _words(mark: Mark | None, text: str, width: int) -> list[Spans]:
-    if mark:
-        return list(wrap_spans((SPACE, sign(mark), SPACE, (text, TextRole.MUTED)), width))
-    return list(wrap_spans((SPACE, (text, TextRole.MUTED)), width))
+class ClientRow(NamedTuple):
+    """One client of the cluster."""
+
+    name: str
+    mark: Mark
+    link: str
+    """How it is connected."""
+    state: str
+    """Its problem, or to how many HSMs its path is allowed or was tested."""
 
 
-def client_lines(status: ClusterStatus | None, room: Size) -> list[Spans]:
-    """Show how each client is connected and to how many HSMs its path is allowed or was tested, worst first."""
+def client_rows(status: ClusterStatus | None) -> list[ClientRow]:
+    """Return the clients whose path was analysed or that have a problem, worst first."""
+    if status is None or status.facts is None:
+        return []
+    facts = status.facts
+    reach = facts.reach.value if isinstance(facts.reach, Ok) else None
+    worst_problems = {problem.client: problem for problem in reversed(status.problems) if problem.client}
+    links = reach.links if reach else {}
+    rows = []
+    for name in dict.fromkeys((*(reach.verdicts if reach else ()), *worst_problems)):
+        problem = worst_problems.get(name)
+        if reach and (problem is None or problem.cut_off_hsms):
+            state = _path_state(facts, reach, name)
+        else:
+            state = _NOT_CONNECTED.get(worst_problems[name].cause, worst_problems[name].brief)
+        mark = problem.mark if problem else Mark.REPORTED
+        rows.append(ClientRow(name, mark, links.get(name, ""), state))
+    return sorted(rows, key=lambda row: rank(row.mark))
+
+
+def _path_state(facts: Facts, reach: ClientReach, client: str) -> str:
+    if blocked := reach.blocked.get(client):
+        return f"{len(blocked)}/{reach.hsms} blocked"
+    word = "reached" if has_reached_all(facts, client) else "allowed"
+    return f"{reach.reached.get(client, 0)}/{reach.hsms} {word}"
+
+
+def client_columns(rows: Sequence[ClientRow]) -> tuple[TableColumn[ClientRow], ...]:
+    """Return the columns for these clients."""
+
+    def name(row: ClientRow) -> Spans:
+        return sign(row.mark), (f" {row.name}", TextRole.PLAIN)
+
+    def state(row: ClientRow) -> Spans:
+        state_role = TextRole.PLAIN if row.mark.tone is Tone.GOOD else role(row.mark)
+        return ((row.state, state_role),)
+
+    state_width = max((len(row.state) for row in rows), default=0)
+    return (
+        TableColumn(heading=(), text=lambda row: row.name, draw=name, width=4, grows=True),
+        TableColumn(heading=(), text=lambda row: row.link, role=TextRole.MUTED, width=1, grows=True, from_width=_ROOMY),
+        TableColumn(
+            heading=(), text=lambda row: row.state, draw=state, width=state_width, fills=True, align_right=True
+        ),
+    )
+
+
+def no_client_lines(status: ClusterStatus | None) -> list[Spans]:
+    """Say why no client is listed."""
     if status is None or status.facts is None:
         return READING
-    outcome = status.facts.reach
-    if isinstance(outcome, Failed):
-        return _words(Mark.UNREADABLE, str(outcome.error), room.width)
-    if outcome is None or not outcome.value.verdicts:
-        if status.cluster.hsms:
-            return _words(None, "No client to check. Press 5 to add one.", room.width)
-        return _words(None, "No HSM", room.width)
-    reach = outcome.value
-    marks = {name: _client_mark(status, name) for name in reach.verdicts}
-    names = sorted(marks, key=lambda name: rank(marks[name]))
-    margin = max(map(len, names))
-    lines: list[Spans] = []
-    if len(names) <= room.height:
-        shown_names = names
-    else:
-        shown_names = names[: room.height - 1]
-    for name in shown_names:
-        mark = marks[name]
-        through = ""
-        if room.width >= _ROOMY:
-            through = reach.links.get(name, "")
-        left = SPACE, sign(mark), (f" {name:<{margin}}  ", TextRole.PLAIN), (through, TextRole.MUTED)
-        word = "reached" if has_reached_all(status.facts, name) else "allowed"
-        count = f"{reach.reached.get(name, 0)}/{reach.hsms} {word}"
-        if mark.tone is Tone.GOOD:
-            count_role = TextRole.PLAIN
-        else:
-            count_role = role(mark)
-        lines.append(apart(left, ((count, count_role),), room.width))
-    if more := len(names) - len(lines):
-        lines.append(((f"   and {more} more", TextRole.MUTED),))
-    return lines
-
-
-def _client_mark(status: ClusterStatus, client: str) -> Mark:
-    return next((finding.mark for finding in status.findings if finding.client == client), Mark.REPORTED)
+    if isinstance(status.facts.reach, Failed):
+        return [(SPACE, sign(Mark.UNREADABLE), SPACE, (str(status.facts.reach.error), TextRole.MUTED))]
+    says = "No client to check. Press 5 to add one." if status.cluster.hsms else "No HSM"
+    return [((says, TextRole.MUTED),)]
 
 
 def backup_lines(status: ClusterStatus | None, now: datetime, room: Size) -> list[Spans]:
@@ -106,7 +130,7 @@ def backup_lines(status: ClusterStatus | None, now: datetime, room: Size) -> lis
             why = str(outcome.error)
         else:
             why = "not read"
-        return _words(Mark.UNREADABLE, why, room.width)
+        return list(wrap_spans((SPACE, sign(Mark.UNREADABLE), SPACE, (why, TextRole.MUTED)), room.width))
     ready = [backup for backup in outcome.value if backup.state is BackupState.READY and backup.created]
     newest = max((backup.created for backup in ready if backup.created), default=None)
     finding = next(

@@ -1,4 +1,4 @@
-"""The panel of problems: a line for each, and the effect and the keys of the selected one."""
+"""The panel of problems: a line for each, and below the selected one its effect and its keys."""
 
 from __future__ import annotations
 
@@ -10,12 +10,10 @@ from typing import TYPE_CHECKING
 from hsmctl.screens.state.hints import next_step_text
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans
-from hsmctl.screens.widgets.detail import Detail
+from hsmctl.screens.widgets.explained_table import ExplainedTable
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.panel import Panel
 from hsmctl.screens.widgets.table import Table
-from textual import on
-from textual.geometry import Size
 
 from hsmctl.base.text_format import age
 
@@ -24,51 +22,78 @@ if TYPE_CHECKING:
 
 _ROOMY = 96
 """Width from which times and keys are shown in full."""
+_GONE = "The problem that was selected is gone."
+
+
+class _ProblemTable(ExplainedTable["Problem"]):
+    def select_next_new(self) -> None:
+        """Select nothing: a new problem is not what a change was made for."""
 
 
 class ProblemPanel(Panel):
     """The panel; it is hidden while there is no problem."""
 
-    def __init__(self, now: Callable[[], datetime], *, of_several: bool) -> None:
-        """`of_several` means that the problems may be those of several clusters, so that each names its own."""
+    def __init__(
+        self,
+        now: Callable[[], datetime],
+        *,
+        of_several: bool,
+        keys: Callable[[Problem, int], Spans] | None = None,
+    ) -> None:
+        """`of_several` means that the problems may be those of several clusters, so that each names its own.
+
+        `keys` makes the last line of the explanation, if that is not always `problem_keys`.
+        """
         self._now = now
         self._of_several = of_several
-        self.table: Table[Problem] = Table((), lambda problem: problem.identity, id="attention")
-        self._selected = Detail()
-        super().__init__("Problems", self.table, self._selected, classes="fitted")
+        self._keys = keys or problem_keys
+        self.table = _ProblemTable(lambda problem: problem.identity, self._explanation, id="attention")
+        super().__init__("Problems", self.table, classes="fitted")
         self.display = False
 
     def show(self, problems: Sequence[Problem]) -> None:
         """Show these problems."""
+        if not problems and self.table.has_focus:
+            self.screen.set_focus(None)  # Textual would give the focus to another list, and so select its row
         self.display = bool(problems)
         self.entitle(f"Problems ({len(problems)})")
-        note = "! lists all" if len(problems) > 2 else ""
-        self.note(note)
-        self.table.show(problems, problem_columns(problems, self._now, of_several=self._of_several))
+        self.note("! lists all" if len(problems) > 2 else "")
+        show_problems(self.table, problems, problem_columns(problems, self._now, of_several=self._of_several))
 
-    @on(Table.Moved)
-    def _moved(self) -> None:
-        self._selected.draw(self._lines)
-
-    def _lines(self, room: Size) -> list[Spans]:
-        problem = self.table.current
-        if problem is None:
-            return []
-        details = problem.details
-        most_lines = 3 if self.screen.has_class("-tall") else 1
+    def _explanation(self, problem: Problem, width: int) -> list[Spans]:
+        """The effect, or else the cause if the row is cut, or else the next step; then the keys."""
         explanation = ""
-        if details:
-            explanation = f"{details.effect} {details.caution}".strip()
-        beside_width = 40 if self._of_several else 24
-        if not explanation and len(problem.says) > room.width - (beside_width):  # its row is cut
+        if problem.details:
+            explanation = f"{problem.details.effect} {problem.details.caution}".strip()
+        beside_width = 24 if self._of_several else 4
+        if not explanation and len(problem.says) > width - beside_width:
             explanation = sentence(problem.says.partition(": ")[2] or problem.says)
         explanation = explanation or f"Next: {next_step_text(problem.next_step)}"
-        lines = wrap_spans((("   ", TextRole.PLAIN), (explanation, TextRole.MUTED)), room.width, most_lines)
-        return [*lines, problem_keys(problem, room.width)]
+        most_lines = 3 if self.screen.has_class("-tall") else 1
+        lines = wrap_spans((("   ", TextRole.PLAIN), (explanation, TextRole.MUTED)), width, most_lines)
+        if self.table.is_selection_gone:
+            return [*lines, (("   ", TextRole.PLAIN), *keycap("↓", "Select"), (_GONE, TextRole.MUTED))]
+        return [*lines, self._keys(problem, width)]
 
 
-def problem_keys(problem: Problem, width: int) -> Spans:
-    """Show the keys that deal with a problem."""
+def show_problems(table: Table[Problem], problems: Sequence[Problem], columns: Sequence[TableColumn[Problem]]) -> None:
+    """Show problems. The cursor stays with one that has become better known, as when a check names the missing key."""
+    selected = table.current
+    old_identities = {problem.identity for problem in table.rows.items}
+    table.show(problems, columns)
+    if selected and table.is_selection_gone:
+        new_problems = (problem for problem in problems if problem.identity not in old_identities)
+        successors = [problem for problem in new_problems if _has_same_subject(problem, selected)]
+        if len(successors) == 1:
+            table.select(successors[0].identity)
+
+
+def _has_same_subject(problem: Problem, earlier: Problem) -> bool:
+    return bool(problem.hsms) and (problem.topic, problem.hsms) == (earlier.topic, earlier.hsms)
+
+
+def problem_keys(problem: Problem, width: int, *, opens: bool = True) -> Spans:
+    """Show the keys that deal with a problem; `opens` means that enter is one of them."""
     from hsmctl.screens.views.fix import fix_action
 
     fix = fix_action(problem.next_step)
@@ -82,7 +107,8 @@ def problem_keys(problem: Problem, width: int) -> Spans:
     offers_evidence = details and any(step.action == "evidence" for step in details.steps)
     if offers_evidence and not fix_saves_evidence and width >= _ROOMY:
         keys["e"] = "Save a file for AWS Support"
-    keys["enter"] = "Evidence" if details else "Details"
+    if opens:
+        keys["enter"] = "Evidence" if details else "Details"
     return ("   ", TextRole.PLAIN), *(span for pair in keys.items() for span in keycap(*pair))
 
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator, Sequence
 from datetime import timedelta
+from typing import NamedTuple
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
@@ -14,51 +15,70 @@ from textual.geometry import Size
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.connection import Connection
-from hsmctl.status.rules.event_groups import folded
-from hsmctl.status.rules.timeline import Importance, Timeline, TimelineEvent
+from hsmctl.status.rules.event_groups import EventGroup
+from hsmctl.status.rules.timeline import EventSource, Importance, Timeline, TimelineEvent
 
 BACK = timedelta(days=1)
 SECONDS = 20.0
 """Time limit for the sources, in seconds."""
 _WHO = 12
+_ROOMY = 100
+"""Width from which the HSM or backup of an event is named."""
 
 
-def read_recent_events(connection: Connection, cluster_id: str) -> Timeline:
+class RecentEvents(NamedTuple):
+    """The changes and alarms, newest first."""
+
+    cluster_id: str
+    groups: Sequence[EventGroup[TimelineEvent]]
+    unread: Sequence[str]
+    """The sources that could not be read."""
+
+
+def read_recent_events(connection: Connection, cluster_id: str) -> RecentEvents:
     """Read them, on a thread.
 
     Raises:
         HsmctlError: the cluster cannot be read.
     """
     now = connection.clock.now()
-    return read_events(connection, cluster_id, now - BACK, now, SECONDS)
+    return recent(read_events(connection, cluster_id, now - BACK, now, SECONDS))
 
 
-def event_lines(timeline: Timeline | HsmctlError, cluster_id: str, room: Size) -> Iterator[Spans]:
+def recent(timeline: Timeline) -> RecentEvents:
+    """Join what applications do all day, such as generating keys, so that it does not hide everything else."""
+    by_kind: dict[Hashable, list[TimelineEvent]] = {}
+    for number, event in enumerate(timeline.happenings):
+        kind: Hashable = number
+        if event.source is EventSource.AUDIT and event.is_about_key and not event.failed:
+            kind = event.what
+        elif event.source is EventSource.AUDIT:
+            kind = event.title, event.who
+        if event.weight is not Importance.SESSION:
+            by_kind[kind] = by_kind.pop(kind, [])
+            by_kind[kind].append(event)
+    groups = [EventGroup(tuple(members)) for members in reversed(by_kind.values())]
+    unread = dict.fromkeys(SOURCES[gap.source] for gap in timeline.unread)
+    return RecentEvents(timeline.cluster_id, groups, list(unread))
+
+
+def event_lines(events: RecentEvents | HsmctlError, room: Size) -> Iterator[Spans]:
     """Show the sources that could not be read, then the newest changes and alarms."""
-    if isinstance(timeline, HsmctlError):
-        yield SPACE, sign(Mark.UNREADABLE), (f" Could not read the events: {timeline}", TextRole.PLAIN)
+    if isinstance(events, HsmctlError):
+        yield SPACE, sign(Mark.UNREADABLE), (f" Could not read the events: {events}", TextRole.PLAIN)
         return
-    if unread := dict.fromkeys(SOURCES[gap.source] for gap in timeline.unread):
-        yield SPACE, sign(Mark.UNREADABLE), (f" Could not read {', '.join(unread)}; 8 shows why", TextRole.PLAIN)
-    shown = list(folded(filter(_matters, timeline.happenings)))
-    if not shown and not unread:
+    if events.unread:
+        yield SPACE, sign(Mark.UNREADABLE), (f" Could not read {', '.join(events.unread)}; 8 shows why", TextRole.PLAIN)
+    elif not events.groups:
         yield ((" Nothing changed in the last 24 hours", TextRole.MUTED),)
-    for group in reversed(shown[-max(1, room.height) :]):
+    for group in events.groups[: room.height]:
         event = group.members[-1]
-        times = len(group.members)
-        if times > 1 and not event.failed:
-            what = f"{capital(group.kind)} ({times:,} times)"
-        else:
-            what = _what(event, cluster_id)
+        what = _what(group, names_resource=room.width >= _ROOMY).replace(events.cluster_id, "this cluster")
         left = (f" {event.at:%H:%M} ", TextRole.MUTED), _sign(event), (f" {what}", TextRole.PLAIN)
-        who = fit_spans(((event.who.rpartition("/")[2], TextRole.PLAIN),), _WHO)
-        yield apart(left, (*who, (f" {SOURCES[event.source]:<10}", TextRole.MUTED)), room.width)
-
-
-def _matters(event: TimelineEvent) -> bool:
-    """Whether it is an alarm, or a change that no other event tells: not a step, nor an HSM's own interface."""
-    part = event.what in ("step-done", "CreateNetworkInterface")
-    return event.weight is Importance.ALARM or (event.weight is Importance.CHANGE and not part)
+        right: Spans = ((f"{SOURCES[event.source]:<10}", TextRole.MUTED),)
+        if who := event.who.rpartition("/")[2]:
+            right = (*fit_spans(((who, TextRole.PLAIN),), _WHO), SPACE, *right)
+        yield apart(left, right, room.width)
 
 
 def _sign(event: TimelineEvent) -> tuple[str, TextRole]:
@@ -67,9 +87,14 @@ def _sign(event: TimelineEvent) -> tuple[str, TextRole]:
     return SPACE
 
 
-def _what(event: TimelineEvent, cluster_id: str) -> str:
-    about = [name for name in event.on if name != cluster_id and name not in event.says]
-    title = event_title(event).replace(cluster_id, "this cluster")
-    if len(about) == 1:
-        return f"{title}  {about[0]}"
+def _what(group: EventGroup[TimelineEvent], *, names_resource: bool) -> str:
+    event = group.members[-1]
+    title = event_title(event)
+    if len(group.members) > 1:
+        if event.is_about_key and not event.failed:
+            title = capital(group.kind)
+        return f"{title} ({len(group.members):,} times in 24 h)"
+    resources = [name for name in event.on if not name.startswith("cluster-") and name not in title]
+    if len(resources) == 1 and (names_resource or event.what.endswith("Hsm")):
+        return f"{title} ({resources[0]})"
     return title

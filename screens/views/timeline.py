@@ -38,6 +38,7 @@ _NAME = 15
 """Width of an event's subject."""
 _NEWEST = 10
 """Number of a group's events that its details list."""
+_MOST_PARTS = 200
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,7 +64,7 @@ class TimelineRow:
     def identity(self) -> Hashable:
         """Identifies the row in the next reading."""
         event = self.fold.first
-        return self.several, event.at, event.source, event.what, event.on, event.reference
+        return self.within, event.at, event.source, event.what, event.on, event.reference
 
     @property
     def what(self) -> str:
@@ -104,11 +105,18 @@ def event_details(line: TimelineRow, width: int) -> list[Spans]:
     what = ("What", title), ("Time", time), ("Where", " ".join(last.on))
     lines += section("Event", what, width) + section("Caller", (("Who", last.who), ("Address", last.address)), width)
     source = ("Name", f"{SOURCES[last.source]}, {last.grade}"), ("Operation", last.what), ("Reference", last.reference)
-    newest = []
+    lines += section("Source", source, width)
     if line.several:
-        newest = list(reversed(line.fold.members[-_NEWEST:]))
-    members = ((f"{event.at:%H:%M:%S}", event_title(event)) for event in newest)
-    return [*lines, *section("Source", source, width), *section("Newest of them (enter lists all)", members, width)]
+        members = ((f"{event.at:%H:%M:%S}", event_title(event)) for event in reversed(line.fold.members[-_NEWEST:]))
+        return lines + section("Newest of them (enter lists all)", members, width)
+    return lines + section("Events of this action", map(_part_fact, last.parts[-_MOST_PARTS:]), width)
+
+
+def _part_fact(event: TimelineEvent) -> tuple[str, str]:
+    origin = [SOURCES[event.source]]
+    if event.source is not EventSource.JOURNAL:
+        origin += (event.what, *event.on, event.address, event.reference)
+    return f"{event.at:%H:%M:%S}", f"{event_title(event)} ({', '.join(filter(None, origin))})"
 
 
 def _when(line: TimelineRow) -> str:
@@ -117,7 +125,8 @@ def _when(line: TimelineRow) -> str:
 
 def _searched(line: TimelineRow) -> str:
     """Return the text that filters search: all events of a group."""
-    return "; ".join([line.what, *dict.fromkeys(event.says for event in line.fold.members)])
+    events = (part for event in line.fold.members for part in event.parts or (event,))
+    return "; ".join([line.what, *dict.fromkeys(event.says for event in events)])
 
 
 def _what(line: TimelineRow) -> Spans:
@@ -194,6 +203,7 @@ class TimelineScreen(ClusterBaseScreen):
         self._opened: frozenset[Hashable] = frozenset()
         """The groups that are open."""
         self.events: Table[TimelineRow] = Table(EVENT_COLUMNS, lambda line: line.identity, id="timeline")
+        self.events.shows_newest = True
         self.own = OwnData(
             self,
             "CloudTrail, the audit logs and the journal",
@@ -244,11 +254,13 @@ class TimelineScreen(ClusterBaseScreen):
     def action_sessions(self) -> None:
         """Show or hide logins and logouts."""
         self._shows_logins = not self._shows_logins
+        self.events.expect_other_items()
         self._fill(self.own.value)
 
     def action_alarms(self) -> None:
         """Show only alarms, or all events."""
         self._only_alarms = not self._only_alarms
+        self.events.expect_other_items()
         self._fill(self.own.value)
 
     async def _ask(self) -> Timeline:
@@ -278,6 +290,7 @@ class TimelineScreen(ClusterBaseScreen):
             return
         self._since = since
         self._until = until
+        self.events.expect_other_items()
         self.reload()
 
     def _fill(self, timeline: Timeline | None) -> None:

@@ -1,129 +1,147 @@
-"""A card for each Availability Zone with its HSMs: tiles, lines or signs, as the room allows."""
+"""A card for each Availability Zone with its HSMs: tiles, lines or signs, as the room allows. One can be selected."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from functools import partial
 from math import ceil
-from typing import NamedTuple
+from typing import ClassVar, NamedTuple
 
-from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.mark_rank import rank
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.hsm_figures import HsmFigures, figures_by_zone
 from hsmctl.screens.widgets.column import apart, fit_spans
 from hsmctl.screens.widgets.detail import Detail
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
+from hsmctl.screens.widgets.plot import is_worth_plotting
+from textual import events
 from textual.app import ComposeResult
+from textual.binding import Binding, BindingType
 from textual.geometry import Size
 from textual.message import Message
 from textual.widgets import Sparkline
 
-from hsmctl.aws.cluster import Cluster, Hsm, HsmState
-from hsmctl.base.evidence import Ok
-from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.marks import Tone
 from hsmctl.base.text_format import counted
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
-from hsmctl.token.rules.hsm_limits import limits
+
+__all__ = ["HsmClicked", "HsmFigures", "ZoneCards", "figures_by_zone"]
 
 _TILE = Size(34, 4)
 """Least size of a tile with the space below it."""
 _LINE = 24
 """Least width of an HSM's line."""
+_SIGN = 2
+_STATE = 24
+"""Room for a state beside the id and the number of keys."""
 
 
-class HsmFigures(NamedTuple):
-    """What a tile shows; a count is None where CloudWatch has no value."""
+class HsmClicked(Message):
+    """An HSM was clicked."""
 
-    hsm_id: str
-    mark: Mark
-    state: str
-    keys: int | None
-    users: int | None
-    sessions: Sequence[float]
-    behind: bool
-
-
-def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFigures]]:
-    """Return the HSMs of each zone, also of zones without one."""
-    status = fleet.statuses.get(cluster.cluster_id)
-    report = fleet.check(cluster).coverage
-    facts = status.facts if status else None
-    at = fleet.check(cluster).at
-    if facts and isinstance(facts.coverage, Ok) and not (report and at and at > facts.at):
-        report = facts.coverage.value
-    counts = report.evidence.counts if report else {}
-    keys = counts.get(KEY_METRIC, {})
-    free_user_slots = counts.get(USER_METRIC, {})
-    sessions = facts.sessions.value if facts and isinstance(facts.sessions, Ok) else {}
-    marks = hsm_marks(cluster, fleet)
-    problems = problems_of(cluster, fleet)
-
-    def figures(hsm: Hsm) -> HsmFigures:
-        name = hsm.hsm_id
-        own_problems = [problem for problem in problems if hsm.hsm_id in problem.hsms]
-        if name in keys and own_problems:
-            behind = max(keys.values()) - keys[name]
-        else:
-            behind = 0
-        state = hsm.state.replace("_in_progress", "…").replace("_", " ")
-        if hsm.state is HsmState.ACTIVE and own_problems:
-            if behind:
-                state = f"{counted(behind, 'key')} behind"
-            else:
-                state = own_problems[0].brief
-        users = None
-        if name in free_user_slots:
-            users = limits(cluster.hsm_type).users - free_user_slots[name]
-        series = [sample.value for sample in sessions.get(name, ())]
-        return HsmFigures(name, marks[name], state, keys.get(name), users, series, behind > 0)
-
-    zones = sorted({*cluster.subnets, *(hsm.zone for hsm in cluster.hsms)})
-    hsms = sorted(map(figures, cluster.hsms), key=lambda hsm: (not _troubled(hsm), hsm.hsm_id))
-    zone_of = {hsm.hsm_id: hsm.zone for hsm in cluster.hsms}
-    return {zone: [hsm for hsm in hsms if zone_of[hsm.hsm_id] == zone] for zone in zones}
+    def __init__(self, hsm_id: str, click: events.Click) -> None:
+        super().__init__()
+        self.hsm_id = hsm_id
+        self.wants_menu = click.button == 3
 
 
 class HsmTile(Detail):
     """One HSM: its state, keys, users, and its sessions of the last minutes."""
 
-    class Clicked(Message):
-        """The tile was clicked."""
-
-        def __init__(self, hsm_id: str) -> None:
-            super().__init__()
-            self.hsm_id = hsm_id
+    ALLOW_SELECT = False
 
     def __init__(self) -> None:
         self._plot = Sparkline(summary_function=max)
-        self._hsm_id = ""
+        self._shown_hsm: tuple[HsmFigures, bool] | None = None
         super().__init__(self._plot)
 
-    def show_hsm(self, hsm: HsmFigures) -> None:
+    def show_hsm(self, hsm: HsmFigures, *, selected: bool) -> None:
         """Show these figures."""
-        self._hsm_id = hsm.hsm_id
-        if not _troubled(hsm):
-            self.set_classes("")
+        if self._shown_hsm == (hsm, selected):
+            return
+        self._shown_hsm = hsm, selected
+        if not hsm.is_troubled:
+            tint = ""
         elif hsm.mark.tone is Tone.BAD:
-            self.set_classes("-bad")
+            tint = "-bad"
         else:
-            self.set_classes("-warn")
-        show_series(self._plot, hsm.sessions)
-        self.draw(lambda room: _tile_lines(hsm, room.width - 1))
+            tint = "-warn"
+        if " ".join(self.classes) != tint:
+            self.set_classes(tint)
+        self._plot.visible = is_worth_plotting(hsm.samples)
+        values = hsm.sessions
+        # Sparkline scales from its least value, so a 0 hides in the first column.
+        self._plot.data = [0, *(value for value in values for _ in range(400 // len(values) + 1))]
+        self.draw(lambda room: _tile_lines(hsm, room.width - 1, selected=selected))
 
-    def on_click(self) -> None:
-        """Open the HSM."""
-        self.post_message(self.Clicked(self._hsm_id))
+    def on_click(self, event: events.Click) -> None:
+        """Say which HSM was clicked."""
+        if self._shown_hsm:
+            self.post_message(HsmClicked(self._shown_hsm[0].hsm_id, event))
 
 
-def show_series(plot: Sparkline, values: Sequence[float]) -> None:
-    """Plot values from 0 upwards. Sparkline scales from its least value, so a 0 hides in the first column."""
-    plot.visible = len(values) > 1 and any(values)
-    plot.data = [0, *(value for value in values for _ in range(400 // len(values) + 1))]
+class _Cell(NamedTuple):
+    """A piece of a line that belongs to one HSM."""
+
+    hsm_id: str
+    spans: Spans
 
 
-class ZoneCards(Area):
-    """The row of cards."""
+class HsmLines(Detail):
+    """The HSMs of one zone as lines or signs."""
+
+    ALLOW_SELECT = False
+
+    def __init__(self) -> None:
+        super().__init__(classes="lines")
+        self._hsms: Sequence[HsmFigures] = ()
+        self._selected = ""
+
+    def show_hsms(self, hsms: Sequence[HsmFigures], selected: str) -> None:
+        """Show these HSMs."""
+        self._hsms = hsms
+        self._selected = selected
+        self.draw(self._drawn)
+
+    @property
+    def columns(self) -> list[list[str]]:
+        """The ids of the HSMs as they stand side by side."""
+        places: dict[str, int] = {}
+        for row in _rows(self._hsms, self.size, ""):
+            for column, cell in enumerate(row):
+                places.setdefault(cell.hsm_id, column)
+        return [[name for name in places if places[name] == column] for column in sorted(set(places.values()))]
+
+    def on_click(self, event: events.Click) -> None:
+        """Say which HSM was clicked."""
+        end = 0
+        for row in _rows(self._hsms, self.size, self._selected)[event.y : event.y + 1]:
+            for cell in row:
+                end += sum(len(text) for text, _ in cell.spans)
+                if event.x < end:
+                    self.post_message(HsmClicked(cell.hsm_id, event))
+                    return
+
+    def _drawn(self, room: Size) -> list[Spans]:
+        if not self._hsms:
+            return [((" No HSM", TextRole.MUTED),)]
+        return [tuple(span for cell in row for span in cell.spans) for row in _rows(self._hsms, room, self._selected)]
+
+
+class ZoneCards(Area, can_focus=True):
+    """The row of cards. While it has the focus, one HSM is selected."""
+
+    FOCUS_ON_CLICK = False  # a click beside the HSMs must not select one
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("left", "move(-1, 0)", "one HSM to the left", show=False),
+        Binding("right", "move(1, 0)", "one HSM to the right", show=False),
+        Binding("up,k", "move(0, -1)", "one HSM up", show=False),
+        Binding("down,j", "move(0, 1)", "one HSM down", show=False),
+    ]
+
+    class Moved(Message):
+        """The user has selected another HSM."""
+
+    class Left(Message):
+        """The user has moved down from the last row."""
 
     def __init__(self) -> None:
         super().__init__(id="zones", classes="row")
@@ -131,6 +149,36 @@ class ZoneCards(Area):
         self._shape: tuple[object, ...] = ()
         self._across = self._height = 0
         """The tiles in a row, 0 for lines; the lines inside a card."""
+        self._selected = ""
+        self._shows_selection = False
+
+    @property
+    def hsms(self) -> list[HsmFigures]:
+        """The HSMs of all zones."""
+        return [hsm for hsms in self._zones.values() for hsm in hsms]
+
+    @property
+    def selected(self) -> str:
+        """The id of the selected HSM; empty if it is gone. No other one takes its place."""
+        return next((hsm.hsm_id for hsm in self.hsms if hsm.hsm_id == self._selected), "")
+
+    def allow_focus(self) -> bool:
+        """Only if there is an HSM to select."""
+        return any(self._zones.values())
+
+    def select(self, hsm_id: str) -> None:
+        """Select an HSM."""
+        self._selected = hsm_id
+        self._fill()
+        self.post_message(self.Moved())
+
+    def show_selection(self, *, shown: bool) -> None:
+        """Show which HSM is selected, at first the worst; or stop showing it."""
+        self._shows_selection = shown
+        if shown and self.hsms:
+            self.select(self.selected or min(self.hsms, key=lambda hsm: not hsm.is_troubled).hsm_id)
+        else:
+            self._fill()
 
     def show(self, zones: Mapping[str, Sequence[HsmFigures]], room: Size) -> None:
         """Show the HSMs in at most this room."""
@@ -139,8 +187,9 @@ class ZoneCards(Area):
         tile_counts = range(1, width // _TILE.width + 1)
         fitting = (count for count in tile_counts if ceil(most_hsms / count) * _TILE.height < room.height)
         across = min(max(fitting, default=0), most_hsms)
-        lines = max((len(_lines(hsms, Size(width + 1, room.height - 2))) for hsms in zones.values()), default=0)
-        height = lines
+        inside = Size(width + 1, room.height - 2)
+        # Selecting an HSM that is only a sign adds its line, and must not change the height.
+        height = max((len(_rows(hsms, inside, hsms[-1].hsm_id)) for hsms in zones.values() if hsms), default=1)
         if across:
             height = ceil(most_hsms / across) * _TILE.height - 1
         self._zones = zones
@@ -160,9 +209,19 @@ class ZoneCards(Area):
         else:
             self._fill()
 
-    async def _rebuild(self) -> None:
-        await self.recompose()
-        self._fill()
+    def action_move(self, right: int, down: int) -> None:
+        """Select the HSM beside, above or below the selected one."""
+        columns = self._columns()
+        column = next((index for index, names in enumerate(columns) if self._selected in names), None)
+        if column is None:
+            self.show_selection(shown=True)
+            return
+        row = columns[column].index(self._selected) + down
+        if down > 0 and row == len(columns[column]):
+            self.post_message(self.Left())
+            return
+        names = columns[max(0, min(len(columns) - 1, column + right))]
+        self.select(names[max(0, min(len(names) - 1, row))])
 
     def compose(self) -> ComposeResult:
         """A panel for each zone."""
@@ -172,24 +231,32 @@ class ZoneCards(Area):
                 tiles.styles.grid_size_columns = self._across
                 yield Panel(zone, tiles)
             else:
-                yield Panel(zone, Detail(classes="lines"))
+                yield Panel(zone, HsmLines())
+
+    def _columns(self) -> list[list[str]]:
+        if not self._across:
+            return [column for lines in self.query(HsmLines) for column in lines.columns]
+        zones = [[hsm.hsm_id for hsm in hsms] for hsms in self._zones.values()]
+        return [names[column :: self._across] for names in zones for column in range(min(self._across, len(names)))]
+
+    async def _rebuild(self) -> None:
+        await self.recompose()
+        self._fill()
 
     def _fill(self) -> None:
+        selected = self._selected if self._shows_selection else ""
         for panel, hsms in zip(self.query_children(Panel), self._zones.values(), strict=False):
+            panel.set_class(any(hsm.hsm_id == selected for hsm in hsms), "-focused")
             for tile, hsm in zip(panel.query(HsmTile), hsms, strict=False):
-                tile.show_hsm(hsm)
-            for lines in panel.query_children(Detail):
-                lines.draw(partial(_lines, hsms))
+                tile.show_hsm(hsm, selected=hsm.hsm_id == selected)
+            for lines in panel.query_children(HsmLines):
+                lines.show_hsms(hsms, selected)
                 if not hsms:
                     panel.note("")
                 elif len(hsms) <= self._height:
                     panel.note("keys")
                 else:
                     panel.note(counted(len(hsms), "HSM"))
-
-
-def _troubled(hsm: HsmFigures) -> bool:
-    return rank(hsm.mark) < rank(Mark.PENDING)
 
 
 def _count(number: float | None, noun: str = "") -> str:
@@ -200,46 +267,68 @@ def _count(number: float | None, noun: str = "") -> str:
     return f"{number:,}"
 
 
-def _tile_lines(hsm: HsmFigures, width: int) -> list[Spans]:
-    name = SPACE, sign(hsm.mark), (f" {hsm.hsm_id}", TextRole.STRONG)
-    if _troubled(hsm):
+def _name(hsm: HsmFigures, name_role: TextRole, *, selected: bool) -> Spans:
+    if selected:
+        name_role = TextRole.PRIMARY_CHIP
+    return SPACE, sign(hsm.mark), SPACE, (hsm.hsm_id, name_role)
+
+
+def _state(hsm: HsmFigures) -> Span:
+    if hsm.is_troubled:
         state_role = role(hsm.mark)
     elif hsm.state == "active":
         state_role = TextRole.GOOD
+    elif hsm.mark.tone is Tone.GOOD:
+        state_role = TextRole.WARN
     else:
         state_role = TextRole.ACCENT
-    state = tuple(fit_spans(((hsm.state.capitalize(), state_role),), width - len(hsm.hsm_id) - 4, right=True))
+    return capital(hsm.state), state_role
+
+
+def _tile_lines(hsm: HsmFigures, width: int, *, selected: bool) -> list[Spans]:
+    """The id and the state, then the figures. A state that does not fit beside the id replaces the users."""
+    name = _name(hsm, TextRole.STRONG, selected=selected)
+    state = _state(hsm)
     keys_role = TextRole.BAD if hsm.behind else TextRole.PLAIN
-    keys = (f"   {_count(hsm.keys, 'key')}", keys_role)
-    latest_sessions = None
-    if hsm.sessions:
-        latest_sessions = hsm.sessions[-1]
-    sessions = _count(latest_sessions, "session")
-    return [
-        apart(name, state, width),
-        apart((keys,), ((_count(hsm.users, "user"), TextRole.MUTED),), width),
-        apart((SPACE,), ((sessions, TextRole.MUTED),), width),
-    ]
+    keys = ((f"   {_count(hsm.keys, 'key')}", keys_role),)
+    latest_sessions = hsm.samples[-1].value if hsm.samples else None
+    sessions = apart((SPACE,), ((_count(latest_sessions, "session"), TextRole.MUTED),), width)
+    if len(hsm.hsm_id) + len(state[0]) + 4 > width:
+        return [name, apart(keys, (state,), width), sessions]
+    users = ((_count(hsm.users, "user"), TextRole.MUTED),)
+    return [apart(name, (state,), width), apart(keys, users, width), sessions]
 
 
-def _lines(hsms: Sequence[HsmFigures], room: Size) -> list[Spans]:
-    """A line for each HSM, in several columns if they fit; else a sign for each, and the lines of the worst."""
-    if not hsms:
-        return [((" No HSM", TextRole.MUTED),)]
-    across = min(max(1, room.width // _LINE), ceil(len(hsms) / max(1, room.height)))
-    rows = ceil(len(hsms) / across)
-    if rows <= room.height:
-        width = room.width // across
-        return [tuple(span for hsm in hsms[row::rows] for span in _line(hsm, width)) for row in range(rows)]
-    per_line = max(1, room.width // 2)
-    parts = (hsms[start : start + per_line] for start in range(0, len(hsms), per_line))
-    signs = [tuple(span for hsm in part for span in (SPACE, sign(hsm.mark))) for part in parts]
-    return [*signs, *(_line(hsm, room.width) for hsm in hsms if _troubled(hsm))][: max(1, room.height)]
+def _rows(hsms: Sequence[HsmFigures], room: Size, selected: str) -> list[list[_Cell]]:
+    """A line for each HSM, in several columns if they fit; else a sign for each, and the lines of a few."""
+    height = max(1, room.height)
+    for across in range(1, max(1, room.width // _LINE) + 1):
+        cells = [cell for hsm in hsms for cell in _cells(hsm, room.width // across, selected)]
+        rows = ceil(len(cells) / across)
+        if rows <= height:
+            return [cells[row::rows] for row in range(rows)]
+    per_line = max(1, room.width // _SIGN)
+    signs = [_sign_cell(hsm, selected) for hsm in hsms]
+    sign_rows = [signs[start : start + per_line] for start in range(0, len(signs), per_line)]
+    named = [hsm for hsm in hsms if hsm.hsm_id == selected]
+    named += [hsm for hsm in hsms if hsm.is_troubled and hsm.hsm_id != selected]
+    return [*sign_rows, *([cell] for hsm in named for cell in _cells(hsm, room.width, selected))][:height]
 
 
-def _line(hsm: HsmFigures, width: int) -> Spans:
-    trouble_role = None
-    if _troubled(hsm):
-        trouble_role = role(hsm.mark)
-    name = SPACE, sign(hsm.mark), (f" {hsm.hsm_id}", trouble_role or TextRole.PLAIN)
-    return apart(name, ((_count(hsm.keys), trouble_role or TextRole.MUTED),), width)
+def _sign_cell(hsm: HsmFigures, selected: str) -> _Cell:
+    if hsm.hsm_id == selected:
+        return _Cell(hsm.hsm_id, (SPACE, (hsm.mark.glyph, TextRole.PRIMARY_CHIP)))
+    return _Cell(hsm.hsm_id, (SPACE, sign(hsm.mark)))
+
+
+def _cells(hsm: HsmFigures, width: int, selected: str) -> list[_Cell]:
+    """The line of an HSM. Its problem stands beside its id if there is room, or else below it."""
+    trouble_role = role(hsm.mark) if hsm.is_troubled else None
+    name = _name(hsm, trouble_role or TextRole.PLAIN, selected=hsm.hsm_id == selected)
+    keys = ((_count(hsm.keys), trouble_role or TextRole.MUTED),)
+    if hsm.state != "active" and width >= _LINE + _STATE:
+        return [_Cell(hsm.hsm_id, apart((*name, SPACE, SPACE, _state(hsm)), keys, width))]
+    cells = [_Cell(hsm.hsm_id, apart(name, keys, width))]
+    if hsm.is_troubled:
+        cells.append(_Cell(hsm.hsm_id, tuple(fit_spans((("   ", TextRole.PLAIN), _state(hsm)), width))))
+    return cells

@@ -14,6 +14,12 @@ from hsmctl.aws.metrics import Sample
 _BLOCKS = "▁▂▃▄▅▆▇█"
 Bars = Sequence[float | None]
 """A value for each column; None where nothing was measured."""
+_LEAST_MINUTES = 3
+
+
+def is_worth_plotting(samples: Sequence[Sample]) -> bool:
+    """Whether a plot would say more than the newest value does."""
+    return len({sample.at for sample in samples}) >= _LEAST_MINUTES and len({sample.value for sample in samples}) > 1
 
 
 def over_time(samples: Sequence[Sample], since: datetime, until: datetime, width: int) -> Bars:

@@ -1,11 +1,14 @@
 """A table with a cursor that stays on its item when the items are refreshed, sorted or filtered.
 
+The cursor never moves by itself: if a refresh takes its item away, nothing is selected until the user selects again.
+
 `sorted_by` and `filter_texts` are slow with many items; they use no widget, so they can run on a thread.
 """
 
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
@@ -33,6 +36,8 @@ if TYPE_CHECKING:
 Item = TypeVar("Item")
 
 _NUMBER = r"(\d[\d,]*)"
+_NEW_ITEM_SECONDS = 15.0
+"""How long after a change a new item counts as its result."""
 
 
 class SortOrder(NamedTuple):
@@ -203,6 +208,8 @@ class TableView(ScrollView, Generic[Item]):
         """Identities of the marked items."""
         self.hidden: frozenset[str] = frozenset()
         """Names of the hidden columns."""
+        self.is_selection_gone = False
+        """Whether a refresh took the selected item away. The cursor keeps its place, but is not shown."""
         self._identity = identity
         self._empty = tuple(empty)
         self._layout: ColumnLayout[Item] = ColumnLayout()
@@ -273,7 +280,7 @@ class TableView(ScrollView, Generic[Item]):
             return self._head(y)
         row = y - self._head_height + scrolled
         if row < len(self._shown):
-            return self._line(row, at_cursor=row == self.cursor)
+            return self._line(row, at_cursor=row == self.cursor and not self.is_selection_gone)
         if not self._shown and row < len(self._empty_lines):
             return self._strip([self._empty_lines[row]])
         return self._painter.blank(self.size.width)
@@ -283,13 +290,18 @@ class TableView(ScrollView, Generic[Item]):
         return self.rows.shown
 
     @property
+    def _line_count(self) -> int:
+        """Number of lines below the heading."""
+        return len(self._shown)
+
+    @property
     def _empty_lines(self) -> Sequence[Spans]:
         if self.rows.filter and self.rows.items:
             return ((("no row matches the filter; esc removes it", TextRole.MUTED),),)
         return [line for paragraph in self._empty for line in wrap_spans(paragraph, self.size.width - 2)]
 
     def _measure(self) -> None:
-        below = len(self._shown) or len(self._empty_lines)
+        below = self._line_count or len(self._empty_lines)
         self.virtual_size = Size(self.size.width, self._head_height + below)
 
     def _arrange(self) -> None:
@@ -311,7 +323,7 @@ class TableView(ScrollView, Generic[Item]):
     @property
     def _room(self) -> int:
         """Width of a line without the scrollbar, which appears if not all rows fit."""
-        overflows = self._head_height + len(self._shown) > self.size.height
+        overflows = self._head_height + self._line_count > self.size.height
         if overflows:
             return self.size.width - self.scrollbar_size_vertical
         return self.size.width
@@ -419,14 +431,17 @@ class Table(TableView[Item], can_focus=True):
         super().__init__(columns, identity, id=id, empty=empty)
         self.on_arranged: Callable[[Table[Item]], None] = lambda _: None
         """Called after the sort order or the hidden columns have changed."""
-        self._moved = False
-        self._awaited: Callable[[Hashable], bool] | None = None
-        """Recognizes the identity of the item to select as soon as it is listed."""
+        self.shows_newest = False
+        """Whether new items arrive at the top and should be in sight, even if that scrolls the cursor out of it."""
+        self._gone_identity: Hashable = None
+        self._expects_other_items = False
+        self._awaited: Callable[[], Hashable] | None = None
+        """Returns the identity of the item to select as soon as it is listed."""
 
     @property
     def current(self) -> Item | None:
         """The selected item."""
-        if self.cursor < len(self._shown):
+        if self.cursor < len(self._shown) and not self.is_selection_gone:
             return self._shown[self.cursor]
         return None
 
@@ -460,13 +475,14 @@ class Table(TableView[Item], can_focus=True):
 
     def show(self, items: Sequence[Item], columns: Sequence[TableColumn[Item]] | None = None) -> None:
         """Show these items and keep the cursor on its item. `columns` replaces the columns."""
-        current = self.current
+        selected = self._selected_identity
         if columns is None:
             self.rows.set_items(items, self.rows.columns)
         else:
             self.rows.set_items(items, tuple(columns))
         self._arrange()
-        self._place_cursor(current)
+        self._place_cursor(selected, asked=self._expects_other_items)
+        self._expects_other_items = False
         self._select_awaited()
 
     async def prepare(self) -> None:
@@ -481,46 +497,68 @@ class Table(TableView[Item], can_focus=True):
 
     async def sort(self, order: SortOrder | None) -> None:
         """Sort by a column; None restores the original order."""
-        current = self.current
         self.rows.order = order
         await self.prepare()
+        selected = self._selected_identity
         self.rows.filter_rows()
-        self._place_cursor(current)
+        self._place_cursor(selected, asked=True)
         self.on_arranged(self)
 
     def select(self, identity: Hashable) -> bool:
         """Select the item with this identity and return whether it exists."""
         index = self._index_of(identity, -1)
         if index >= 0:
-            self._moved = True
-            self.cursor = index
+            self._select_row(index)
         return index >= 0
 
     def select_when_listed(self, identity: Hashable) -> None:
-        """Select an item now or as soon as it is listed, unless the cursor is moved before."""
-        if identity is None:
-            self._awaited = None
-        else:
-            self._awaited = lambda listed: listed == identity
+        """Select an item now or as soon as it is listed, unless the cursor is moved before.
+
+        An identity with several parts is also found by its first.
+        """
+
+        def listed() -> Hashable:
+            for candidate in map(self._identity, self._shown):
+                if candidate == identity or (isinstance(candidate, tuple) and candidate[:1] == (identity,)):
+                    return candidate
+            return None
+
+        self._awaited = None if identity is None else listed
         self._select_awaited()
 
     def select_next_new(self) -> None:
-        """Select the next item that is added, unless the cursor is moved before."""
+        """Select the item that a change is about to add, unless the cursor is moved before or several appear."""
         old_identities = frozenset(map(self._identity, self.rows.items))
-        self._awaited = lambda listed: listed not in old_identities
+        deadline = time.monotonic() + _NEW_ITEM_SECONDS
+
+        def added() -> Hashable:
+            new_identities = frozenset(map(self._identity, self.rows.items)) - old_identities
+            if time.monotonic() > deadline:
+                self._awaited = None
+            elif len(new_identities) == 1:
+                return next(iter(new_identities))
+            return None
+
+        self._awaited = added
+
+    def expect_other_items(self) -> None:
+        """The user asked for the next items: if the selected one is not among them, select the one in its place."""
+        self._expects_other_items = True
 
     def keep_selection(self) -> None:
-        """Let the cursor stay with its item from now on, whatever is listed."""
-        self._moved = bool(self._shown)
+        """Stop waiting for an item to select."""
         self._awaited = None
 
     def _select_awaited(self) -> None:
-        if self._awaited is None:
-            return
-        identity = next(filter(self._awaited, map(self._identity, self._shown)), None)
-        if identity is not None:
+        if self._awaited and (identity := self._awaited()) is not None and self.select(identity):
             self._awaited = None
-            self.select(identity)
+
+    def _select_row(self, row: int) -> None:
+        was_gone = self.is_selection_gone
+        self.is_selection_gone = False
+        if was_gone and row == self.cursor:
+            self.watch_cursor(row, row)
+        self.cursor = row
 
     def hide(self, hidden: Iterable[str]) -> None:
         """Hide these columns and show all others."""
@@ -533,17 +571,19 @@ class Table(TableView[Item], can_focus=True):
         """Show only the items that match the query."""
         from hsmctl.base.row_filter import Filter
 
-        current = self.current
+        selected = self._selected_identity
         properties = self.rows.properties.names if self.rows.properties else ()
         self.rows.query = query
         self.rows.filter = Filter.parse(query, self.rows.names, properties)
         self.rows.filter_rows()
-        self._place_cursor(current)
+        self._place_cursor(selected, asked=True)
 
     def action_move(self, by: int) -> None:
-        """Move the cursor by rows. From then on it stays with its item."""
+        """Move the cursor by rows. If its item is gone, the next one has its place already."""
         self.keep_selection()
-        self.cursor = max(0, min(len(self._shown) - 1, self.cursor + by))
+        if self.is_selection_gone and by > 0:
+            by -= 1
+        self._select_row(max(0, min(len(self._shown) - 1, self.cursor + by)))
 
     def action_page(self, by: int) -> None:
         """Move the cursor by pages."""
@@ -569,12 +609,12 @@ class Table(TableView[Item], can_focus=True):
 
     async def on_click(self, event: events.Click) -> None:
         """Select the clicked item, open it on a double click, or sort by the clicked heading."""
-        row = event.y - self._head_height + self.scroll_offset.y
+        row = self._row_at(event.y)
         if event.y < self._head_height:
             await self._sort_at(event.x)
         elif row < len(self._shown):
             self.keep_selection()
-            self.cursor = row
+            self._select_row(row)
             if event.button == 3:
                 self.post_message(self.MenuWanted(self))
             elif event.chain == 2:
@@ -582,20 +622,34 @@ class Table(TableView[Item], can_focus=True):
             else:
                 self.post_message(self.Clicked(self))
 
+    def _row_at(self, y: int) -> int:
+        return y - self._head_height + self.scroll_offset.y
+
     async def _sort_at(self, x: int) -> None:
         """Sort by the clicked column; a second click reverses the order, a third restores the original one."""
         column = self._layout.at(x)
         if column is not None and column.name in self.rows.sortable:
             await self.sort(next_order(self.rows.order, column.name))
 
-    def _place_cursor(self, current: Item | None) -> None:
-        """Keep the cursor on its item once it was moved; before that, on the first row, which is the worst."""
-        self._measure()
-        index = self.cursor
-        if current is not None and self._moved:
-            index = self._index_of(self._identity(current), index)
+    @property
+    def _selected_identity(self) -> Hashable:
+        """That of the selected item, even while it is gone: it may come back."""
+        if self.is_selection_gone:
+            return self._gone_identity
+        return self.current_identity
+
+    def _place_cursor(self, selected: Hashable, *, asked: bool) -> None:
+        """Keep the cursor on its item. Another one takes its place only if the user `asked` for other rows."""
+        index = self._index_of(selected, -1)
+        is_missing = selected is not None and index < 0
+        self.is_selection_gone = is_missing and bool(self._shown) and not asked
+        self._gone_identity = selected
+        if index < 0:
+            index = self.cursor
         self.set_reactive(Table.cursor, max(0, min(index, len(self._shown) - 1)))
-        self._follow()
+        self._measure()
+        if asked or not self.shows_newest or self.scroll_offset.y:
+            self._follow()
         self.redraw()
         self.call_later(self._announce)
 

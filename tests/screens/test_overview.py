@@ -27,6 +27,7 @@ async def test_the_only_cluster_opens_by_itself_and_is_healthy():
         await stage.sees_line("Latest", "4 h ago")
         await stage.sees_line("HSMs", "3 of 28")
         await stage.misses("Problems (")
+        await stage.misses("Sessions, all HSMs")
         await stage.press("escape")
         await stage.shows("fleet")
 
@@ -60,15 +61,79 @@ async def test_when_aws_stops_answering_the_verdict_is_unknown():
 
 
 @pytest.mark.parametrize("size", [(80, 24), (120, 40), (200, 60)])
-async def test_one_sick_hsm_of_32_is_named_at_every_size(size):
+async def test_one_sick_hsm_of_32_is_named_and_any_can_be_selected_at_every_size(size):
+    sick = "hsm-00000000031"
+    async with started(thirty_two(), size) as stage:
+        await stage.sees("× CRITICAL", "Problems (1)", "Capacity", "Recent events", "Unhealthy")
+        assert stage.text.count(sick) >= 2, "in its zone, and as a problem"
+        await click(stage, sick)
+        await stage.sees("X Replace")
+        assert stage.app.screen.problem.hsms == (sick,)
+        await stage.press("left")
+        neighbour = stage.app.screen.hsm_id
+        assert neighbour not in ("", sick)
+        assert stage.app.screen.problem is None
+        await stage.sees(neighbour)
+        await stage.press("enter")
+        await stage.shows("hsm")
+        assert stage.app.screen.hsm_id == neighbour
+
+
+def thirty_two() -> World:
     world = World()
     many = tuple(hsm(f"hsm-{n:011d}", f"eu-central-1{'abc'[n % 3]}", f"127.16.0.{n}") for n in range(32))
     world.plane.held = {CLUSTER: replace(three_hsms(), hsms=many)}
     world.tokens.held = {each.hsm_id: list(world.keys) for each in many}
     world.estate.sick = {many[31].hsm_id}
-    async with started(world, size) as stage:
-        await stage.sees("× CRITICAL", "Problems (1)", "Capacity", "Recent events")
-        assert stage.text.count(many[31].hsm_id) >= 2, "in its zone, and as a problem"
+    return world
+
+
+async def click(stage, text):
+    """Click on the first place that shows this text."""
+    y, line = next((y, line) for y, line in enumerate(stage.text.splitlines()) if text in line)
+    await stage.pilot.click(offset=(line.index(text), y))
+
+
+async def test_the_cursor_stays_on_its_problem_and_f_never_fixes_one_that_was_not_selected(tmp_path):
+    world = healthy()
+    FAULTS["net-acl"](world)
+    async with started(world, context=replace(world.context, kind=ContextKind.AWS), folder=tmp_path) as stage:
+        await stage.sees("app1 cannot reach ")
+        screen = stage.app.screen
+        blocked = screen.problem.identity
+        FAULTS["key-missing"](world)
+        await stage.press("c")
+        await stage.sees("Problems (2)")
+        assert screen.problem.identity == blocked
+        lines = stage.text.splitlines()
+        assert "Show the blocked hop" in lines[lines.index(stage.line("app1 cannot reach ")) + 2]
+
+        screen._problems_panel.show([problem for problem in screen.cluster_problems() if problem.identity != blocked])
+        await stage.sees("The problem that was selected is gone")
+        await stage.press("f")
+        await stage.sees(" f  Block deletions")
+        assert stage.app.screen is screen
+        assert not stage.app.session.fleet.holds
+
+
+async def test_tiles_show_their_problems_and_keep_the_selection_when_another_arrives(tmp_path):
+    world = healthy()
+    FAULTS["net-zone-detached"](world)
+    async with started(world, context=replace(world.context, kind=ContextKind.AWS), folder=tmp_path) as stage:
+        await stage.sees("Blocked for app1", "1/3 blocked")
+        screen = stage.app.screen
+        await stage.press("up", "left", "left")
+        FAULTS["key-missing"](world)
+        await stage.press("c")
+        await stage.sees("Problems (2)", "1 key behind")
+        assert (screen.hsm_id, screen.problem) == (HSMS[0], None)
+        assert "Show the blocked hop" not in stage.text
+        await stage.press("right")
+        await stage.sees(" f  Block deletions")
+        await stage.press("down", "down", "down")
+        assert (screen.selected_id, screen.problem.client, screen.hsm_id) == ("app1", "app1", "")
+        await stage.press("enter")
+        await stage.shows("net")
 
 
 async def test_the_next_start_shows_the_last_known_state_with_its_age_until_aws_answers(tmp_path):

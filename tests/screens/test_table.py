@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import ClassVar
 
+import pytest
 from hsmctl.screens.widgets.column import TableColumn, fit_spans, merge_spans, wrap_spans
 from hsmctl.screens.widgets.glyph import ROLES, TextRole
 from hsmctl.screens.widgets.table import Table
@@ -74,16 +75,36 @@ async def test_only_what_is_on_the_screen_is_drawn() -> None:
         assert app.counted.drawn - begun <= 60
 
 
-async def test_the_cursor_stays_with_its_item_once_it_was_moved() -> None:
+async def test_the_cursor_stays_with_its_item_and_no_other_takes_its_place() -> None:
     app = TableApp([1, 2, 3])
     async with app.run_test() as pilot:
-        app.table.show([9, 1, 2, 3])
-        assert app.table.current == 9  # the cursor was never moved, so it stays on the worst row
+        table = app.table
+        table.show([9, 1, 2, 3])
+        assert table.current == 1
+        table.show([3, 2, 9])
+        assert table.current is None
+        table.show([3, 2, 1])
+        assert table.current == 1
+        table.show([3, 2, 9])
         await pilot.press("down")
-        app.table.show([3, 2, 1])
-        assert app.table.current == 1
-        app.table.show([3, 2])
-        assert app.table.current == 2
+        assert table.current == 9
+        table.expect_other_items()
+        table.show([4, 5])
+        assert table.current == 5
+        table.show([])
+        table.show([6, 7])
+        assert table.current == 6
+
+
+async def test_the_result_of_a_change_is_selected_only_if_it_is_the_one_new_item() -> None:
+    app = TableApp([1, 2])
+    async with app.run_test():
+        app.table.select_next_new()
+        app.table.show([1, 2, 3])
+        assert app.table.current == 3
+        app.table.select_next_new()
+        app.table.show([1, 2, 3, 4, 5])
+        assert app.table.current == 3
 
 
 async def test_a_filter_keeps_the_cursor_and_says_when_nothing_matches() -> None:
@@ -129,6 +150,29 @@ def test_text_is_cut_by_cells_not_by_characters() -> None:
         ("  ", TextRole.PLAIN),
         ("abc", TextRole.PLAIN),
     ]
+
+
+@pytest.mark.parametrize(
+    ("sentence", "cut"),
+    [
+        (
+            "app1 cannot reach 3 of 3 HSMs according to the network configuration: no route to 10.0.0.7 (NO_ROUTE)",
+            "app1 cannot reach 3 of 3 HSMs … no route to 10.0.0.7",
+        ),
+        (
+            "Key card-pin-kek-07 of the payments team is missing, probably on hsm-m2vd6hw4zrc",
+            "Key card-pin-kek-07 of … probably on hsm-m2vd6hw4zrc",
+        ),
+        (
+            "app1 is blocked: no rule of sg-053bf96fdf7826572 allows tcp/2223",
+            "app1 is blocked: no rule of sg-…6572 allows tcp/2223",
+        ),
+    ],
+)
+def test_a_sentence_is_cut_in_the_middle_and_keeps_its_cause(sentence: str, cut: str) -> None:
+    spans = (("× ", TextRole.BAD), (sentence, TextRole.PLAIN), (" 5 min", TextRole.MUTED))
+    assert "".join(text for text, _ in fit_spans(spans, 62)) == f"× {cut:<54} 5 min"
+    assert list(wrap_spans(spans[:2], 56, most=1)) == [(spans[0], (cut, TextRole.PLAIN))]
 
 
 def test_words_for_nothing_are_broken_between_words_and_go_on_below_their_beginning() -> None:

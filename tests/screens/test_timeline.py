@@ -7,14 +7,18 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.state.events import event_title
+from hsmctl.screens.state.events import event_title, read_events
+from hsmctl.screens.views.recent_events import event_lines, read_recent_events
 from hsmctl.screens.views.timeline import parse_time
 from support.screens.stage import opened, staged
 from support.status.timeline_world import event, logged
-from support.world import CLUSTER, HSMS, NOW, World
+from support.world import CLUSTER, HSMS, NOW, World, three_hsms
+from textual.geometry import Size
 
 from hsmctl.base.errors import Unreachable, UsageError
-from hsmctl.status.rules.timeline import EventSource, of_stream, of_trail
+from hsmctl.change.rules.operation import OperationState, new_operation
+from hsmctl.status.rules.event_actions import actions
+from hsmctl.status.rules.timeline import EventSource, Importance, of_stream, of_trail
 
 
 def _world() -> World:
@@ -100,7 +104,7 @@ async def test_an_event_of_ours_leads_to_its_operation(tmp_path: Path) -> None:
         await stage.pilot.press("ctrl+j")
         await stage.settle()
         await stage.press("t")
-        await stage.sees_line("hsmctl", "add 1 HSM")
+        await stage.sees_line("hsmctl", "Add 1 HSM", "(finished)")
         await stage.press("slash", *"finished", "enter", "enter")
         await stage.shows("operation")
         await stage.sees_line("Add 1 HSM", "finished")
@@ -126,6 +130,52 @@ def test_events_are_told_in_words_and_a_failure_never_as_done() -> None:
         "Login failed",
         "Key 0x1c generated",
         "Password of ops changed",
-        "Failed: user deleted ops",
-        "DeleteHsm refused: AccessDenied",
+        "Could not delete user ops",
+        "Could not delete HSM: AccessDenied",
+    ]
+
+
+def _told(world: World) -> list[tuple[str, int]]:
+    timeline = read_events(world.hsmctl(), CLUSTER, NOW - timedelta(days=1), NOW, 5)
+    return [(event_title(event), len(event.parts)) for event in timeline.happenings]
+
+
+def test_what_cloudhsm_does_for_a_new_hsm_is_part_of_one_event_unless_it_failed() -> None:
+    world = World()
+    world.trail.events = [event("CreateHsm", CLUSTER, HSMS[1], minutes=-1)]
+    world.audit.logs = {
+        HSMS[1]: [logged(1, "CN_RESTORE_BEGIN"), logged(2, "CN_RESTORE_END"), logged(3, "CN_INIT_DONE", code=1)]
+    }
+    assert _told(world) == [("HSM added", 3), ("Failed: HSM initialization finished", 0)]
+    world.trail.events = []
+    assert [title for title, _ in _told(world)][:2] == ["Restore started", "Restore finished"]
+
+
+def test_a_network_interface_that_a_person_created_is_an_event_of_its_own() -> None:
+    added = of_trail(event("CreateHsm", CLUSTER, HSMS[1]), CLUSTER, EventSource.CLOUDTRAIL)
+    by_hand = event("CreateNetworkInterface", "eni-1")
+    for call, count in ((by_hand, 2), (replace(by_hand, invoked_by="cloudhsm.amazonaws.com"), 1)):
+        assert len(actions([added, of_trail(call, CLUSTER, EventSource.NETWORK)], ())) == count
+
+
+def test_an_operation_takes_in_only_the_calls_of_its_own_caller() -> None:
+    plan = World().hsmctl().plan("cluster", "delete an HSM", three_hsms(), ())
+    operation = replace(new_operation("op-1", plan), state=OperationState.FINISHED, caller="arn:aws:iam::1:user/ops")
+    call = of_trail(event("DeleteHsm", CLUSTER, HSMS[1]), CLUSTER, EventSource.CLOUDTRAIL)
+    record = replace(call, source=EventSource.JOURNAL, reference="op-1", weight=Importance.CHANGE)
+    own_call = replace(call, who=operation.caller)
+    later_call = replace(own_call, at=call.at + timedelta(minutes=1))
+    joined = actions([record, own_call, call, later_call], [operation])
+    assert [event_title(each) for each in joined] == ["HSM deleted", "Delete an HSM (finished)", "HSM deleted"]
+    assert (joined[1].weight, joined[1].parts) == (Importance.ALARM, (record, own_call))
+
+
+def test_the_overview_tells_the_keys_that_applications_make_all_day_once() -> None:
+    world = World()
+    opcodes = ["CN_GENERATE_KEY", "CN_TOMBSTONE_OBJECT"] * 3
+    world.audit.logs = {HSMS[0]: [replace(logged(n, opcode), handles=(n + 1,)) for n, opcode in enumerate(opcodes)]}
+    lines = event_lines(read_recent_events(world.hsmctl(), CLUSTER), Size(80, 9))
+    assert ["".join(text for text, _ in line)[9:-10].strip() for line in lines] == [
+        "Token key deleted (3 times in 24 h)",
+        "Key generated (3 times in 24 h)",
     ]

@@ -59,6 +59,7 @@ OPCODES: Mapping[str, str] = {
     "CN_RESTORE_END": "restore finished",
     "CN_CERT_AUTH_STORE_CERT": "certificate stored",
     "CN_INIT_TOKEN": "HSM initialized",
+    "CN_GEN_PSWD_ENC_KEY": "password encryption key generated",
     "CN_INIT_DONE": "HSM initialization finished",
     "CN_ZEROIZE": "ZEROIZED: all keys and users deleted",
 }

@@ -19,6 +19,7 @@ from hsmctl.base.scale import Scale
 from hsmctl.change.rules.operation import Operation, operations
 from hsmctl.change.rules.plan import Effect
 from hsmctl.cluster.rules.audit_log import ALARMING, OPCODES, SESSIONS, SUCCESS, AuditEntry, MissingEntries, gaps
+from hsmctl.status.rules.event_titles import call_title, entry_subject, entry_title
 
 CLOUDTRAIL_DELAY = timedelta(minutes=15)
 """How long an event may take to appear in CloudTrail."""
@@ -44,6 +45,14 @@ _SERVICE_EVENTS = {
     "RollbackEnd": "HSM type rollback finished",
 }
 """Events that CloudHSM writes about its own work (user guide, get-api-logs)."""
+_INITIALIZATION_TITLES = {
+    "csr fetched": "CSR fetched",
+    "identity verified": "HSM identity verified",
+    "identity UNVERIFIED": "HSM identity was not verified",
+    "InitializeCluster called": "signed certificate sent to AWS",
+    "InitializeCluster accepted": "AWS accepted the signed certificate",
+}
+"""By what the journal stores."""
 
 
 class EventSource(StrEnum):
@@ -112,6 +121,15 @@ class TimelineEvent:
     """IP address of the caller."""
     reference: str = ""
     """How to find it at its source: event id, sequence number, operation id."""
+    title: str = ""
+    """What happened, without API names and opcodes; empty if `says` has none."""
+    subject: str = ""
+    """The key or user that an entry of an audit log is about."""
+    is_about_key: bool = False
+    by_cloudhsm: bool = False
+    """Whether CloudHSM made this call to another service."""
+    parts: tuple[TimelineEvent, ...] = ()
+    """If it stands for a whole action: all events of that action."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -181,9 +199,12 @@ def of_trail(event: CloudTrailEvent, cluster_id: str, source: EventSource) -> Ti
         id_prefixes = ("hsm-", "backup-")
     about = sorted(name for name in event.mentions if name.startswith(id_prefixes))
     says = f"{event.service}:{event.name}"
+    title = call_title(event.name, event.error)
     if event.by_service:
         says += f": {_SERVICE_EVENTS.get(event.name, 'service event')}"
-    elif event.invoked_by:
+    if event.by_service and not event.error:
+        title = _SERVICE_EVENTS.get(event.name, title)
+    if event.invoked_by and not event.by_service:
         says += f", called by {event.invoked_by}"
     deletes_or_opens = event.name in _ALARMING_OPERATIONS or event.name.startswith(("Authorize", "Revoke"))
     is_alarm = bool(event.error) or (deletes_or_opens and not event.by_service)
@@ -199,6 +220,8 @@ def of_trail(event: CloudTrailEvent, cluster_id: str, source: EventSource) -> Ti
         failed=event.error,
         address=event.address,
         reference=event.event_id,
+        title=title,
+        by_cloudhsm=event.invoked_by.startswith("cloudhsm."),
     )
 
 
@@ -287,6 +310,9 @@ def _of_entry(hsm_id: str, entry: AuditEntry) -> TimelineEvent:
         weight=weight,
         failed=failed,
         reference=f"{hsm_id}#{entry.sequence}",
+        title=entry_title(entry),
+        subject=entry_subject(entry),
+        is_about_key=bool(entry.handles),
     )
 
 
@@ -377,4 +403,5 @@ def _of_record(record: Mapping[str, Any], says: str, cluster_id: str, caller: st
         failed=failed,
         address=str(record.get("source") or ""),
         reference=str(record.get("operation") or ""),
+        title=_INITIALIZATION_TITLES.get(says, ""),
     )

@@ -1,0 +1,134 @@
+"""One event for each action. Adding an HSM leaves a dozen in the journal, CloudTrail and the audit log.
+
+Nothing is dropped: the others become its parts, and an alarm among them makes it an alarm. What failed stays by itself.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from datetime import timedelta
+
+from hsmctl.change.rules.operation import Operation, OperationState
+from hsmctl.status.rules.timeline import SAME_EVENT_SPAN, EventSource, Importance, TimelineEvent
+
+_SETUP_SPAN = timedelta(minutes=30)
+"""How long CloudHSM may work on an HSM or a backup after the first event about it."""
+_STEP_SPAN = timedelta(seconds=30)
+"""How long before a step's record in the journal its request may have been made."""
+_NEW_HSM = ("CreateHsm",)
+_NEW_KEY = ("CN_GENERATE_KEY", "CN_GENERATE_KEY_PAIR", "CN_UNWRAP_KEY", "CN_DERIVE_KEY", "CN_CREATE_OBJECT")
+_FOLLOWS: Mapping[str, Sequence[str]] = {
+    "CreateNetworkInterface": _NEW_HSM,
+    "DeleteNetworkInterface": ("DeleteHsm",),
+    "CreateSecurityGroup": ("CreateCluster",),
+    **dict.fromkeys(("CN_INIT_TOKEN", "CN_GEN_PSWD_ENC_KEY", "CN_CREATE_APPLIANCE_USER", "CN_INIT_DONE"), _NEW_HSM),
+    **dict.fromkeys(("CN_CLONE_SOURCE_STAGE1", "CN_CLONE_TARGET_INIT", "CN_CLONE_TARGET_STAGE1"), _NEW_HSM),
+    **dict.fromkeys(("CN_RESTORE_BEGIN", "CN_RESTORE_END"), _NEW_HSM),
+    **dict.fromkeys(("CN_EXTRACT_MASKED_OBJECT_USER", "CN_INSERT_MASKED_OBJECT_USER"), _NEW_KEY),
+    "CN_CERT_AUTH_STORE_CERT": ("InitializeCluster",),
+    "CN_BACKUP_END": ("CN_BACKUP_BEGIN",),
+}
+"""What CloudHSM does by itself, and the events after which it does so."""
+_KEY_CHANGES = frozenset({*_NEW_KEY, "CN_TOMBSTONE_OBJECT", "CN_MODIFY_OBJECT", "CN_SHARE_OBJECT"})
+KEY_GENERATED = "key-generated"
+"""The journal's record of a new key, which has its label. The audit log has only its handle."""
+
+
+def actions(events: Sequence[TimelineEvent], operations: Iterable[Operation]) -> list[TimelineEvent]:
+    """Join the events of each action. Both lists are sorted from old to new."""
+    joined = _with_labelled_keys(_with_follow_ups(events))
+    for operation in operations:
+        joined = _with_operation(joined, operation)
+    return sorted(joined, key=lambda event: event.at)
+
+
+def with_parts(event: TimelineEvent, parts: Iterable[TimelineEvent]) -> TimelineEvent:
+    """The event as an action that these events are part of."""
+    all_parts = sorted((single for part in parts for single in part.parts or (part,)), key=lambda part: part.at)
+    weight = event.weight
+    if any(part.weight is Importance.ALARM for part in all_parts):
+        weight = Importance.ALARM
+    return replace(event, parts=tuple(all_parts), weight=weight)
+
+
+def _with_follow_ups(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
+    causes: list[TimelineEvent] = []
+    follow_ups: defaultdict[int, list[TimelineEvent]] = defaultdict(list)
+    latest: dict[tuple[str, str], int] = {}
+    """The position in `causes` of the newest event of each kind and key."""
+    for event in events:
+        positions = [latest[kind] for kind in _cause_kinds(event) if kind in latest]
+        if positions and event.at - causes[max(positions)].at <= _SETUP_SPAN:
+            follow_ups[max(positions)].append(event)
+            continue
+        if not event.failed:
+            latest[event.what, event.subject] = len(causes)
+        causes.append(event)
+    for position, parts in follow_ups.items():
+        causes[position] = with_parts(causes[position], (causes[position], *parts))
+    return causes
+
+
+def _cause_kinds(event: TimelineEvent) -> list[tuple[str, str]]:
+    """The kinds of event that this one may follow from; none if it failed or a person made the call."""
+    if event.failed or not (event.source is EventSource.AUDIT or event.by_cloudhsm):
+        return []
+    kinds = _FOLLOWS.get(event.what, ())
+    subject = event.subject if kinds is _NEW_KEY else ""
+    return [(kind, subject) for kind in kinds]
+
+
+def _with_labelled_keys(events: list[TimelineEvent]) -> list[TimelineEvent]:
+    """Join the journal's record of a new key with the audit log's entry, unless other keys were made at that time."""
+    for record in [event for event in events if event.what == KEY_GENERATED]:
+        entries = [
+            event
+            for event in events
+            if event.what in _NEW_KEY and not event.failed and abs(event.at - record.at) <= SAME_EVENT_SPAN
+        ]
+        if len(entries) == 1:
+            events = [event for event in events if event is not record and event is not entries[0]]
+            events.append(with_parts(record, (record, *entries)))
+    return events
+
+
+def _with_operation(events: list[TimelineEvent], operation: Operation) -> list[TimelineEvent]:
+    records = [
+        event for event in events if event.source is EventSource.JOURNAL and event.reference == operation.operation_id
+    ]
+    if not records:
+        return events
+    parts: list[TimelineEvent] = []
+    others: list[TimelineEvent] = []
+    for event in events:
+        is_part = event.reference == operation.operation_id or _is_effect(event, operation, records)
+        (parts if is_part else others).append(event)
+    failure = "" if operation.state is OperationState.FINISHED else operation.error
+    action = replace(records[0], title=_operation_title(operation), failed=failure)
+    return [*others, with_parts(action, parts)]
+
+
+def _is_effect(event: TimelineEvent, operation: Operation, records: Sequence[TimelineEvent]) -> bool:
+    """Whether a step of the operation caused the event, judging by its time, its caller and its subject."""
+    if event.failed or not records[0].at - SAME_EVENT_SPAN <= event.at <= records[-1].at + SAME_EVENT_SPAN:
+        return False
+    if not any(-SAME_EVENT_SPAN <= record.at - event.at <= _STEP_SPAN for record in records):
+        return False
+    if event.source is EventSource.JOURNAL:
+        return event.what == "ceremony" or (event.what == KEY_GENERATED and operation.plan.noun == "key")
+    if event.source is not EventSource.AUDIT:
+        return event.who == operation.caller
+    if event.what in _KEY_CHANGES:
+        return operation.plan.noun == "key"
+    return any(event.subject in step.says.replace("'", " ").split() for step in operation.plan.steps)
+
+
+def _operation_title(operation: Operation) -> str:
+    title = operation.plan.title
+    if operation.state is not OperationState.OPEN:
+        return f"{title} ({operation.state})"
+    if operation.error:
+        return f"{title} (failed): {operation.error}"
+    return f"{title} (not finished)"

@@ -1,0 +1,103 @@
+"""What is known about each HSM of a cluster, in the few words and numbers of a tile or a row."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of
+from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.mark_rank import rank
+
+from hsmctl.aws.cluster import Cluster, Hsm, HsmState
+from hsmctl.aws.metrics import Sample
+from hsmctl.base.evidence import Ok
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted
+from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
+from hsmctl.token.rules.hsm_limits import limits
+
+
+class HsmFigures(NamedTuple):
+    """What a tile shows; a count is None where CloudWatch has no value."""
+
+    hsm_id: str
+    mark: Mark
+    state: str
+    """Its problem in a few words, or else its state at AWS."""
+    keys: int | None
+    users: int | None
+    samples: Sequence[Sample]
+    """Of its sessions."""
+    behind: bool
+
+    @property
+    def sessions(self) -> list[float]:
+        """The number of its sessions in each of the last minutes."""
+        return [sample.value for sample in self.samples]
+
+    @property
+    def is_troubled(self) -> bool:
+        """Whether something is or may be wrong with it."""
+        return rank(self.mark) < rank(Mark.PENDING)
+
+
+def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFigures]]:
+    """Return the HSMs of each zone, also of zones without one."""
+    status = fleet.statuses.get(cluster.cluster_id)
+    report = fleet.check(cluster).coverage
+    facts = status.facts if status else None
+    at = fleet.check(cluster).at
+    if facts and isinstance(facts.coverage, Ok) and not (report and at and at > facts.at):
+        report = facts.coverage.value
+    counts = report.evidence.counts if report else {}
+    keys = counts.get(KEY_METRIC, {})
+    free_user_slots = counts.get(USER_METRIC, {})
+    sessions = facts.sessions.value if facts and isinstance(facts.sessions, Ok) else {}
+    marks = hsm_marks(cluster, fleet)
+    problems = problems_of(cluster, fleet)
+
+    def figures(hsm: Hsm) -> HsmFigures:
+        name = hsm.hsm_id
+        own_problems = [problem for problem in problems if hsm.hsm_id in problem.hsms]
+        if name in keys and own_problems:
+            behind = max(keys.values()) - keys[name]
+        else:
+            behind = 0
+        state = hsm.state.replace("_in_progress", "…").replace("_", " ")
+        mark = marks[name]
+        blocked_paths = [problem for problem in problems if name in problem.cut_off_hsms]
+        if hsm.state is HsmState.ACTIVE and own_problems:
+            state = _problem_state(own_problems[0], behind)
+        elif hsm.state is HsmState.ACTIVE and blocked_paths:
+            state = _blocked_state(blocked_paths)
+            # A client that reaches no HSM says nothing against this one.
+            if any(len(path.cut_off_hsms) < len(cluster.hsms) for path in blocked_paths):
+                mark = blocked_paths[0].mark
+        elif hsm.state is HsmState.ACTIVE and mark is Mark.UNREADABLE:
+            state = "unknown"
+        users = None
+        if name in free_user_slots:
+            users = limits(cluster.hsm_type).users - free_user_slots[name]
+        series = sessions.get(name, ())
+        return HsmFigures(name, mark, state, keys.get(name), users, series, behind > 0)
+
+    zones = sorted({*cluster.subnets, *(hsm.zone for hsm in cluster.hsms)})
+    hsms = sorted(map(figures, cluster.hsms), key=lambda hsm: (not hsm.is_troubled, hsm.hsm_id))
+    zone_of = {hsm.hsm_id: hsm.zone for hsm in cluster.hsms}
+    return {zone: [hsm for hsm in hsms if zone_of[hsm.hsm_id] == zone] for zone in zones}
+
+
+def _problem_state(problem: Problem, keys_behind: int) -> str:
+    if problem.topic is StatusTopic.KEYS and keys_behind:
+        return f"{counted(keys_behind, 'key')} behind"
+    if problem.topic is StatusTopic.KEYS and problem.cause is Cause.MISSING:
+        return "key missing"
+    return problem.brief
+
+
+def _blocked_state(paths: Sequence[Problem]) -> str:
+    if len(paths) == 1:
+        return f"blocked for {paths[0].client}"
+    return f"{len(paths)} clients blocked"
