@@ -85,6 +85,7 @@ def _parser() -> argparse.ArgumentParser:
             each.add_argument("--closed-groups", choices=("True", "False"), default="False")
             each.add_argument("--key-changes", type=int, default=0)
             each.add_argument("--copy-time", type=float, default=0.0)
+            each.add_argument("--history", choices=("True", "False"), default="False")
         if name in ("activate", "equip"):
             each.add_argument("cluster_id")
         if name == "seed":
@@ -137,6 +138,7 @@ def _options(arguments: argparse.Namespace) -> Options:
         closed_groups=arguments.closed_groups == "True",
         key_changes=arguments.key_changes,
         copy_time=arguments.copy_time,
+        history=arguments.history == "True",
     )
 
 

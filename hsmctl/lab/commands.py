@@ -49,7 +49,8 @@ def start(lab: LabFolder, options: Options) -> Mapping[str, Any]:
     """
     options.check()
     check_machine()
-    if options.network != Topology.SAME_VPC or options.clients > 1:
+    # The demo runs without sshd too. Then only the paths of its client hosts can be analysed.
+    if options.network != Topology.SAME_VPC or (options.clients > 1 and not options.history):
         check_available()
     lab.path.mkdir(mode=0o700, parents=True, exist_ok=True)
     with exclusive_lock(lab.start_lock):
@@ -106,6 +107,7 @@ def status(lab: LabFolder) -> Mapping[str, Any]:
         "client_host": hosts[0] if hosts else None,
         "client_hosts": hosts,
         "faults": _faults(lab),
+        "seconds_behind": said.get("seconds_behind", 0.0),
     }
 
 

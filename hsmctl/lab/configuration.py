@@ -51,6 +51,8 @@ class Options:
     """Token keys that the lab's applications create or delete in an hour; 0 for a lab without applications."""
     copy_time: float = 0.0
     """The most seconds that a new key takes to reach another HSM."""
+    history: bool = False
+    """Whether the lab begins with a day of metrics, backups and events."""
 
     def check(self) -> None:
         """Check the options."""

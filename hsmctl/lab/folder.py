@@ -180,6 +180,11 @@ class LabFolder:
         return self.path / "backups"
 
     @property
+    def history(self) -> Path:
+        """The counts of the past, once a lab with a history has reached the present."""
+        return self.aws / "history.json"
+
+    @property
     def audit(self) -> Path:
         """The HSMs' audit logs."""
         return self.aws / "audit"

@@ -26,6 +26,7 @@ from hsmctl.lab.aws.kms_state import KmsSurroundings
 from hsmctl.lab.aws.metric_sampler import MetricSampler
 from hsmctl.lab.aws.network_changes import NetworkChanges
 from hsmctl.lab.aws.network_operations import network_gaps
+from hsmctl.lab.aws.past_metrics import PastMetrics
 from hsmctl.lab.aws.services import LabData, create_event_history, create_moto, create_router, import_moto_when_idle
 from hsmctl.lab.client.host import EmulatedHost, client_hosts, start_hosts
 from hsmctl.lab.client.software import install, write_role
@@ -46,6 +47,7 @@ from hsmctl.lab.faults.subnet import SubnetFaults
 from hsmctl.lab.faults.user import UserFaults
 from hsmctl.lab.folder import LabFolder, write_private
 from hsmctl.lab.folder_owner import AlreadyLocked, end_owner, lock_file, still_owned
+from hsmctl.lab.history import History, LabClock
 from hsmctl.lab.hsm.audit_log import AuditTrail
 from hsmctl.lab.hsm.fleet import Fleet
 from hsmctl.lab.lab_network import LabNetwork
@@ -113,10 +115,11 @@ class _Parts:
         active = ActiveFaults(lab.faults)
         effects = Effects(lab, active, configuration.options.copy_time)
         vpc = _vpc(configuration)
-        self.audit = AuditTrail(lab.audit, time.time)
+        self.clock = LabClock(lab, has_history=configuration.options.history)
+        self.audit = AuditTrail(lab.audit, self.clock)
         self.fleet = Fleet(lab, configuration.zones, effects, self.audit)
         self.fleet.start_all()
-        self.service = CloudHsm(lab, vpc, self.fleet, time.time, configuration.options.delay)
+        self.service = CloudHsm(lab, vpc, self.fleet, self.clock, configuration.options.delay)
         self.clients = client_hosts(lab, configuration.network_plan)
         client_groups = tuple(host.plan.client_id("sg") for host in self.clients if not host.plan.topology.on_premises)
         self.workload = Workload(lab, self.fleet, configuration.options)
@@ -156,6 +159,7 @@ class _Parts:
             {
                 **group_rules.gaps(),
                 **changes.gaps(),
+                ("monitoring", "GetMetricData"): PastMetrics(lab.history, REGION, self.rest),
                 **network_gaps(
                     lambda: subnet.shown_in(self.network.document()),
                     REGION,
@@ -163,11 +167,12 @@ class _Parts:
                     beside=lambda: self.rest.changed,
                 ),
             },
-            create_event_history(lab, vpc.account_id, configuration.access_key_id, self.rest, time.time),
+            create_event_history(lab, vpc.account_id, configuration.access_key_id, self.rest, self.clock),
         )
         kms = self._kms(lab, configuration, subnet)
         self.network.key_stores = kms.connected_stores
         self.create_router = replace(router, services={**router.services, "kms": kms})
+        self.history = History(lab, configuration, self.clock, self.fleet, self.audit, self.service, router.answer)
         self.injector = FaultInjector(
             active=active,
             clock=time.time,
@@ -233,7 +238,17 @@ def _serve(
     announce: Callable[[], None],
 ) -> None:
     """Run the lab until `stopping` is set or the locked folder is deleted."""
-    control = SupervisorCalls(lab, parts.fleet, parts.service, parts.clients, parts.injector, parts.workload, stopping)
+    control = SupervisorCalls(
+        lab,
+        parts.fleet,
+        parts.service,
+        parts.clients,
+        parts.injector,
+        parts.workload,
+        parts.history,
+        parts.sampler,
+        stopping,
+    )
     credentials = GatewayCredentials(
         access_key_id=configuration.access_key_id, control_token=configuration.control_token
     )
@@ -242,7 +257,7 @@ def _serve(
     server = _listen(gateway, configuration.port)
     configuration = configuration.listening(server.port)
     configuration.write(lab)
-    create_roots(lab.pki, datetime.now(UTC))
+    create_roots(lab.pki, datetime.fromtimestamp(parts.clock(), UTC))
     _install_client_hosts(lab, configuration, parts.clients)
     thread = threading.Thread(target=server.serve_forever, args=(_POLL_SECONDS,), name="gateway")
     thread.start()

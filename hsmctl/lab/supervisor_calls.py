@@ -11,12 +11,14 @@ from typing import Any
 from hsmctl.base.errors import DeviceError
 from hsmctl.lab.aws.cloudhsm import CloudHsm
 from hsmctl.lab.aws.gateway import ControlCall
+from hsmctl.lab.aws.metric_sampler import MetricSampler
 from hsmctl.lab.client.host import EmulatedHost, start_hosts
 from hsmctl.lab.client.software import configure
 from hsmctl.lab.context import CRYPTO_USER
 from hsmctl.lab.faults.fault import new_fault
 from hsmctl.lab.faults.injection import FaultInjector
 from hsmctl.lab.folder import LabFolder, write_private
+from hsmctl.lab.history import History
 from hsmctl.lab.hsm.fleet import Fleet
 from hsmctl.lab.hsm.managed_hsm import ManagedHsm
 from hsmctl.lab.hsm.program_clone import CloneOrder
@@ -39,6 +41,8 @@ class SupervisorCalls:
         clients: Sequence[EmulatedHost],
         injector: FaultInjector,
         workload: Workload,
+        history: History,
+        sampler: MetricSampler,
         stopping: threading.Event,
     ) -> None:
         self._clients = clients
@@ -47,6 +51,8 @@ class SupervisorCalls:
         self._service = service
         self._injector = injector
         self._workload = workload
+        self._history = history
+        self._sampler = sampler
         self._stopping = stopping
 
     def calls(self) -> Mapping[str, ControlCall]:
@@ -67,7 +73,8 @@ class SupervisorCalls:
         there = [hsm for hsm in self._fleet.hsms() if not hsm.folder.removing.exists()]
         with ThreadPoolExecutor(max(1, len(there))) as pool:
             nodes = list(pool.map(self._described, there))
-        return {"nodes": nodes, "client_hosts": [host.described() for host in self._clients]}
+        hosts = [host.described() for host in self._clients]
+        return {"nodes": nodes, "client_hosts": hosts, "seconds_behind": self._history.seconds_behind}
 
     def _described(self, hsm: ManagedHsm) -> Mapping[str, Any]:
         hsm_id = hsm.place.hsm_id
@@ -108,6 +115,7 @@ class SupervisorCalls:
         if addresses and authority.exists():
             for host in self._clients:
                 configure(host.installation, cluster_id, addresses, authority.read_bytes())
+            self._history.catch_up(cluster_id)
             self._workload.start(cluster_id, authority)
         return {}
 
@@ -118,10 +126,14 @@ class SupervisorCalls:
     def _inject(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
         heal = wanted["heal"]
         fault = new_fault(**{name: value for name, value in wanted.items() if name != "heal"})
-        return self._injector.inject(fault, heal).described()
+        injected = self._injector.inject(fault, heal)
+        self._sampler.measure_again()
+        return injected.described()
 
     def _clear(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
-        return {"cleared": [fault.described() for fault in self._injector.clear(wanted["fault_id"])]}
+        cleared = self._injector.clear(wanted["fault_id"])
+        self._sampler.measure_again()
+        return {"cleared": [fault.described() for fault in cleared]}
 
     def _clone_for(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
         order = CloneOrder(name=wanted["name"], out=wanted["out"], **wanted["user"])

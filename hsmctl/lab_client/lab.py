@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from dataclasses import replace
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import assert_never
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
+from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import counted
@@ -50,6 +51,16 @@ _LEFT_OUT = {*UpAction, ClusterAction.PROVE_LOGIN} - {UpAction.ADMIT_CLIENT}
 """The steps of `cluster up` that `lab up` does not run."""
 
 
+class _ClockBehind(SystemClock):
+    """The time of a lab that begins with a history, so that the journal agrees with its CloudTrail."""
+
+    def __init__(self, behind: timedelta) -> None:
+        self._behind = behind
+
+    def now(self) -> datetime:
+        return super().now() - self._behind
+
+
 class LabRunner(Service):
     """The lab of this machine, or of HSMCTL_LAB_HOME."""
 
@@ -71,6 +82,8 @@ class LabRunner(Service):
         if empty:
             return
         connection = self.connection.lab_connection()
+        if status.seconds_behind:
+            connection.clock = _ClockBehind(timedelta(seconds=status.seconds_behind))
         while (cluster := self._cluster(connection)) is None or not self._complete(cluster, options):
             yield from self._next(connection, cluster, status, options)
         if len(cluster.hsms) == 1:

@@ -31,6 +31,12 @@ class LabOptions:
     """Token keys that the lab's applications create or delete in an hour; 0 for a lab without applications."""
     copy_time: float = 0.0
     """The most seconds that a new key takes to reach another HSM."""
+    history: bool = False
+    """Whether the lab begins with a day of metrics, backups and events."""
+
+
+DEMO = LabOptions(clients=2, key_changes=20, history=True)
+"""A lab that looks like a cluster in use."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,6 +112,8 @@ class LabStatus:
     client_hosts: tuple[LabClientHost, ...] = ()
     faults: tuple[LabFault, ...] = ()
     """The active faults, oldest first."""
+    seconds_behind: float = 0.0
+    """How far the lab's clock is behind, while the cluster of a lab with a history is being created."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -250,7 +250,8 @@ class InitializationScreen(BaseScreen):
                     self._last_progress = progress
             except HsmctlError as error:
                 self._error = error
-            if self._progress.current is not previous_stage or not self.steps.current:
+            is_reading_other_step = self.steps.current not in (None, previous_stage or Stage.MORE_HSMS)
+            if self._progress.current is not previous_stage and not is_reading_other_step:
                 self.steps.select(self._progress.current or Stage.MORE_HSMS)
             self._draw()
 

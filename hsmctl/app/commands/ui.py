@@ -94,7 +94,7 @@ def noun(
     """Open the terminal UI.
 
     Without a configuration file it first offers to save a context for an AWS profile, or to start the lab.
-    With --lab it starts a lab with the defaults if there is none.
+    With --lab it starts a lab as `lab up --demo` does, if there is none.
     """
     found = read_ui(config_path(session.environ))
     ui = replace(found, theme=theme or found.theme)
@@ -121,14 +121,14 @@ def noun(
 
 
 def start_missing_lab(session: Session) -> None:
-    """Do what `lab up` does, if --lab is given and there is no lab yet."""
+    """Do what `lab up --demo` does, if --lab is given and there is no lab yet."""
     if not session.flags.lab or (folders(session.environ).lab_home / "context.toml").exists():
         return
     from hsmctl.lab_client.lab import LabRunner
-    from hsmctl.lab_client.values import LabOptions
+    from hsmctl.lab_client.values import DEMO
 
     session.out.say("Starting the lab; hsmctl lab down stops it.")
-    for line in session.without_context.use(LabRunner).up(LabOptions()):
+    for line in session.without_context.use(LabRunner).up(DEMO):
         session.out.say(line)
 
 

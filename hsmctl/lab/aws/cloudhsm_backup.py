@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import shutil
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 
 from hsmctl.aws.cluster import BackupState
 from hsmctl.lab.aws.cloudhsm_request import ServiceContext, invalid, matching, not_found, page
@@ -50,6 +51,15 @@ def take_backup(context: ServiceContext, cluster: ClusterRecord) -> None:
         state=BackupState.CREATE_IN_PROGRESS,
         since=context.now,
     )
+
+
+def repeat_backup(context: ServiceContext, request: Members) -> Members:
+    """Create the daily backup of a cluster that has not changed since its last one, whose contents it shares."""
+    backups = context.region.backups
+    for last in [backup for backup in backups.values() if backup.cluster_id == request["ClusterId"]][-1:]:
+        backup_id = new_id("backup")
+        backups[backup_id] = replace(last, backup_id=backup_id, created=context.now, since=context.now, tags={})
+    return {}
 
 
 def backup_to_restore(context: ServiceContext, cluster: ClusterRecord) -> BackupRecord | None:

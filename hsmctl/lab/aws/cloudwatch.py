@@ -41,7 +41,8 @@ class MetricMirror:
             measurements = self._sampler.take_arrived()
         else:
             measurements = self._sampler.measure_all(last_minute.replace(tzinfo=UTC).timestamp())
-        replaced = {_in_moto(measurement.minute) for measurement in measurements if not self._sampler.is_regular}
+        replaces_all = not self._sampler.is_regular
+        replaced = {_in_moto(newer.minute) for newer in measurements if replaces_all or newer.is_repeated}
         backend.metric_data[:] = [
             datum
             for datum in backend.metric_data
@@ -55,12 +56,12 @@ class MetricMirror:
         minute = _in_moto(measurement.minute)
         return [
             {"MetricName": name, "Dimensions": dimensions, "Timestamp": minute, "Value": value, "Unit": "Count"}
-            for name, value in _values(measurement.counts).items()
+            for name, value in metric_values(measurement.counts).items()
             for dimensions in _levels(self._vpc.region, measurement.cluster_id, measurement.hsm_id)
         ]
 
 
-def _values(counts: Mapping[str, Any] | None) -> Mapping[str, float]:
+def metric_values(counts: Mapping[str, Any] | None) -> Mapping[str, float]:
     """The metrics of an HSM."""
     if counts is None:
         return {"HsmUnhealthy": 1.0}

@@ -10,7 +10,7 @@ import threading
 import zlib
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from hsmctl.aws.cluster import HsmState
@@ -48,6 +48,8 @@ class Measurement:
     """Its start, in seconds since the epoch."""
     counts: Mapping[str, Any] | None
     taken: float
+    is_repeated: bool = False
+    """Whether it replaces an earlier one of its minute."""
 
 
 class MetricSampler:
@@ -93,6 +95,17 @@ class MetricSampler:
         measurements = self._measure([member for member in due if not self._has_gap(member.hsm_id, minute)], minute)
         with self._lock:
             self._under_way += measurements
+
+    def measure_again(self) -> None:
+        """Replace this minute's values of a busy lab, so that a fault shows at once, as it does in an idle one."""
+        if not self._is_busy() or self._distortion(None) != Distortion():
+            return
+        minute = self._clock() // _MINUTE * _MINUTE
+        members = self._members()
+        self._last_minutes.update({member.hsm_id: minute for member in members})
+        repeated = [replace(measurement, is_repeated=True) for measurement in self._measure(members, minute)]
+        with self._lock:
+            self._under_way = [earlier for earlier in self._under_way if earlier.minute != minute] + repeated
 
     def take_arrived(self) -> list[Measurement]:
         """The values that have arrived since the last call."""

@@ -61,6 +61,8 @@ _OPCODES: Mapping[str, str] = {
     "generate key": "CN_GENERATE_KEY (0x17)",
     "generate pair": "CN_GENERATE_KEY_PAIR (0x19)",
     "destroy": "CN_TOMBSTONE_OBJECT",
+    "begin backup": "CN_BACKUP_BEGIN",
+    "end backup": "CN_BACKUP_END",
 }
 
 
@@ -106,6 +108,11 @@ class AuditTrail:
         self._append(place, _OPCODES["login"], _user("admin", _ADMIN))
         for user in users:
             self._append(place, _OPCODES["create user"], _user(user, _CRYPTO_USER))
+
+    def backed_up(self, place: HsmPlace) -> None:
+        """Log a backup of the HSM."""
+        self._append(place, _OPCODES["begin backup"])
+        self._append(place, _OPCODES["end backup"])
 
     def seeded(self, place: HsmPlace, names: Sequence[str]) -> None:
         """Log a key or key pair as if it had been generated a day ago."""

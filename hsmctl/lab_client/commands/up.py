@@ -18,7 +18,7 @@ from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import LONG, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.lab_client.lab import LabRunner
-from hsmctl.lab_client.values import LAB_NETWORKS, LabOptions, LabStatus
+from hsmctl.lab_client.values import DEMO, LAB_NETWORKS, LabOptions, LabStatus
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,6 +45,7 @@ class LabUp:
 @verb(
     "up",
     "hsmctl lab up",
+    "hsmctl lab up --demo",
     "hsmctl lab up --hsms 32 --azs 4 --seed-keys 200",
     "hsmctl lab up --network tgw",
     "hsmctl lab up --mode NON_FIPS",
@@ -113,6 +114,7 @@ class LabUp:
     show_default=True,
     help="With --workload: longest time a new key takes to reach another HSM.",
 )
+@click.option("--demo", is_flag=True, help="Give a new lab applications, two client hosts and a day of history.")
 @click.option("--empty", is_flag=True, help="Create subnets and a client host, but no cluster.")
 def up(
     session: Session,
@@ -129,6 +131,7 @@ def up(
     *,
     closed_groups: bool,
     workload: bool,
+    demo: bool,
     empty: bool,
 ) -> int:
     """Start or repair the lab, with an ACTIVE cluster unless --empty is given.
@@ -148,9 +151,14 @@ def up(
         closed_groups=closed_groups,
     )
     _check_workload(workload=workload, empty=empty)
+    if demo and empty:
+        raise UsageError("--demo with --empty", "the history needs the lab's cluster", "leave out one of them")
     if workload:
         options = replace(options, key_changes=key_changes, copy_time=copy_time)
-    options = _as_made(options, connection.use(LabRunner).status().options)
+    existing = connection.use(LabRunner).status().options
+    if demo and existing is None:
+        existing = DEMO
+    options = _as_made(options, existing)
     began = connection.clock.monotonic()
     for line in connection.use(LabRunner).up(options, empty=empty):
         session.out.say(line)

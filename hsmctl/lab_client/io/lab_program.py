@@ -67,6 +67,18 @@ class LabProgram:
         """The current state of the lab; changes nothing."""
         return _status(self._run("status"))
 
+    def exists(self) -> bool:
+        """Whether the folder has a lab; no program is run."""
+        return (self._folder / "context.toml").exists()
+
+    def is_stopped(self) -> bool:
+        """Whether there is a lab whose supervisor has ended; no program is run."""
+        try:
+            supervisor = json.loads((self._folder / "supervisor.json").read_text())
+        except OSError:
+            return self.exists()
+        return not Path(f"/proc/{supervisor['pid']}").exists()
+
     def context(self, name: str) -> LabContext:
         """An ordinary context for the lab and its AWS profile, both with this name.
 
@@ -172,6 +184,7 @@ def _status(answer: Mapping[str, Any]) -> LabStatus:
         client_host=LabClientHost(**answer["client_host"]) if answer["client_host"] else None,
         client_hosts=tuple(LabClientHost(**host) for host in answer["client_hosts"]),
         faults=tuple(LabFault(**fault) for fault in answer["faults"]),
+        seconds_behind=answer["seconds_behind"],
     )
 
 

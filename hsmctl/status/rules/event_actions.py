@@ -67,7 +67,10 @@ def _with_follow_ups(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
             latest[event.what, event.subject] = len(causes)
         causes.append(event)
     for position, parts in follow_ups.items():
-        causes[position] = with_parts(causes[position], (causes[position], *parts))
+        cause = causes[position]
+        causes[position] = with_parts(cause, (cause, *parts))
+        if cause.what == "CN_BACKUP_BEGIN":
+            causes[position] = replace(causes[position], title="backup made")
     return causes
 
 

@@ -1,0 +1,104 @@
+"""CloudWatch's values from before a lab with a history was started.
+
+They are computed for each request and added to moto's answer: moto would need seconds to search a day of them.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import zlib
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from statistics import fmean
+from typing import Any
+
+from hsmctl.lab.aws.cloudwatch import NAMESPACE, metric_values
+from hsmctl.lab.aws.protocol import Answer, AwsService, Call
+
+_MINUTE = 60
+_IDLE_SESSIONS = 2
+"""One for each application."""
+_STATISTICS: Mapping[str, Callable[[Sequence[float]], float]] = {
+    "Maximum": max,
+    "Minimum": min,
+    "Average": fmean,
+    "Sum": sum,
+    "SampleCount": len,
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PastCounts:
+    """What the HSMs of a cluster held in a period; times are seconds since the epoch."""
+
+    cluster_id: str
+    hsm_ids: Sequence[str]
+    since: float
+    until: float
+    keys: int
+    users: int
+    jobs: Sequence[tuple[float, float, int]]
+    """Beginning and end of each batch job, and the keys that existed while it ran."""
+
+    def minutes(self, start: float, end: float) -> range:
+        """The whole minutes of the period that begin between these times."""
+        first = math.ceil(max(start, self.since) / _MINUTE) * _MINUTE
+        return range(first, math.ceil(min(end, self.until // _MINUTE * _MINUTE)), _MINUTE)
+
+    def values(self, hsm_id: str, minute: int) -> Mapping[str, float]:
+        """The metrics of an HSM. The load comes in waves, the last of which ends with the period."""
+        job_keys = sum(keys for began, ended, keys in self.jobs if began <= minute < ended)
+        wave = math.sin((self.until - minute) / (11 * _MINUTE) * math.pi) ** 2
+        noise = zlib.crc32(f"{hsm_id} {minute}".encode()) % 3
+        sessions = _IDLE_SESSIONS + job_keys + round(wave * (4 + noise))
+        counts = {"objects": self.keys + job_keys, "users": range(self.users)}
+        return metric_values({**counts, "sessions": sessions, "session_keys": sessions})
+
+
+class PastMetrics:
+    """Answers GetMetricData."""
+
+    def __init__(self, path: Path, region: str, rest: AwsService) -> None:
+        """`path` is the file of the `PastCounts`, if the lab has a history."""
+        self._path = path
+        self._region = region
+        self._rest = rest
+
+    def __call__(self, call: Call) -> Answer:
+        """Answer as moto does, with the past values before its own."""
+        answer = self._rest.answer(call)
+        if answer.status >= 400 or "x-amz-target" not in call.headers:  # old clients, which use XML, get no history
+            return answer
+        if call.region != self._region or not self._path.exists():
+            return answer
+        past = PastCounts(**json.loads(self._path.read_text()))
+        request = json.loads(call.body)
+        document = json.loads(answer.body)
+        queries = {query["Id"]: query.get("MetricStat") for query in request["MetricDataQueries"]}
+        for result in document["MetricDataResults"]:
+            if query := queries.get(result["Id"]):
+                values = dict(_past_values(past, query, int(request["StartTime"]), request["EndTime"]))
+                values.update(zip(result["Timestamps"], result["Values"], strict=True))
+                result["Timestamps"] = sorted(values, reverse=request.get("ScanBy") != "TimestampAscending")
+                result["Values"] = [values[moment] for moment in result["Timestamps"]]
+        return replace(answer, body=json.dumps(document).encode())
+
+
+def _past_values(past: PastCounts, query: Mapping[str, Any], start: int, end: float) -> Iterator[tuple[float, float]]:
+    """The value of each period that a query asks for, by its beginning."""
+    metric = query["Metric"]
+    dimensions = {dimension["Name"]: dimension["Value"] for dimension in metric.get("Dimensions", ())}
+    is_of_cluster = metric["Namespace"] == NAMESPACE and dimensions.get("ClusterId") == past.cluster_id
+    if not is_of_cluster or query["Stat"] not in _STATISTICS:
+        return
+    hsm_ids = [hsm_id for hsm_id in past.hsm_ids if dimensions.get("HsmId") in (None, hsm_id)]
+    by_period: defaultdict[float, list[float]] = defaultdict(list)
+    for minute in past.minutes(start, end):
+        for hsm_id in hsm_ids:
+            if (value := past.values(hsm_id, minute).get(metric["MetricName"])) is not None:
+                by_period[minute - (minute - start) % query["Period"]].append(value)
+    for moment, values in by_period.items():
+        yield moment, float(_STATISTICS[query["Stat"]](values))
