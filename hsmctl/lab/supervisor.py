@@ -130,6 +130,7 @@ class _Parts:
             time.time,
             is_busy=lambda: self.workload.is_running,
         )
+        self.workload.on_connected = self.sampler.measure_again
         self.key_faults = KeyFaults(
             lab=lab, active=active, siblings=self.fleet.siblings, replicator=self.fleet.replicator
         )

@@ -23,6 +23,8 @@ from hsmctl.lab.hsm.object_file import CKO_SECRET_KEY
 _APPLICATIONS = {CRYPTO_USER: "orders", OTHER_USER: "batch"}
 """The name of each user's application; the labels of its keys begin with it."""
 _CONNECT_SECONDS = 5.0
+_FIRST_COPY_SECONDS = 0.3
+"""Time for the master key to reach the other HSMs, unless copies are slowed down."""
 _SESSION_SECONDS = 20.0
 """An application ends its oldest session at most this often; the session's key ends with it."""
 _MOST_KEYS = 50
@@ -46,6 +48,8 @@ class Workload:
         self._options = options
         self._stopping = threading.Event()
         self.is_running = False
+        self.on_connected: Callable[[], None] = lambda: None
+        """Called when an application has its sessions and its master key."""
 
     @property
     def users(self) -> tuple[str, ...]:
@@ -79,7 +83,10 @@ class Workload:
     def _run(self, application: Application) -> None:
         """Step at random moments, at the wanted rate on average, however long a step takes."""
         steps_per_second = self._options.key_changes / 3600 / len(_APPLICATIONS)
-        due = time.monotonic()
+        application.step()
+        due = time.monotonic() + random.expovariate(steps_per_second)
+        if not self._stopping.wait(_FIRST_COPY_SECONDS):
+            self.on_connected()
         while not self._stopping.wait(max(0.0, due - time.monotonic())):
             due = time.monotonic() + random.expovariate(steps_per_second)
             application.step()

@@ -302,11 +302,12 @@ class LabPanel(Panel):
         """Runs on a thread. A lab that exists keeps its options."""
         from hsmctl.lab_client.lab import LabRunner
         from hsmctl.lab_client.scenario import Clear, Inject, Scenario
-        from hsmctl.lab_client.values import LabFault, LabOptions
+        from hsmctl.lab_client.values import DEMO, LabFault, LabOptions
 
         lab = self._connection.use(LabRunner)
         start = _STARTS[chosen]
-        options = lab.status().options or LabOptions()
+        new_options = LabOptions() if chosen == _EMPTY else DEMO
+        options = lab.status().options or new_options
         yield from lab.up(options, empty=chosen in (_EMPTY, _KEPT))
         if chosen not in (_EMPTY, _KEPT):
             steps: list[Clear | Inject] = [Clear(None)]

@@ -69,7 +69,12 @@ class ProblemPanel(Panel):
         if not explanation and len(problem.says) > width - beside_width:
             explanation = sentence(problem.says.partition(": ")[2] or problem.says)
         explanation = explanation or f"Next: {next_step_text(problem.next_step)}"
-        most_lines = 3 if self.screen.has_class("-tall") else 1
+        if self.screen.has_class("-tall"):
+            most_lines = 3
+        elif self.table.counts[0] == 1:
+            most_lines = 2
+        else:
+            most_lines = 1
         lines = wrap_spans((("   ", TextRole.PLAIN), (explanation, TextRole.MUTED)), width, most_lines)
         if self.table.is_selection_gone:
             return [*lines, (("   ", TextRole.PLAIN), *keycap("↓", "Select"), (_GONE, TextRole.MUTED))]

@@ -25,6 +25,8 @@ _SHORTEST_SENTENCE = 24
 """Least number of words of a text that is cut in the middle, and least width of what remains."""
 _LONG_ID = re.compile(r"\b([a-z]+-)[0-9a-f]{13}([0-9a-f]{4})\b")
 _TRAILING_CODE = re.compile(r" \([A-Z0-9_]+\)$")
+_AFTERTHOUGHT = re.compile(r"[;.] (?:(?![;.:] ).)+$")
+"""A last clause or sentence that has no cause."""
 _GAP = " … "
 
 
@@ -136,6 +138,8 @@ def cut_sentence(text: str, width: int) -> str:
     """Cut a sentence in the middle: it begins with its subject and ends with its cause, often after a colon."""
     if cell_len(text) > width:
         text = _TRAILING_CODE.sub("", text)
+    while cell_len(text) > width and (afterthought := _AFTERTHOUGHT.search(text)):
+        text = text[: afterthought.start()] + " …"
     if cell_len(text) > width:
         text = _LONG_ID.sub(r"\1…\2", text)
     if cell_len(text) <= width:

@@ -17,7 +17,7 @@ from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
 from hsmctl.cli.output import Output
 from hsmctl.cli.session import Session
-from hsmctl.lab_client.values import LabFault, LabOptions
+from hsmctl.lab_client.values import DEMO, LabFault, LabOptions
 
 
 def without_lab() -> World:
@@ -66,6 +66,16 @@ def test_up_empty_makes_no_cluster() -> None:
     ran = hsmctl(world := without_lab(), "lab", "up", "--empty")
     assert (ran.code, world.lab.equipped) == (ExitCode.OK, "")
     assert "The lab is ready (0.0 s), without a cluster" in ran.out
+
+
+def test_up_demo_sets_the_options_of_a_new_lab_only() -> None:
+    assert hsmctl(without_lab(), "lab", "up", "--demo", "--empty").code == ExitCode.USAGE
+    assert hsmctl(new := without_lab(), "lab", "up", "--demo", "--seed-keys", "3").code == ExitCode.OK
+    assert new.lab.options == replace(DEMO, seed_keys=3)
+    existing = World()
+    existing.lab.options = LabOptions(seed_keys=7)
+    assert hsmctl(existing, "lab", "up", "--demo").code == ExitCode.OK
+    assert existing.lab.options == LabOptions(seed_keys=7)
 
 
 def test_up_keeps_the_options_of_an_existing_lab() -> None:

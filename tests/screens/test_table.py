@@ -164,6 +164,10 @@ def test_text_is_cut_by_cells_not_by_characters() -> None:
             "Key card-pin-kek-07 of … probably on hsm-m2vd6hw4zrc",
         ),
         (
+            "Key db-kek is missing on hsm-m2vd6hw4zrc; AWS may still be copying it",
+            "Key db-kek is missing on hsm-m2vd6hw4zrc …",
+        ),
+        (
             "app1 is blocked: no rule of sg-053bf96fdf7826572 allows tcp/2223",
             "app1 is blocked: no rule of sg-…6572 allows tcp/2223",
         ),

@@ -51,6 +51,16 @@ def test_an_idle_lab_is_sampled_only_under_a_fault(bench):
     assert len(bench.run(60)) == 3
 
 
+def test_measuring_again_replaces_the_values_of_this_minute_unless_they_are_distorted(bench):
+    bench.sampler.sample_due()
+    bench.now += 5
+    bench.sampler.measure_again()
+    assert bench.run(1) == [(hsm_id, 5) for hsm_id in HSMS]
+    bench.active.add(new_fault("metrics-skewed"))
+    bench.sampler.measure_again()
+    assert bench.run(1) == []
+
+
 def test_all_hsms_are_measured_at_one_moment_even_if_one_joins(bench):
     assert bench.run(30) == [(hsm_id, 0) for hsm_id in HSMS]
     bench.hsms.append("hsm-d")
