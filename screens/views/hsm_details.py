@@ -53,7 +53,8 @@ def health_lines(history: HsmHistory, width: int) -> Iterator[Spans]:
     """Show a line for each measure that has no plot of its own."""
     yield heading("Health", f"last {age(history.until, history.since)}")
     for series in history.series:
-        has_plot = is_worth_plotting(series.samples)
+        is_alarming = series.alarm and any(sample.value for sample in series.samples)
+        has_plot = is_alarming or is_worth_plotting(series.samples)
         if series.name in ("keys", "sessions") and (has_plot or series.error):
             continue
         name = f" {series.name.capitalize()}".ljust(_NAME), TextRole.MUTED

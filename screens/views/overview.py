@@ -189,7 +189,7 @@ class OverviewScreen(ClusterBaseScreen):
 
     @work(group="events", exclusive=True)
     async def _read_events(self) -> None:
-        read = partial(recent_events.read_recent_events, self.session.connection, self.cluster.cluster_id)
+        read = partial(recent_events.read_recent_actions, self.session.connection, self.cluster.cluster_id)
         try:
             self._recent_events = await call(read, seconds=2 * recent_events.SECONDS)
         except HsmctlError as error:

@@ -1,4 +1,4 @@
-"""The events of a cluster's last day, for the overview."""
+"""The events of a cluster's last day, for the overview and the users."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.connection import Connection
 from hsmctl.status.rules.event_groups import EventGroup
 from hsmctl.status.rules.timeline import EventSource, Importance, Timeline, TimelineEvent
+from hsmctl.status.timeline import Timelines
 
 BACK = timedelta(days=1)
 SECONDS = 20.0
@@ -35,8 +36,18 @@ class RecentEvents(NamedTuple):
     """The sources that could not be read."""
 
 
-def read_recent_events(connection: Connection, cluster_id: str) -> RecentEvents:
-    """Read them, on a thread.
+def read_recent_events(connection: Connection, cluster_id: str) -> Timeline:
+    """Read the events as their sources have them, on a thread.
+
+    Raises:
+        HsmctlError: the cluster cannot be read.
+    """
+    now = connection.clock.now()
+    return connection.use(Timelines).collect(cluster_id, now - BACK, now, SECONDS)
+
+
+def read_recent_actions(connection: Connection, cluster_id: str) -> RecentEvents:
+    """Read one event for each action, on a thread.
 
     Raises:
         HsmctlError: the cluster cannot be read.

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from hsmctl.screens.state.events import event_title, read_events
-from hsmctl.screens.views.recent_events import event_lines, read_recent_events
+from hsmctl.screens.views.recent_events import event_lines, read_recent_actions
 from hsmctl.screens.views.timeline import parse_time
 from support.screens.stage import opened, staged
 from support.status.timeline_world import event, logged
@@ -174,7 +174,7 @@ def test_the_overview_tells_the_keys_that_applications_make_all_day_once() -> No
     world = World()
     opcodes = ["CN_GENERATE_KEY", "CN_TOMBSTONE_OBJECT"] * 3
     world.audit.logs = {HSMS[0]: [replace(logged(n, opcode), handles=(n + 1,)) for n, opcode in enumerate(opcodes)]}
-    lines = event_lines(read_recent_events(world.hsmctl(), CLUSTER), Size(80, 9))
+    lines = event_lines(read_recent_actions(world.hsmctl(), CLUSTER), Size(80, 9))
     assert ["".join(text for text, _ in line)[9:-10].strip() for line in lines] == [
         "Token key deleted (3 times in 24 h)",
         "Key generated (3 times in 24 h)",
