@@ -26,11 +26,14 @@ def run(
     ui: Ui,
     contexts: Sequence[str] = (),
     regions: Sequence[str] = (),
+    words: Sequence[str] = (),
 ) -> int:
     """Run the interactive UI and return its exit code. `contexts` and `regions` are shown together if given.
 
+    `words` name the screen to open, as after `:`.
+
     Raises:
-        UsageError: `ui` names an unknown theme or command.
+        UsageError: `words` name no screen, or `ui` names an unknown theme or command.
         HsmctlError: no context can be opened.
         BaseException: a bug ended the UI; the terminal is already restored.
     """
@@ -38,8 +41,17 @@ def run(
 
     from hsmctl.screens.signals import drop_pending_output
 
+    first_screen = named_screen(words)
     opened = _opened(command, contexts, regions)
-    app = _app(opened, ui, theme, OtherContexts(command), ascii_only=ascii_only, handles_signals=True)
+    app = _app(
+        opened,
+        ui,
+        theme,
+        OtherContexts(command),
+        ascii_only=ascii_only,
+        handles_signals=True,
+        first_screen=first_screen,
+    )
     for connection in opened.connections:
         connection.ask = password_asker(app)
     app.run()
@@ -47,6 +59,26 @@ def run(
     if app.bug is not None:
         raise app.bug
     return _exit_code(app.return_code or 0)
+
+
+def named_screen(words: Sequence[str]) -> tuple[str, str] | None:
+    """Return the screen that the words name, and what it is to show; None without words.
+
+    Raises:
+        UsageError: there is no such screen, or it takes no name.
+    """
+    if not words:
+        return None
+    from hsmctl.screens.state.command_list import NOUNS
+    from hsmctl.screens.views.unavailable_command import find_command
+
+    name, *rest = words
+    screen = find_command(name, NOUNS)
+    if screen is None:
+        raise UsageError(f"screen {name}", "it does not exist", f"use one of {', '.join(noun.name for noun in NOUNS)}")
+    if rest and not screen.takes:
+        raise UsageError(f"screen {screen.name}", "it takes no name", f"hsmctl ui {screen.name}")
+    return screen.name, " ".join(rest)
 
 
 def welcome(command: Session, ui: Ui) -> int | None:
@@ -144,6 +176,7 @@ def _app(
     ascii_only: bool = False,
     handles_signals: bool = False,
     start_on: str = "overview",
+    first_screen: tuple[str, str] | None = None,
 ) -> HsmctlApp:
     """Create the app with the configured theme and keys; `theme` is the default."""
     from hsmctl.screens.app import HsmctlApp
@@ -162,6 +195,7 @@ def _app(
         others=others,
         closed=opened.closed,
         start_on=start_on,
+        first_screen=first_screen,
     )
 
 

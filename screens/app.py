@@ -71,12 +71,15 @@ class HsmctlApp(SessionApp):
         others: Sequence[Connection] = (),
         closed: Sequence[UnopenedContext] = (),
         start_on: str = OVERVIEW.name,
+        first_screen: tuple[str, str] | None = None,
     ) -> None:
         """`others` are further contexts and regions to show; `closed` are those that failed to open.
 
         `every` is the refresh interval in seconds; by default the saved one, or the context's usual one.
 
         `start_on` is the screen to open if there is only one cluster; empty to stay on the list of clusters.
+
+        `first_screen` is the screen to open instead, with the name of its cluster, token or HSM, if any.
 
         `handles_signals` makes the app exit on a signal or when the terminal is gone, and restore the terminal.
         """
@@ -92,6 +95,7 @@ class HsmctlApp(SessionApp):
         self._handles_signals = handles_signals
         self._previous_location: Location | None = None
         self._start_on = start_on
+        self._first_screen = first_screen
         self._screens_by_key: dict[str, BaseScreen] = {}
 
     @property
@@ -164,6 +168,8 @@ class HsmctlApp(SessionApp):
             self.set_timer(1.0, self._load_screens)
         self.look()
         self.start_timer()
+        if self._first_screen:
+            await fleet.open_screen(*self._first_screen)
 
     def action_context(self, names: str = "") -> None:
         """Switch to these contexts; without a name, list them."""

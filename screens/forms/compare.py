@@ -14,7 +14,7 @@ def compare(situation: Situation) -> Layout:
     form = situation.form
     sides = [Pick(cluster.cluster_id, meaning=cluster.name) for cluster in situation.clusters]
     sides += [Pick(token.name, meaning="token") for token in situation.context.tokens]
-    first = replace(form["first"], label="Compare", picks=tuple(sides))
+    first = replace(form["first"], label="Compare", picks=tuple(sides), hidden="first" in situation.filled)
     others = tuple(side for side in sides if side.value not in situation.filled.get("first", ()))
     second = replace(form["second"], label="With", picks=others)
     if len(others) == 1:

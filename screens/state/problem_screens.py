@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
 
-_BY_CAUSE = {Cause.NOT_CONNECTED: "net", Cause.LOGIN_REFUSED: "user", Cause.LEFT_BEHIND: "cluster"}
+_BY_CAUSE = {
+    Cause.CLIENT_SETUP: "clients",
+    Cause.NOT_CONNECTED: "net",
+    Cause.LOGIN_REFUSED: "user",
+    Cause.LEFT_BEHIND: "cluster",
+}
 _BY_TOPIC = {
     StatusTopic.KEYS: "sync",
     StatusTopic.USERS: "user",

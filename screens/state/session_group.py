@@ -15,6 +15,7 @@ from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.other_contexts import OtherContexts
 
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
@@ -115,7 +116,8 @@ class SessionGroup:
         for session in self.members:
             check = session.fleet.token_check
             if check and check.judgement and not session.fleet.clusters:
-                yield from check.judgement.problems
+                for problem in check.judgement.problems:  # their own advice is for the HSMs of a cluster
+                    yield replace(problem, fix=NO_FIX, suggestion=Fix(says="Open Sync with enter; delete no copy"))
 
     @property
     def uses_aws(self) -> bool:

@@ -29,7 +29,7 @@ EXPOSURE = report_command(
     "list what can reach the HSMs but is no client of the context",
     "net",
     "exposure",
-    label="who else can connect",
+    label="exposure",
 )
 LINKS = report_command("links", "show the health of peerings, VPN tunnels and Direct Connect", "net", "links")
 COLLECT = form_command(

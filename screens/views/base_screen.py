@@ -188,11 +188,15 @@ class BaseScreen(DataScreen):
         """Run the command of a key."""
         await self._perform_or_refuse(self.menu.named(name))
 
-    async def _perform_or_refuse(self, command: UiCommand) -> None:
+    async def open_screen(self, noun: str, name: str) -> None:
+        """Open a screen for the named cluster or token, or say why there is none."""
+        await self._perform_or_refuse(self.menu.named(noun), name)
+
+    async def _perform_or_refuse(self, command: UiCommand, argument: str = "") -> None:
         if command.noun and (why := why_refused(command, self)):
             self.warn(why)
         else:
-            await self.perform(command)
+            await self.perform(command, argument)
 
     def action_form(self, name: str, arguments: str = "") -> None:
         """Open the form of a shell command."""

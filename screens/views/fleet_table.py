@@ -135,7 +135,7 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> Verdict:
     if fleet.awaited:
         return Verdict(Mark.PENDING, "checking", f"Waiting for {counted(fleet.awaited, 'region')}")
     if not (clusters or fleet.account):  # AWS was not asked
-        return Verdict(Mark.UNPROVEN, "no cluster", "The context has only tokens; P lists them")
+        return Verdict(Mark.UNPROVEN, "no cluster", "The context has only tokens; # lists them")
     if not clusters:
         return Verdict(Mark.UNPROVEN, "empty", f"No cluster in account {fleet.account or '–'}, {fleet.region or '–'}")
     if fleet.complete:

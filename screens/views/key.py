@@ -289,6 +289,13 @@ class KeyScreen(ClusterOrTokenScreen):
         return not isinstance(self.own.error, Denied | UsageError)
 
     @property
+    def current_commands(self) -> tuple[UiCommand, ...]:
+        """The commands in the key line; without a key, those that make one."""
+        if self.keys_table.rows.items:
+            return self.main_commands
+        return GENERATE, self.menu.named("import")
+
+    @property
     def selected_id(self) -> str | None:
         """The label of the selected key."""
         row = self.keys_table.current

@@ -10,11 +10,12 @@ from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import stream
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import CLIENT, DESCRIBE, FIX, NEXT_HSM, PROBE, SHELL
+from hsmctl.screens.state.command_list import CLIENT, CLIENTS, DESCRIBE, FIX, NEXT_HSM, PROBE, SHELL
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import ClientPaths, Reachability
 from hsmctl.screens.state.read_network import checked_client, read_paths
+from hsmctl.screens.state.shared_forms import COLLECT, EXPOSURE, LINKS
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.net_links import link_lines
@@ -160,6 +161,7 @@ def target_lines(reachability: Reachability, paths: ClientPaths, cluster: Cluste
         yield SPACE, sign(reachability.mark(rest[0])), (f" {counted(len(rest), 'more HSM')}", TextRole.MUTED)
 
 
+_EXPOSURE = EXPOSURE._replace(key="e")
 PROBE_SECONDS = 20.0
 """Time limit for the client hosts to try all HSMs."""
 
@@ -173,18 +175,23 @@ _NO_CLIENT: tuple[Spans, ...] = (
             TextRole.MUTED,
         ),
     ),
-    ((":client i-0a1b2c3d4e5f60718", TextRole.ACCENT), ("  adds one now", TextRole.MUTED)),
-    (
-        ("[[context.NAME.clients]]", TextRole.ACCENT),
-        ("     in the configuration file adds one for good", TextRole.MUTED),
-    ),
+    (("@", TextRole.ACCENT), ("                            opens Clients, where + adds a host", TextRole.MUTED)),
+    ((":client i-0a1b2c3d4e5f60718", TextRole.ACCENT), ("  shows the paths of any other", TextRole.MUTED)),
 )
 
 
 class NetScreen(ClusterBaseScreen):
     """The matrix of clients and HSMs."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, NEXT_HSM, PROBE, CLIENT)
+    commands: ClassVar[tuple[UiCommand, ...]] = (
+        *ClusterBaseScreen.commands,
+        NEXT_HSM,
+        PROBE,
+        CLIENT,
+        _EXPOSURE,
+        LINKS,
+        COLLECT,
+    )
     reload_seconds = 120.0
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
@@ -236,14 +243,14 @@ class NetScreen(ClusterBaseScreen):
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line."""
         if not self._reachability.pairs:
-            return (CLIENT,)
+            return CLIENTS, CLIENT, _EXPOSURE
         commands = []
         if any(pair.primary for pair in self._reachability.pairs):
             commands.append(FIX._replace(label="copy fix"))
         commands += [PROBE._replace(label="test"), NEXT_HSM]
         if not self.has_class("-narrow"):
             commands.append(SHELL)
-        return *commands, DESCRIBE
+        return *commands, DESCRIBE, _EXPOSURE, CLIENTS
 
     def body(self) -> ComposeResult:
         """The verdict, clients by HSMs, a client's links, one path, and its cause and fix beside the other paths."""

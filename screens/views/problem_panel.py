@@ -180,4 +180,6 @@ def _whose(problem: Problem) -> str:
         return cluster_name(problem.cluster)
     if problem.where:
         return problem.where
+    if problem.hsms:  # outside a cluster, only tokens are compared
+        return "tokens"
     return "operation" if problem.about else "AWS"

@@ -273,7 +273,9 @@ def _replica_column(
     else:
         below = ("".join(number[0] for number in numbers), "".join(number[1] for number in numbers))
     width = pitch * len(members)
-    if len(zone) + 3 <= width and len(zone) <= 2:
+    if not members[0][1].group:  # tokens without a site
+        title = ""
+    elif len(zone) + 3 <= width and len(zone) <= 2:
         title = f"AZ {zone}"
     else:
         title = zone

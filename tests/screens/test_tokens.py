@@ -6,19 +6,23 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from hsmctl.screens import named_screen
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.token_reader import TokenReader
+from hsmctl.screens.state.token_steps import token_steps
 from hsmctl.screens.views.base_screen import token_values
 from hsmctl.screens.views.key import KEYS
 from support.screens.stage import NEVER, opened, staged
 from support.world import CLUSTER, World, aes, aws_context
 
 from hsmctl.app import forms
-from hsmctl.base.errors import Denied, Unreachable
+from hsmctl.base.errors import Denied, Unreachable, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.base.settings_tokens import has_only_tokens
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 
 DEV = TokenEntry(name="dev", module="/usr/lib/softhsm/libsofthsm2.so")
 SPARE = replace(DEV, name="spare")
@@ -109,3 +113,31 @@ async def test_a_pin_that_one_token_refused_is_not_tried_on_another(tmp_path: Pa
         await reader.read(dev)
     with pytest.raises(Denied, match="token dev refused the same PIN"):
         await reader.read(spare)
+
+
+@pytest.mark.parametrize(
+    ("attributes", "other_cell", "command"),
+    [
+        ({"extractable"}, Cell.MISSING, "hsmctl key copy "),
+        (set(), Cell.MISSING, ""),
+        ({"extractable"}, Cell.DIFFERENT, ""),
+    ],
+)
+def test_only_an_extractable_key_that_is_just_missing_is_advised_to_be_copied(attributes, other_cell, command) -> None:
+    key = replace(aes("desk-key"), attributes=frozenset(attributes))
+    cells = (Cell.MISSING, Cell.REPORTED, other_cell)
+    row = ComparedKey(identity=key.identity, algorithm="AES-256", cells=cells, holdings=((), (key,), ()))
+    (step,) = token_steps(row, ("spare", "dev", "third"))
+    assert step.command[:16] == command
+    assert step.command.endswith("--from dev --to spare") == bool(command)
+
+
+async def test_the_ui_begins_on_the_token_that_the_command_line_names() -> None:
+    _, connection = without_aws(DEV, SPARE)
+    async with staged(
+        connection, every=NEVER, start_on="overview", first_screen=named_screen(("keys", "spare"))
+    ) as stage:
+        await stage.sees("soft › spare", "both")
+    for words, why in ((("kees",), "it does not exist"), (("token", "dev"), "it takes no name")):
+        with pytest.raises(UsageError, match=why):
+            named_screen(words)

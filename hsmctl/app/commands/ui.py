@@ -47,11 +47,13 @@ class Size(click.ParamType[tuple[int, int]]):
     "ui",
     "hsmctl ui --lab",
     "hsmctl -c prod ui",
+    "hsmctl -c prod ui key dev",
     "hsmctl ui --contexts prod,staging --regions all",
     "hsmctl ui --lab --screenshot 'sync lab' --out sync.svg --size 120x40",
     limit="",
     repeats=True,
 )
+@click.argument("words", nargs=-1, metavar="[SCREEN [NAME]]")
 @click.option(
     "--screenshot", "line", cls=Rare, metavar="SCREEN", help="Save this screen as a picture; same words as after `:`."
 )
@@ -83,6 +85,7 @@ class Size(click.ParamType[tuple[int, int]]):
 )
 def noun(
     session: Session,
+    words: tuple[str, ...],
     line: str | None,
     file: Path | None,
     size: tuple[int, int],
@@ -93,6 +96,8 @@ def noun(
 ) -> int:
     """Open the terminal UI.
 
+    SCREEN is the screen to begin with, such as key or sync; NAME is its cluster or token.
+
     Without a configuration file it first offers to save a context for an AWS profile, or to start the lab.
     With --lab it starts a lab as `lab up --demo` does, if there is none.
     """
@@ -100,6 +105,8 @@ def noun(
     ui = replace(found, theme=theme or found.theme)
     if (line is None) != (file is None):
         raise UsageError("ui", "--screenshot and --out must be given together", "--screenshot fleet --out fleet.svg")
+    if words and line is not None:
+        raise UsageError("ui", "the screen is named twice", f"--screenshot '{' '.join(words)}'")
     shown = {"contexts": split_names(contexts), "regions": split_names(regions)}
     # Imported by name: commands must stay free of Textual.
     screens: Any = import_module("hsmctl.screens")
@@ -117,7 +124,7 @@ def noun(
             code = screens.welcome(session, ui)
             if code is not None:
                 return int(code)
-        return int(screens.run(session, ui, **shown))
+        return int(screens.run(session, ui, words=words, **shown))
 
 
 def start_missing_lab(session: Session) -> None:
