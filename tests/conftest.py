@@ -25,19 +25,8 @@ os.environ["MOTO_EC2_LOAD_DEFAULT_AMIS"] = "false"  # seconds for each emulated 
 for name in ("HSMCTL_CONFIG", "HSMCTL_CONTEXT", "HSMCTL_LAB_HOME", "HSMCTL_SHARED_STATE", "AWS_PROFILE", "NO_COLOR"):
     os.environ.pop(name, None)  # the caller's choices are not those of the tests
 
-LONGEST = (
-    "recorded/",
-    "lab/",
-    "test_packaging",
-    "aws/",
-    "host/",
-    "token/",
-    "screens/",
-    "cluster/",
-    "initialization/",
-    "key/",
-    "net/",
-)
+LONGEST = ("recorded/", "test_packaging", "test_every_", "_live.py", "tests/lab/", "screens/", "host/", "key/")
+"""Parts of the paths of long files. Those that wait for other processes leave no core idle while others remain."""
 
 
 def pytest_addoption(parser):
@@ -62,7 +51,7 @@ def pytest_collection_modifyitems(config, items):
     if "slow" not in config.option.markexpr:
         config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("slow")])
         items[:] = [item for item in items if not item.get_closest_marker("slow")]
-    items.sort(key=lambda item: [not item.nodeid.startswith(f"tests/{start}") for start in LONGEST])
+    items.sort(key=lambda item: [part not in item.nodeid.partition("::")[0] for part in LONGEST])
 
 
 @pytest.fixture

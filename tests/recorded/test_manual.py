@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 import pytest
 from hsmctl.screens.state.command_list import ALL
+from support import fork_server
 
 import hsmctl
 from hsmctl.app.commands.help import _CHAPTERS
@@ -174,6 +175,7 @@ def environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, 
     aws = {"AWS_EC2_METADATA_DISABLED": "true", "AWS_ENDPOINT_URL": "http://127.0.0.1:9"}
     found = {name: str(folder / place) for name, place in places.items()} | aws
     found |= {"PATH": f"{folder}:{Path(sys.executable).parent}:{os.environ['PATH']}", "LANG": "C.UTF-8"}
+    found[fork_server.VARIABLE] = os.environ[fork_server.VARIABLE]
     command = [sys.executable, Path(__file__).with_name("shell_server.py"), folder]
     with subprocess.Popen(command, env=found, stdout=subprocess.PIPE) as server:
         try:
