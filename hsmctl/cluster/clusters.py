@@ -9,6 +9,7 @@ from datetime import timedelta
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmState
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.polling import Wait, until
+from hsmctl.base.text_format import counted
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -137,9 +138,8 @@ class Clusters(Service):
         name = cluster.cluster_id
         if existing_hsms(cluster):
             fix = f"hsmctl cluster scale {name} --to 0 --allow-outage REASON"
-            raise Conflict(
-                f"{name} has {len(existing_hsms(cluster))} HSMs", "only a cluster without HSMs can be deleted", fix
-            )
+            hsms = counted(len(existing_hsms(cluster)), "HSM")
+            raise Conflict(f"{name} has {hsms}", "only a cluster without HSMs can be deleted", fix)
         checks = [SafetyCheck.HOLD, SafetyCheck.SETTLED, SafetyCheck.KEY_STORE]
         if has_keys(cluster):
             checks.append(SafetyCheck.RESTORABLE)

@@ -37,7 +37,7 @@ from hsmctl.cluster.rules.hsm_steps import (
     wait_step,
 )
 from hsmctl.cluster.rules.parking import address_advice, old_addresses
-from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, newest_ready
+from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, has_keys_on_hsms, newest_ready
 from hsmctl.cluster.rules.scale import balanced_counts, hsm_counts, scale_change
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
@@ -203,7 +203,7 @@ class Hsms(Service):
             return ()
         removal = Removal(hsm_ids=frozenset(hsm.hsm_id for hsm in hsms), keep=dict(keep), joining=dict(joining))
         preconditions = self.use(SafetyChecks).before_removal(cluster, removal, waivers)
-        to_nothing = not sum(keep.values()) and has_keys(cluster)
+        to_nothing = not sum(keep.values()) and has_keys_on_hsms(cluster)
         steps = remove_steps(cluster, hsms, preconditions, joining, to_nothing=to_nothing)
         if to_nothing:
             return (*steps, wait_backup_step(cluster))
@@ -224,7 +224,7 @@ class Hsms(Service):
         warnings = []
         if joining and total > DOCUMENTED_MOST:
             warnings.append(f"AWS documents a maximum of {DOCUMENTED_MOST} HSMs for a cluster and may refuse more")
-        if leaving and len(leaving) == total and has_keys(cluster):
+        if leaving and len(leaving) == total and has_keys_on_hsms(cluster):
             warnings += (
                 "without HSMs no client can use the keys; hsmctl cluster scale restores them from the backup",
                 "the restore requests the old IP addresses; if AWS assigns others, reconfigure the clients",

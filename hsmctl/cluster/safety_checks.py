@@ -50,7 +50,7 @@ class SafetyChecks(Service):
         samples: Outcome[Samples] = Ok({})
         if safety_checks.has_keys(cluster):
             checks += _WITH_KEYS
-            if not sum(leaving.left(cluster).values()):
+            if not sum(leaving.left(cluster).values()) and safety_checks.has_keys_on_hsms(cluster):
                 checks += _BEFORE_LAST_HSM
             samples = self._key_counts(cluster)
         return tuple(self._checked(key, cluster, leaving, samples, waivers) for key in checks)

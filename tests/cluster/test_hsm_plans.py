@@ -369,6 +369,16 @@ def test_scaling_replaces_an_hsm_that_aws_could_not_create(tmp_path: Path) -> No
     assert [hsm.state for hsm in outside.plane.held[CLUSTER].hsms] == [HsmState.ACTIVE] * 3
 
 
+def test_removing_the_only_hsm_needs_and_awaits_no_backup_if_aws_could_not_create_it(tmp_path: Path) -> None:
+    cluster = world.three_hsms()
+    failed = replace(cluster.hsms[0], state=HsmState.DEGRADED, message=CREATION_FAILED)
+    _, connection = opened(replace(cluster, hsms=(failed,)), tmp_path)
+    plan = connection.use(Hsms).plan_remove(connection.account.only(None), [failed.hsm_id], {})
+    assert SafetyCheck.BACKUP not in {check.key for step in plan.steps for check in step.preconditions}
+    assert (plan.unmet, plan.warnings) == ((), ())
+    assert run(connection, plan) == [ClusterAction.DELETE_HSM, ClusterAction.WAIT_GONE]
+
+
 def test_keep_ip_deletes_first_and_needs_three_other_hsms(tmp_path: Path) -> None:
     _, connection = opened(world.three_hsms(), tmp_path)
     with pytest.raises(Conflict, match="2 ACTIVE HSMs would remain"):

@@ -170,12 +170,13 @@ def test_a_missing_key(lab: Rehearsal) -> None:
 
 def test_replace_a_failed_hsm(lab: Rehearsal) -> None:
     failed, good = hsms_by_zone("orders")
-    hsmctl(f"lab fault inject hsm-degraded --hsm {failed}")
+    hsmctl(f"lab fault inject node-down --hsm {failed}")
     page = procedure(lab, "clusters", "Replace a failed HSM")
     page.replacements[EXAMPLE_HSM] = failed
     results = page.follow()
-    assert f"{failed} is degraded" in output(results, "# exit 1")
-    assert f"Type {cluster('orders')['ClusterId'][-6:]} " in output(results, "hsm replace")
+    assert f"{failed} is unhealthy" in output(results, "# exit 1")
+    assert "Incomplete. Checked 2 keys" in output(results, "# exit 6")
+    assert f"Type {cluster('orders')['ClusterId'][-6:]} " in output(results, "hsm remove")
     assert "No problems" in output(results, "--host")
     assert "2 clients configured" in output(results, "client check")
     assert {failed, good} & set(hsms_by_zone("orders")) == {good}

@@ -253,6 +253,11 @@ def has_keys(cluster: Cluster) -> bool:
     )
 
 
+def has_keys_on_hsms(cluster: Cluster) -> bool:
+    """Whether an HSM can hold keys; not if AWS could create none, as after the restore of a damaged backup."""
+    return has_keys(cluster) and any(not hsm.creation_failed for hsm in existing_hsms(cluster))
+
+
 def remaining_hsms(cluster: Cluster, leaving: Collection[str]) -> tuple[str, ...]:
     """The ACTIVE HSMs that are not removed."""
     return tuple(hsm.hsm_id for hsm in cluster.active_hsms if hsm.hsm_id not in leaving)
