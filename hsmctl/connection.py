@@ -468,6 +468,8 @@ class Connection:
         """The crypto user of a replica, its password read from where the context says."""
         if self._user is not None:
             return self._user
+        if replica.cli_user:
+            return self._cluster_login(replica.cli_user, replica.cluster_id)
         owner = self.login_entry(replica)
         source = owner.password or Source(SourceKind.PROMPT)
         if owner.user and source.in_aws:  # the username in a secret is compared with this name
@@ -475,6 +477,14 @@ class Connection:
         else:
             name = self.login_name(replica)
         return _login(owner.user, self.secret(source, Prompt(PromptKind.PASSWORD, name), replica.cluster_id))
+
+    def _cluster_login(self, user: str, cluster_id: str) -> Login:
+        """Any crypto user of a cluster; a password that its settings do not name is asked for."""
+        context = self.context_of(cluster_id)
+        source = context.passwords.get(user, Source(SourceKind.PROMPT))
+        if user == context.user.lower() and context.password:
+            source = context.password
+        return _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user), cluster_id))
 
     def login_name(self, replica: Replica) -> str:
         """Whose password a replica gets. A typed one is reused by this name, so unrelated tokens never share it."""

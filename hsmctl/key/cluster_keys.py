@@ -14,7 +14,6 @@ from hsmctl.agent.object_reader import usual_encoding
 from hsmctl.base.alarm import alarm, time_limit_error
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError
 from hsmctl.base.pem import from_hex
-from hsmctl.base.secret import Prompt, PromptKind, Source, SourceKind
 from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
@@ -22,7 +21,6 @@ from hsmctl.host.rules.user import Role
 from hsmctl.key.rules.sharing import Reports, reported_identity, reports_of
 from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
-from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key, Material, MaterialKind, ObjectClass
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import Uri, fingerprints_for_uris
@@ -43,22 +41,10 @@ _MOST_ASKED_SINGLY = 4
 class ClusterKeys(Service):
     """Asks cloudhsm-cli about keys, as the crypto user of a replica. No key is used."""
 
-    def login(self, replica: Replica) -> Login:
-        """The crypto user of a replica. Without a token it can be any user; the password is then under `passwords`."""
-        user = replica.cli_user
-        if not user:
-            return self.connection.login(replica)
-        context = self.connection.context_of(replica.cluster_id)
-        source = context.passwords.get(user)
-        if user == context.user.lower():
-            source = context.password or source
-        prompt = Prompt(PromptKind.PASSWORD, user)
-        return Login(user, self.connection.secret(source or Source(SourceKind.PROMPT), prompt, replica.cluster_id))
-
     @contextmanager
     def session(self, replica: Replica, seconds: float) -> Iterator[tuple[CliConsole, CliSession]]:
         """Log in on the first client host that answers."""
-        login = self.login(replica)
+        login = self.connection.login(replica)
         with (
             alarm(seconds, time_limit_error),
             self.connection.console.open(replica.cluster_id) as console,

@@ -52,7 +52,7 @@ class KeyShare(Service):
             why = f"only CloudHSM shares keys between users, and {scope.replicas[0].name} names no cluster"
             raise UsageError(f"cannot {wanted.verb} keys", why, "hsmctl token list")
         replica, token, keys, chosen = self.use(KeyChange).chosen(scope, choose, seconds)
-        owner = self.use(ClusterKeys).login(replica).user.lower()
+        owner = self.connection.login(replica).user.lower()
         chosen_keys = set(chosen)
         public_keys = [public for group in group_pairs(keys) if group.key in chosen_keys for public in group.public]
         halves = [public for public in public_keys if public not in chosen_keys]
@@ -100,7 +100,7 @@ class KeyShare(Service):
         inputs = ShareInputs.of(step.inputs)
         shared = step.action == KeyAction.SHARE_KEY
         replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
-        login = self.use(ClusterKeys).login(replica)
+        login = self.connection.login(replica)
         yield f"logging in as {login.user}"
         with (
             self.connection.console.open(replica.cluster_id) as console,
