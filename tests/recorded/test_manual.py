@@ -29,6 +29,8 @@ TEXTS = PAGES | {"README": (Path(__file__).parents[2] / "README.md").read_text()
 TAKES_DOWN = re.compile(r"lab (down|reset)")
 ADD_KEYS = ("lab", "keys", "key-tasks")
 """These run last, because the others show the number of keys in a new lab."""
+NEEDS_NO_KEYS = "key-tasks"
+"""The last page gets a lab without keys, in which its many key commands take half the time."""
 VARIES = re.compile(
     r"\b(?:cluster|hsm|backup|sg|sgr|eni|subnet|vpc|acl|rtb|i)-(?=[a-z]*\d|[a-z]{11}\b)[a-z0-9]{8,}"  # ids
     r"|\b[0-9a-f]{16,}\b|\b\d+\.\d+\.\d+\.\d+"  # ids of keys, addresses
@@ -193,6 +195,8 @@ def test_examples_of_the_lab_run_as_printed(name: str, environment: dict[str, st
     assert not [line for block in blocks if not runs(block) for line, shown in block if shown], "output is not checked"
     steps = [step for block in blocks if runs(block) for step in block]
     script = "".join(f"{{ {line}\n}} >{n}.printed 2>&1; echo $? >{n}.code\n" for n, (line, _) in enumerate(steps))
+    if name == NEEDS_NO_KEYS:
+        script = f"hsmctl lab reset --yes && hsmctl lab up --hsms 2 --seed-keys 0 || exit\n{script}"
     subprocess.run(["bash", "-c", script], env=environment, cwd=tmp_path, check=True)
     for n, (line, shown) in enumerate(steps):
         printed = (tmp_path / f"{n}.printed").read_text()
