@@ -18,6 +18,7 @@ from hsmctl.net.rules.missing_data import ACTIONS
 
 Spot = tuple[Any, Any, str]
 """A container, a key in it, and the path to it."""
+SECTIONS = sorted(set(ACTIONS) - {"Hsms", "Instances", "NatGateways", "PrefixLists"})
 
 
 @cache
@@ -25,9 +26,10 @@ def undamaged(name: str):
     return ask(scenario(name))
 
 
-@pytest.mark.parametrize("section", sorted(set(ACTIONS) - {"Hsms", "Instances", "NatGateways", "PrefixLists"}))
-def test_an_unread_section_makes_a_verdict_unknown_or_leaves_it(section: str) -> None:
-    for name in NAMES:
+@pytest.mark.parametrize("step", [4, pytest.param(1, marks=pytest.mark.slow)], ids=["some scenarios", "all"])
+@pytest.mark.parametrize("section", SECTIONS)
+def test_an_unread_section_makes_a_verdict_unknown_or_leaves_it(section: str, step: int) -> None:
+    for name in NAMES[SECTIONS.index(section) % step :: step]:
         document = scenario(name)
         before = undamaged(name)
         document["snapshot"][section] = None
