@@ -69,8 +69,10 @@ async def test_each_command_of_each_screen_is_one_action_by_key_by_palette_and_b
     ("noun", "command"), [("fleet", CHECK), ("fleet", SYNC), ("cluster", DESCRIBE), ("sync", ALL_KEYS), ("key", COPY)]
 )
 async def test_a_command_does_the_same_by_key_by_palette_and_by_name(noun: str, command: UiCommand) -> None:
-    async with opened() as stage:
-        effects = [await _effect(stage, noun, command, way) for way in ("key", "palette", "name", "nothing")]
+    effects = []
+    for way in ("key", "palette", "name", "nothing"):
+        async with opened() as stage:
+            effects.append(await _effect(stage, noun, command, way))
     assert effects[0] == effects[1] == effects[2] != effects[3]
 
 
