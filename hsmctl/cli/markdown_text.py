@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from markdown_it import MarkdownIt
 from markdown_it.tree import SyntaxTreeNode
-from wcwidth import ljust, width, wrap
+from wcwidth import ljust, width
 
 from hsmctl.base.manual_pages import SECTIONS
 
@@ -91,7 +91,14 @@ def _styled(text: str, kind: str) -> str:
 
 
 def _wrapped(text: str, columns: int) -> list[str]:
-    return wrap(text, max(1, columns), break_long_words=False, break_on_hyphens=False)
+    """Lines end only at spaces, so that a URL or a path can be copied; `wcwidth.wrap` also ends them at slashes."""
+    lines: list[str] = []
+    for word in text.split():
+        if lines and width(f"{lines[-1]} {word}") <= columns:
+            lines[-1] += f" {word}"
+        else:
+            lines.append(word)
+    return lines
 
 
 def _table(rows: Sequence[Sequence[str]], columns: int) -> Iterator[str]:

@@ -56,6 +56,11 @@ def test_markdown_is_laid_out_between_words_and_commands_stay_whole() -> None:
     ]
 
 
+def test_a_url_stays_on_one_line() -> None:
+    shown = rendered("See [the guide](https://docs.aws.amazon.com/cloudhsm/latest/userguide/).", 40)
+    assert shown.splitlines() == ["See the guide", "(https://docs.aws.amazon.com/cloudhsm/latest/userguide/)."]
+
+
 @pytest.mark.parametrize("columns", [24, 79])
 def test_no_word_of_a_page_is_cut_or_lost(columns: int) -> None:
     source = (MANUAL / "limits.md").read_text()
