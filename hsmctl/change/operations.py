@@ -51,6 +51,7 @@ class Operations:
         self.account.forget_answers()
         self._check_fresh(plan)
         check_preconditions(plan)
+        plan = playbook.starting(plan)
         caller = self._checked_caller(plan)
         with self.locks.hold(plan.target):
             self.check_free(plan)

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from hsmctl.screens.views.command_form import typed_values
 from support import world
 from support.host.memory_clients import MemoryConsoles
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 
+from hsmctl.app import forms
+from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Source, SourceKind
@@ -207,6 +211,16 @@ def test_a_restore_takes_only_free_hosts_unless_it_is_asked(original: Region) ->
     assert original.planned_hosts(*switch) == {"app1"}
     listed = replace(WITH_HOSTS, cluster={"copy": ClusterEntry(clients=("app2", "app3"))})
     assert original.planned_hosts(*switch, context=listed) == {"app2", "app3"}
+
+
+def test_a_host_is_switched_also_for_a_reason_that_is_given_with_the_confirmation(region: Region) -> None:
+    region.clients.hosts = dict.fromkeys(region.clients.hosts, ("10.9.9.9",))
+    connection = region.hsmctl(context=CONTEXT, folder=region.folder)
+    region.stand_in(connection)
+    form = forms.form(("cluster", "up"))
+    plan = forms.fill(connection, form, typed_values(form, shlex.join(UP[2:-2]))).plan
+    list(connection.operations.apply(plan.waiving({"--switch-client": "gone"}), playbook_of(connection, plan.noun)))
+    assert region.clients.hosts["app1"] == region.addresses()
 
 
 def test_a_restore_has_the_mode_of_its_backup_and_creates_no_user(original: Region) -> None:
