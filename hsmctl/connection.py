@@ -95,6 +95,13 @@ class Connection:
         part: T = parts[kind]
         return part
 
+    def use_settings(self, settings: Settings) -> None:
+        """Go on with settings that have other client hosts; what was made from the old ones is made again."""
+        self.settings = settings
+        self._parts = {}
+        for name in ("surroundings", "hosts", "consoles", "console", "clients"):
+            vars(self).pop(name, None)
+
     def as_user(self, user: Login) -> Connection:
         """The same connection for services that log in to every token as this crypto user."""
         twin = copy(self)

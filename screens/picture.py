@@ -10,6 +10,7 @@ from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.export import svg
 from hsmctl.screens.views.unavailable_command import find_command
+from hsmctl.screens.widgets.theme import COVER
 from textual.pilot import Pilot
 
 from hsmctl.base.errors import UsageError
@@ -68,4 +69,6 @@ async def _wait_for_workers(app: HsmctlApp) -> None:
 
 
 def _is_busy(app: HsmctlApp) -> bool:
-    return any(not worker.is_finished for worker in app.workers)
+    """The worker of a form or a plan waits for the user while its window is open."""
+    is_asking = app.screen.is_modal and not app.screen.has_class(COVER)
+    return any(not (worker.is_finished or (is_asking and worker.group == "plan")) for worker in app.workers)

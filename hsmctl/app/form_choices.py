@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, first
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.settings import Context
 from hsmctl.token.rules.cloudhsm import CloudHsm
 from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec
 from hsmctl.token.rules.key_purpose import purposes_of
@@ -74,27 +73,6 @@ def narrowed(form: Form, values: FieldValues, cluster: Cluster | None, *, lab: b
         fields["size"] = replace(_only(fields["size"], sorted(sizes)), default=sizes[0], label=label, help="")
         fields["purpose"] = replace(_only(fields["purpose"], purposes), default=purposes[0].value)
     return replace(form, fields=tuple(fields.values()))
-
-
-def with_context(form: Form, context: Context) -> Form:
-    """The form of `cluster up` with those fields folded that the context supplies; any other form as it is."""
-    if form.path != ("cluster", "up"):
-        return form
-    own_secrets = context.conveniences.own_secrets
-    supplied = {
-        "subnets": bool(context.subnets),
-        "sink": own_secrets or "admin" in context.passwords,
-        **dict.fromkeys(("aws_root", "manufacturer_root"), bool(context.hardware_roots)),
-        **dict.fromkeys(("ca_key", "ca_cert", "ca_key_out", "signed_cert", "trust_anchor"), own_secrets),
-    }
-    usual = {"subnets": "subnet IDs, one in each AZ", "mode": "FIPS for a new cluster"}
-    fields = (
-        replace(each, rare=True, usual="as the context says")
-        if supplied.get(each.name)
-        else replace(each, usual=usual.get(each.name, each.usual))
-        for each in form.fields
-    )
-    return replace(form, fields=tuple(fields))
 
 
 def _only(field: Field, choices: Iterable[str]) -> Field:

@@ -122,7 +122,7 @@ def _field(parameter: click.Parameter) -> Field:
     """Make a field from a command's parameter. Standard input is no default here."""
     option = isinstance(parameter, click.Option)
     default = parameter.default if isinstance(parameter.default, str) and parameter.default != "-" else ""
-    reads = isinstance(parameter.type, click.Path) and parameter.type.allow_dash
+    reads = parameter.default == "-"
     flag = isinstance(parameter, click.Option) and parameter.is_flag
     choices = tuple(map(str, parameter.type.choices)) if isinstance(parameter.type, click.Choice) else ()
     says, usual = field_help(parameter)

@@ -44,6 +44,27 @@ def add_context(path: Path, name: str, settings: Mapping[str, Any], *, like: str
     _save(path, f"{text}{end}[context.{_key(name)}]{end}{_lines(contexts[name], text)}", expected)
 
 
+def add_client(path: Path, name: str, entry: Mapping[str, Any]) -> None:
+    """Add a client host after those that a context of the file has.
+
+    Raises:
+        Conflict: the file is written in a way that cannot be edited automatically, or has no such context.
+    """
+    text = _text(path)
+    expected = tomllib.loads(text)
+    if name not in expected.get("context", {}):
+        raise Conflict(str(path), f"it has no context {name}", "hsmctl config init")
+    clients = expected["context"][name].setdefault("clients", [])
+    end = _line_end(text)
+    changed = f"{text}{end}[[context.{_key(name)}.clients]]{end}{_lines(entry, text)}"
+    head = re.search(rf"^[ \t]*\[context\.{re.escape(_key(name))}\]", text, re.MULTILINE)
+    one_line = f"clients = {_value(clients)}"  # as `add_settings` writes it
+    clients.append(dict(entry))
+    if head and one_line in text[head.end() :].partition("\n[")[0]:
+        changed = text[: head.end()] + text[head.end() :].replace(one_line, f"clients = {_value(clients)}", 1)
+    _save(path, changed, expected)
+
+
 def _lines(settings: Mapping[str, Any], text: str) -> str:
     return "".join(f"{_key(key)} = {_value(value)}{_line_end(text)}" for key, value in settings.items())
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from hsmctl.screens.forms.dependent_fields import fitted
 from hsmctl.screens.forms.job import Situation
 from hsmctl.screens.state.command import ArgumentKind
 
-from hsmctl.app.form_choices import narrowed, with_context
+from hsmctl.app.form_choices import narrowed
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, first
 from hsmctl.base.marks import Mark
 
@@ -17,11 +18,10 @@ _NEW_LABELS = frozenset(("key", verb) for verb in ("generate", "import", "unwrap
 def generated(situation: Situation) -> Layout:
     """Return the layout."""
     context = situation.connection.context
-    form = with_context(situation.form, context)
 
     def layout(values: FieldValues) -> Form:
-        fitting = narrowed(form, values, situation.cluster, lab=context.conveniences.hsms_are_tokens)
-        asked = [field for field in fitting.fields if field.name not in situation.filled]
+        fitting = narrowed(situation.form, values, situation.cluster, lab=context.conveniences.hsms_are_tokens)
+        asked = [fitted(situation, field, values) for field in fitting.fields if field.name not in situation.filled]
         fields = [_with_label_remark(situation, field, values) for field in sorted(asked, key=_required_first)]
         return replace(fitting, fields=tuple(fields))
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from hsmctl.screens.forms.access import add_client, create_user
+from hsmctl.screens.forms.cluster import add_hsm, cluster_up
 from hsmctl.screens.forms.compare import compare
 from hsmctl.screens.forms.generated import generated
 from hsmctl.screens.forms.job import Job, Situation, with_typed_fields
@@ -13,7 +15,11 @@ from hsmctl.screens.forms.picks import with_picks
 from hsmctl.app.form_fields import Layout
 
 JOBS: Mapping[tuple[str, ...], Job] = {
+    ("client", "add"): add_client,
+    ("cluster", "up"): cluster_up,
+    ("hsm", "add"): add_hsm,
     ("sync", "diff"): compare,
+    ("user", "create"): create_user,
 }
 
 

@@ -184,7 +184,7 @@ def _count_or_zone(word: str) -> str:
 
 
 ADD = _hsm_change("add", "add an HSM, a number of them, or one in each named zone", ArgumentKind.ZONE)._replace(
-    shorthand=_count_or_zone, key="plus", label="add HSM"
+    shorthand=_count_or_zone, key="plus", label="add HSM", at_once=False
 )
 REMOVE = _hsm_change("remove", "delete the selected HSM, or the named ones", ArgumentKind.HSM)._replace(
     key="ctrl+d", label="delete"

@@ -10,6 +10,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from hsmctl.screens.state.new_client_host import LOCAL, client_entry
+
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import SourceKind
@@ -20,7 +22,6 @@ from hsmctl.base.settings_default import check_context_name
 from hsmctl.base.settings_loader import context_from, read
 from hsmctl.host.rules.user import check_name
 
-_LOCAL = "local"
 _PLACES = (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER, SourceKind.FILE)
 _PLACES_TEXT = "secretsmanager:NAME, ssm:NAME or file:PATH"
 _SESSION_ONLY = "only until I quit"
@@ -83,7 +84,7 @@ def _fields(context: Context) -> Iterator[Field]:
         proposed = f"{context.name}-admin" if context.name else "admin"
         yield _text("name", "Context", "The name of the context that allows changes.", proposed)
     if not context.clients:
-        yield _text("host", "Client host", f"A host with cloudhsm-cli in the VPC, as for ssh; or {_LOCAL}.")
+        yield _text("host", "Client host", f"A host with cloudhsm-cli in the VPC, as for ssh; or {LOCAL}.")
         says = "The host's instance or address; the cluster's security group then allows it."
         yield replace(_text("source", "Its instance", says), required=False)
         says = "Configure the client as root."
@@ -115,22 +116,8 @@ def _added_settings(typed: dict[str, str]) -> dict[str, Any]:
             raise UsageError("Password in", "it names a place, and is not the password", f"write {_PLACES_TEXT}")
         added["password"] = {kind: place}
     if "host" in typed:
-        added["clients"] = [_client_entry(typed)]
+        added["clients"] = [client_entry(typed["host"], typed["source"], sudo=bool(typed["sudo"]))]
     return added
-
-
-def _client_entry(typed: dict[str, str]) -> dict[str, Any]:
-    entry: dict[str, Any] = {"name": _LOCAL}
-    if typed["host"] != _LOCAL:
-        user, _, host = typed["host"].rpartition("@")
-        entry = {"name": host, "host": host}
-        if user:
-            entry["user"] = user
-    if typed["source"]:
-        entry["source"] = typed["source"]
-    if typed["sudo"]:
-        entry["sudo"] = True
-    return entry
 
 
 def _account_settings(context: Context) -> dict[str, str]:

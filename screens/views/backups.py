@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Sequence
 from datetime import date, datetime, timedelta
 from functools import partial
@@ -15,6 +16,7 @@ from hsmctl.screens.state.command_list import FILTER
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.initialization import UP
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.views.problem_panel import sentence
 from hsmctl.screens.widgets.banner import verdict_lines
@@ -24,7 +26,7 @@ from hsmctl.screens.widgets.facts import marked, muted_lines, section
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.panel import Panel
 from hsmctl.screens.widgets.table import Table
-from textual import work
+from textual import on, work
 from textual.app import ComposeResult
 from textual.geometry import Size
 
@@ -43,17 +45,24 @@ from hsmctl.status.rules.problem import StatusTopic
 COPY = form_command("copy_backup", "copy a backup to another region", "backup", "copy")._replace(
     key="plus", label="copy to region"
 )
-DELETE = form_command("delete_backup", "delete a backup; it can be restored for 7 days", "backup", "delete")._replace(
+DELETE = form_command("delete_backup", "delete a backup; it can be undeleted for 7 days", "backup", "delete")._replace(
     key="ctrl+d", label="delete"
 )
 DRILL = form_command("drill", "restore a backup into a temporary cluster and compare it", "backup", "drill")._replace(
     key="T", label="test restore"
 )
+RESTORE = UiCommand(
+    name="restore", help="restore the backup to a new cluster", key="N", takes=ArgumentKind.BACKUP, changes=True
+)
+UNDELETE = form_command("restore_backup", "cancel the deletion of a backup", "backup", "restore")._replace(
+    key="U", label="undelete", aliases=("undelete",)
+)
 FORMS = (
+    RESTORE,
     COPY,
     DRILL,
     DELETE,
-    form_command("restore_backup", "restore a deleted backup", "backup", "restore"),
+    UNDELETE,
     form_command("retain_backup", "keep a backup forever, whatever the cluster's retention is", "backup", "retain"),
     form_command("release_backup", "apply the cluster's retention to a backup again", "backup", "release"),
     form_command("share_backup", "let other accounts restore a backup", "backup", "share"),
@@ -72,7 +81,6 @@ class BackupsScreen(ClusterBaseScreen):
     """The backups of one cluster, newest first."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *FORMS, *REPORTS)
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (COPY, DRILL, DELETE, FILTER)
     split = "-beside"
     own: OwnData[Sequence[Backup]]
 
@@ -88,6 +96,36 @@ class BackupsScreen(ClusterBaseScreen):
     def selected_id(self) -> str | None:
         """The id of the selected backup."""
         return self.backups.current.backup_id if self.backups.current else None
+
+    @property
+    def current_commands(self) -> tuple[UiCommand, ...]:
+        """The commands in the key line: those that fit the selected backup."""
+        commands = (RESTORE, UNDELETE, COPY, DRILL, DELETE, FILTER)
+        return tuple(command for command in commands if not self.why_unfit(command))
+
+    def why_unfit(self, command: UiCommand) -> str:
+        """Only a deleted backup can be undeleted, and only a READY one be used."""
+        backup = self.backups.current
+        if backup is None or command not in FORMS:
+            return ""
+        fitting = BackupState.PENDING_DELETION if command is UNDELETE else BackupState.READY
+        if backup.state is fitting:
+            return ""
+        return f"the backup is {backup.state.upper()}"
+
+    async def action_restore(self, backup_id: str = "") -> None:
+        """Open the form that restores the named or the selected backup."""
+        backup_id = backup_id or self.selected_id or ""
+        if not backup_id:
+            self.warn("no backup is selected")
+        elif backup_id == self.selected_id and (why := self.why_unfit(RESTORE)):
+            self.warn(f"Only a READY backup can be restored; {why}")
+        else:
+            await self.perform(UP, shlex.join(("--from-backup", backup_id)))
+
+    @on(Table.Moved)
+    def _selected(self) -> None:
+        self.update_header()
 
     def body(self) -> ComposeResult:
         """The verdict, the list with its details, and the calendar."""
@@ -126,8 +164,8 @@ class BackupsScreen(ClusterBaseScreen):
         return super().arguments(takes)
 
     def form_values(self, form: Form) -> FieldValues:
-        """Fill in the selected backup."""
-        if form.path == ("backup", "list"):
+        """Fill in the selected backup; if that is not deleted, the form for undeleting lists those that are."""
+        if form.path == ("backup", "list") or (form.path == UNDELETE.form and self.why_unfit(UNDELETE)):
             return {}
         values = dict(self.cluster_values(form))
         if self.selected_id and form.field("backup"):

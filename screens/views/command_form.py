@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future
@@ -16,6 +17,7 @@ from hsmctl.screens.forms.registry import layout_for
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.new_client_host import ADDRESS, with_new_host
 from hsmctl.screens.views.plan_change import CANCELLED, PLAN_SECONDS, changes_allowed, confirm_and_apply, run_covered
 from hsmctl.screens.views.unavailable_command import is_undeclared
 from hsmctl.screens.widgets.form_window import FormWindow
@@ -26,6 +28,7 @@ from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnsw
 from hsmctl.base.errors import Conflict, HsmctlError, LoginBlocked, PinRefused, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, ContextKind
+from hsmctl.base.settings_loader import config_path
 
 if TYPE_CHECKING:
     from hsmctl.screens.views.base_screen import BaseScreen
@@ -300,7 +303,12 @@ class _FormRun:
 
         app = self.screen.hsmctl_app
         app.approval_file = first(values, _APPROVAL) or app.approval_file
-        return forms.fill(self.session.connection, self.form, values)
+        connection = self.session.connection
+        fill = partial(forms.fill, connection, self.form, values)
+        if first(values, ADDRESS):
+            environ = app.other_contexts.command.environ if app.other_contexts else os.environ
+            return with_new_host(connection, config_path(environ), values, fill)
+        return fill()
 
     def _finish(self, answer: FormAnswer | Future[FormAnswer] | None) -> None:
         app = self.screen.hsmctl_app

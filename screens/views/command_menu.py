@@ -38,7 +38,10 @@ class CommandMenu:
     def offers(self) -> list[Offer]:
         """Return all commands with their keys, and why some cannot be used now."""
         screen = self._screen
-        return [Offer(command, self.keys_of(command), why_unavailable(command, screen)) for command in screen.commands]
+        return [
+            Offer(command, self.keys_of(command), why_unavailable(command, screen) or screen.why_unfit(command))
+            for command in screen.commands
+        ]
 
     def open_help(self) -> None:
         """Open the help."""

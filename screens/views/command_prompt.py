@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from hsmctl.screens.state.command import UiCommand, completions
+from hsmctl.screens.state.command_list import ADD
 from hsmctl.screens.views.command_runner import CommandRunner
 from hsmctl.screens.views.data_screen import DataScreen
 from hsmctl.screens.views.unavailable_command import reachable_commands, read_line, why_refused
@@ -41,6 +42,8 @@ class CommandPrompt:
         if command:
             preferences = screen.hsmctl_app.preferences
             screen.hsmctl_app.save_preferences(replace(preferences, lines=preferences.with_line(event.line)))
+            if command.name == ADD.name:  # its key asks where; the line says it, and by default adds one
+                command = command._replace(at_once=True)
             await self._runner.perform(command, arguments)
 
     def _refusal(self, line: str, command: UiCommand | None, arguments: str) -> str:

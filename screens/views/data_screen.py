@@ -213,6 +213,10 @@ class DataScreen(Screen[None]):
     def update_header(self) -> None:
         """Update the header and the key line."""
 
+    def why_unfit(self, command: UiCommand) -> str:  # noqa: ARG002 - for the screens that know
+        """Return why a command does not fit the selected item; typed with another item, it still runs."""
+        return ""
+
     def reload(self) -> None:
         """Read the screen's own data again, because it is old or something has changed."""
 

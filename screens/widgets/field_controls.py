@@ -28,9 +28,11 @@ class Radio(RadioButton):
     """One button of a choice."""
 
     def render(self) -> Content:
-        """A full or an empty circle, and the label."""
+        """A full circle, the cursor or an empty circle, and the label."""
         if self.value:
             return Content.assemble(("●", ".role--heading"), " ", self.label)
+        if self.has_class("-cursor"):
+            return Content.assemble(("►", ".role--heading"), " ", self.label)
         return Content.assemble(("○", ".role--muted"), " ", self.label)
 
     def get_content_width(self, *_: object) -> int:

@@ -140,8 +140,8 @@ class FieldList(VerticalGroup):
         return bool(missing)
 
     def take_pick(self) -> None:
-        """Take the entry under the cursor of an open list."""
-        if isinstance(self.screen.focused, Picker):
+        """Take the entry under the cursor of a list."""
+        if isinstance(self.screen.focused, Picker | Choice):
             self.screen.focused.take()
         self._follow_layout()
 
@@ -175,13 +175,15 @@ class FieldList(VerticalGroup):
         elif isinstance(control, Picker) and not control.take():
             return
         self._follow_layout()
-        shown = [field.name for field in self.form.shown]
-        usual = [name for name in shown if name not in self._rare]
-        rare = [name for name in shown if name in self._rare]
-        if self._current_field and self._current_field.name in (*usual[-1:], *rare[-1:]):
-            self.post_message(self.Finished())
+        current = self._current_field
+        if current is None:
+            return
+        # By the form and not by the screen, which has not yet placed a field that this choice has brought up.
+        names = [field.name for field in self.form.shown if (field.name in self._rare) == (current.name in self._rare)]
+        if following := names[names.index(current.name) + 1 :]:
+            self.screen.set_focus(self.controls[following[0]])
         else:
-            self.screen.focus_next()
+            self.post_message(self.Finished())
 
     def action_complete(self) -> None:
         """Complete the typed text; if there is nothing to complete, go to the next field."""
@@ -218,7 +220,7 @@ class FieldList(VerticalGroup):
             for old, field in zip(old_form.fields, self.form.fields, strict=True):
                 if old != field:
                     _refit(self.controls[field.name], old, field)
-                if (old.label, old.required) != (field.label, field.required):
+                if _label(old) != _label(field):
                     self._labels[field.name].update(_label(field))
             self._show_rows()
 
@@ -273,13 +275,13 @@ class FieldList(VerticalGroup):
 
 def _with_list(control: Control) -> Iterator[Control | Static]:
     yield control
-    if isinstance(control, Picker) and control.has_list:
+    if isinstance(control, Picker):
         yield control.pick_list
 
 
 def _label(field: Field) -> Content:
     """Return the label, with a star if a value must be given."""
-    if field.required and not field.default and not (field.choices and field.suggested):
+    if field.required and not field.preset:
         return Content.assemble(field.label, (" *", ".role--warn"))
     return Content(field.label)
 

@@ -118,6 +118,7 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
 
     def compose(self) -> ComposeResult:
         """Description and fields; below them, always in sight, help, the shell command and two buttons."""
+        self.set_class(self.app.size.height < SHORT[-1][0], "-short")  # the first frame comes before the breakpoints
         with self._frame:
             yield Static(content([((self._fields.form.help, TextRole.PLAIN),), *self._about]), classes="about")
             yield self._fields

@@ -50,6 +50,10 @@ async def test_the_selected_backup_fills_in_the_form() -> None:
         await stage.press("7")
         await stage.pilot.press("plus")
         await stage.sees_line("backup copy", "backup-q2w3e4r5t6y")
+        await stage.pilot.press("escape", "N")
+        await stage.sees("Restore to a new cluster", "--from-backup backup-q2w3e4r5t6y")
+        unfit = {offer.command.name: offer.why_not for offer in stage.app.current_screen.menu.offers()}
+        assert (unfit["restore"], unfit["restore_backup"]) == ("", "the backup is READY")
 
 
 async def test_a_backup_that_failed_its_restore_test_is_marked() -> None:

@@ -42,6 +42,7 @@ def _checked(stage: Stage) -> bool:
 
 
 EVERYWHERE: dict[str, tuple[str, Seen]] = {
+    "clients": ("", "Add a client host"),
     "open": ("", f"› {HSMS[0]}"),
     "last": ("", "No problems found in"),
     "actions": ("", f"Actions · {HSMS[0]}"),
@@ -180,6 +181,7 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "remove": ("", "hsm remove"),
         "replace": ("", "hsm replace"),
     },
+    "clients": {"check_clients": ("", "not checked"), "probe": ("", "no SSH host to test from")},
     "backups": {each.name: ("", f"$ hsmctl --lab {' '.join(each.form)}") for each in BACKUP_FORMS},
     "hsm": {
         "check": ("", _checked),

@@ -4,11 +4,138 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from dataclasses import replace
+from decimal import Decimal
 from importlib import import_module
+from pathlib import Path
+
+import pytest
+from hsmctl.screens.forms.dependent_fields import ALTERNATIVES, NEEDS
+from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.registry import layout_for
+from support.world import CLUSTER, ZONES, World, lab_context, three_hsms
 
 from hsmctl.app import forms
+from hsmctl.app.form_fields import FieldValues, Form, command_line, settled
 from hsmctl.app.root import MODULES
+from hsmctl.aws.cluster import Backup, BackupState
+from hsmctl.base.errors import UsageError
+from hsmctl.base.settings import Context, ContextKind
+from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.cli.verb import Noun, Verb
+from hsmctl.host.rules.user import HsmUser
+
+ORDINARY = replace(lab_context(), kind=ContextKind.AWS, name="prod", subnets={"eu-central-1a": "subnet-a"})
+READY = Backup(backup_id="backup-ready", state=BackupState.READY, cluster_id=CLUSTER)
+DELETED = Backup(backup_id="backup-deleted", state=BackupState.PENDING_DELETION, cluster_id=CLUSTER)
+
+
+def _situation(command: str, context: Context | None = None, **facts: object) -> Situation:
+    world = World()
+    world.plane.backups = lambda *_: (READY, DELETED)
+    cluster = replace(three_hsms(), hsms=three_hsms().hsms[:2], tags={"Name": "orders"})
+    form = forms.form(command.split())
+    filled = {"cluster": (CLUSTER,)} if form.field("cluster") else {}
+    known = {"cluster": cluster, "clusters": (cluster,), "filled": filled, **facts}
+    return Situation(form=form, connection=world.hsmctl(context), **known)
+
+
+def _filled_in(situation: Situation, **typed: str) -> tuple[Form, str]:
+    """The form after typing, and its command line."""
+    given: FieldValues = {**situation.filled, **situation.typed, **{name: (text,) for name, text in typed.items()}}
+    form = settled(layout_for(situation), given)
+    values = {**{field.name: (field.preset,) for field in form.shown}, **given}
+    form.check(values)
+    return form, command_line(situation.form, form.arguments(values)).removeprefix("hsmctl ")
+
+
+def _usual(form: Form) -> list[str]:
+    return [field.label for field in form.shown if not field.rare]
+
+
+def test_adding_an_hsm_shows_the_count_of_each_az_and_the_cost() -> None:
+    situation = _situation("hsm add", replace(lab_context(), price_per_hour=Decimal("1.60")))
+    form, line = _filled_in(situation)
+    assert [pick.meaning for pick in form["zones"].picks] == [f"adds 1 in {ZONES[2]}", "1 HSM", "1 HSM", "0 HSMs"]
+    assert line == f"hsm add {CLUSTER}"
+    assert _filled_in(situation, count="3")[1] == f"hsm add {CLUSTER} --count 3"
+    form, line = _filled_in(situation, zones=ZONES[0], count="2")
+    assert line == f"hsm add {CLUSTER} --zone {ZONES[0]} --zone {ZONES[0]}"
+    assert form.note == "Cost: +3.20 USD per hour, about 2,336 USD a month"
+
+
+@pytest.mark.parametrize("count", ["0", "33", "two", "-1"])
+def test_a_wrong_number_for_one_az_does_not_become_one_hsm_anywhere(count: str) -> None:
+    with pytest.raises(UsageError, match="from 1 to 32"):
+        _filled_in(_situation("hsm add"), zones=ZONES[0], count=count)
+
+
+def test_a_restore_suggests_a_free_name_and_asks_for_no_ca() -> None:
+    situation = _situation("cluster up", ORDINARY, typed={"backup": (READY.backup_id,)}, rows=(READY,))
+    form, line = _filled_in(situation)
+    assert _usual(form) == ["Name", "HSMs", "Backup"]
+    assert line == "cluster up orders-restored --hsms 2 --from-backup backup-ready"
+    copy = replace(three_hsms(), cluster_id="cluster-copy", tags={"Name": "orders-restored"})
+    assert _filled_in(replace(situation, clusters=(*situation.clusters, copy)))[0]["name"].preset == "orders-restored-2"
+
+
+def test_a_new_cluster_passes_on_only_the_fields_of_the_chosen_ca() -> None:
+    situation = _situation("cluster up", replace(ORDINARY, customer_ca=None, hardware_roots=(Path("roots"),)))
+    _, line = _filled_in(situation, name="pay", ca="new", ca_key="left-over.key")
+    assert "--ca-key-out pay-ca.key" in line
+    assert "left-over" not in line
+    with pytest.raises(UsageError, match="CA key: a value is required"):
+        _filled_in(situation, name="pay")
+
+
+def test_an_active_cluster_is_finished_without_questions_about_its_creation() -> None:
+    form, line = _filled_in(_situation("cluster up", ORDINARY, filled={"name": ("orders",)}), hsms="3")
+    assert (_usual(form), line) == (["HSMs"], "cluster up orders --hsms 3")
+    assert "1 more HSM" in form.note
+
+
+def test_a_new_user_gets_a_place_for_its_password_and_no_name_that_is_taken() -> None:
+    situation = _situation("user create", rows=(HsmUser(name="bob", role="admin", locked="false"),))
+    assert _filled_in(situation, name="alice")[1] == f"user create alice --role crypto-user --cluster {CLUSTER}"
+    assert "--sink ssm:/hsm/orders/alice" in _filled_in(situation, name="Alice", store="ssm")[1]
+    for name, why in (("Bob", "exists"), ("a-b", "letters")):
+        with pytest.raises(UsageError, match=why):
+            _filled_in(situation, name=name)
+
+
+def test_what_was_typed_is_kept_although_the_job_does_not_ask_for_it() -> None:
+    situation = _situation("user create", typed={"sink": ("file:/secret",)})
+    assert "--sink file:/secret" in _filled_in(situation, name="alice")[1]
+
+
+def test_hosts_azs_and_the_backups_that_fit_are_picked_in_generated_forms() -> None:
+    context = replace(lab_context(), clients=(ClientEntry(name="app1", host="10.0.0.7"),))
+
+    def offered(command: str, name: str) -> list[str]:
+        return [pick.value for pick in layout_for(_situation(command, context))({})[name].offered]
+
+    assert offered("net probe", "typed_clients") == offered("client add", "host") == ["app1"]
+    assert offered("key csr", "hosts") == []
+    assert offered("cluster what-if", "zone") == list(ZONES)
+    assert offered("backup copy", "backup") == [READY.backup_id]
+    assert offered("backup restore", "backup") == [DELETED.backup_id]
+
+
+def test_a_field_that_another_one_rules_out_is_hidden_and_not_passed_on() -> None:
+    situation = _situation("cluster scale")
+    assert _usual(_filled_in(situation)[0]) == ["Total", "Per AZ"]
+    assert _usual(_filled_in(situation, per_zone="2")[0]) == ["Per AZ"]
+    situation = _situation("sync diff", ORDINARY)
+    generated_form = layout_for(situation, at_once=True)
+    assert "Confirm" in _usual(generated_form({"deep": ("yes",)}))
+    assert generated_form({}).arguments({"yes": ("yes",)})["yes"] == ()
+
+
+def test_the_dependent_fields_exist() -> None:
+    for command, groups in ALTERNATIVES.items():
+        assert set(" ".join(groups).split()) <= {field.name for field in forms.form(command.split()).fields}
+    for command, needs in NEEDS.items():
+        assert {*needs, *needs.values()} <= {field.name for field in forms.form(command.split()).fields}
 
 
 def test_the_titles_and_labels_of_all_commands_are_english() -> None:

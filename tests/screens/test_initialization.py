@@ -10,6 +10,7 @@ from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 from support.screens.stage import Stage, opened, staged
 from support.world import CLUSTER, World, lab_context, three_hsms
 
+from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Certificates, ClusterState
 from hsmctl.base.errors import Unreachable
 from hsmctl.change.rules.plan import Step
@@ -82,7 +83,8 @@ async def test_verdict_and_result_begin_with_the_takeover(tmp_path: Path) -> Non
         await stage.press("x")
         await stage.sees_line("×", "is open to takeover")
         (operation,) = region.hsmctl().operations.all()
-        await _show_result(stage.app, stage.app.session.resume(operation))
+        playbook = playbook_of(stage.app.session.connection, operation.plan.noun)
+        await _show_result(stage.app, stage.app.session.resume(operation, playbook))
         await stage.settle()
         assert "is open to takeover" in [*stage.app._notifications][-1].message.partition(":")[0]
 
@@ -103,7 +105,7 @@ async def test_without_an_hsm_the_first_one_is_what_comes_next() -> None:
         await stage.sees("●  3 First HSM")
         await stage.enter("arm")
         await stage.pilot.press("enter")
-        await stage.sees("hsm add", "--count")
+        await stage.sees("hsm add", "Balanced")
 
 
 async def test_a_csr_that_has_changed_stops_everything() -> None:

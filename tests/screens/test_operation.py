@@ -34,7 +34,9 @@ async def test_nothing_changes_before_arming(tmp_path: Path) -> None:
         await stage.press("escape")
         assert not stage.app.session.arming.armed
         await stage.pilot.press("plus", "enter")
-        await stage.sees("Add 1 HSM to")
+        await stage.sees("Balanced")
+        await stage.pilot.press("down", "down", "ctrl+j")
+        await stage.sees("Add 1 HSM to", "Create an HSM in eu-central-1b")
         assert stage.app.session.arming.armed
 
 

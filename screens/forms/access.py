@@ -1,0 +1,149 @@
+"""The forms that give access to a cluster: a user, and a client host."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.picks import host_picks
+from hsmctl.screens.state.new_client_host import ADDRESS
+
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Layout, Pick, first
+from hsmctl.base.errors import UsageError
+from hsmctl.base.marks import Mark
+from hsmctl.base.settings import ContextKind
+from hsmctl.host.rules.user import HsmUser, check_name
+
+_ROLES = (Pick("crypto-user", "Crypto user"), Pick("admin", "Admin"))
+_TYPED = "typed"
+_STORES = (
+    Pick("secretsmanager", "Secrets Manager", "generate one and save it"),
+    Pick("ssm", "Parameter Store", "generate one and save it"),
+    Pick("file", "File", "generate one and save it"),
+    Pick("keyring", "Keyring", "generate one and save it"),
+)
+
+
+def create_user(situation: Situation) -> Layout:
+    """Ask for the name, the role and where the password comes from."""
+    form = situation.form
+    context = situation.context
+    users = {row.name: row for row in situation.rows if isinstance(row, HsmUser)}
+    has_approvers = any(user.approves for user in users.values())
+    cluster_name = "{cluster}"
+    if situation.cluster:
+        cluster_name = situation.cluster.name or situation.cluster.cluster_id
+
+    def layout(values: FieldValues) -> Form:
+        name = first(values, "name").lower()
+        usual_password = Pick(_TYPED, "Type it", "in the plan")
+        if source := context.password_source(name):
+            usual_password = Pick(_TYPED, "From the context", f"{source.kind}:{'/'.join(source.where)}")
+        store = first(values, "store") or _TYPED
+        places = {
+            "secretsmanager": f"hsm/{cluster_name}/{name}",
+            "ssm": f"/hsm/{cluster_name}/{name}",
+            "file": f"{name or 'user'}.password",
+            "keyring": f"hsm-{cluster_name}/{name}",
+        }
+        place = Field(
+            name="place",
+            label="Save it as",
+            kind=FieldKind.FILE if store == "file" else FieldKind.TEXT,
+            help="If a password is there already, the user gets that one.",
+            suggested=places.get(store, ""),
+            required=True,
+            hidden=store == _TYPED,
+        )
+        fixed: FieldValues = {}
+        if store != _TYPED:
+            fixed = {"sink": (f"{store}:{first(values, 'place')}",)}
+        admin = users.get(first(values, "admin") or form["admin"].default)
+        store_field = Field(name="store", label="Password", hidden="sink" in situation.typed)
+        role_help = "A crypto user owns and uses keys. An admin manages users and cannot use keys."
+        name_help = "1 to 31 letters, digits and underscores."
+        fields = (
+            replace(form["name"], picks=(), help=name_help, remark=_name_remark(name, users)),
+            replace(form["role"], help=role_help).choosing(_ROLES),
+            store_field.choosing((usual_password, *_STORES)),
+            place,
+            *_cluster_field(situation),
+            replace(form["admin"], label="Log in as", rare=True),
+            replace(form["admin_key"], rare=not (admin and admin.mfa)),
+            replace(form["bundle"], rare=not has_approvers, usual="only if a quorum must approve"),
+            form["passphrase_file"],
+            form["client"],
+        )
+        return replace(form, help="Creates the user on every HSM.", fields=fields, fixed=fixed)
+
+    return layout
+
+
+def _name_remark(name: str, users: dict[str, HsmUser]) -> tuple[Mark, str] | None:
+    if name in users:
+        return Mark.BAD, "A user with this name exists"
+    try:
+        check_name(name or "empty")
+    except UsageError:
+        return Mark.BAD, "Use up to 31 letters, digits and underscores"
+    return None
+
+
+def add_client(situation: Situation) -> Layout:
+    """Ask which host becomes a client; for one that the context lacks, also how it is reached."""
+    form = situation.form
+    context = situation.connection.context
+    entries = {client.name: client for client in context.clients}
+    ca_file = situation.context.customer_ca
+    has_ca = ca_file is not None and ca_file.exists()
+    takes_new_hosts = bool(context.name) and context.kind is ContextKind.AWS
+    host_help = "Pick a host of the context."
+    if takes_new_hosts:
+        host_help = "Pick a host of the context, or type the name of a new one."
+
+    def layout(values: FieldValues) -> Form:
+        name = first(values, "host")
+        entry = entries.get(name)
+        is_new = takes_new_hosts and bool(name) and entry is None
+        host = replace(form["host"], picks=host_picks(context), help=host_help)
+        peers = replace(form["peers"], help="Security group or prefix to allow in the cluster's security group.")
+        if (entry and not entry.source) or (is_new and not first(values, "source")):
+            peers = replace(peers, usual="nothing: the host's instance is not known")
+        else:
+            peers = replace(peers, usual="the narrowest rule for the host")
+        ca = replace(form["ca"], rare=has_ca, help="Certificate of the CA that signed the cluster's certificate.")
+        fields = (
+            host,
+            *(replace(field, hidden=not is_new) for field in _new_host_fields(name)),
+            peers,
+            *_cluster_field(situation),
+            ca,
+            form["client_cert"],
+            form["client_key"],
+        )
+        about = "Allows the host in the security group, configures its client and tests the connection."
+        note = ""
+        if is_new:
+            note = f"{name} is saved in the context {context.name} when its plan is shown."
+        return replace(form, help=about, fields=fields, note=note)
+
+    return layout
+
+
+def _new_host_fields(name: str) -> tuple[Field, ...]:
+    address_help = "Name, address or alias, as for ssh: [USER@]HOST."
+    source_help = "Its instance, network interface or address in AWS."
+    return (
+        Field(name=ADDRESS, label="SSH to", help=address_help, suggested=name, required=True),
+        Field(name="source", label="Instance", help=source_help, usual="i-…, or an address"),
+        Field(name="sudo", label="Use sudo", kind=FieldKind.FLAG, help="Configure the client with sudo -n."),
+        Field(name="cli", label="cloudhsm-cli", help="Its path on the host.", usual="as installed", rare=True),
+        Field(name="config_folder", label="Its configuration", help="A folder on the host.", rare=True),
+    )
+
+
+def _cluster_field(situation: Situation) -> tuple[Field, ...]:
+    """Ask for the cluster, unless the screen has filled it in."""
+    if "cluster" in situation.filled:
+        return ()
+    return (replace(situation.form["cluster"], required=len(situation.clusters) > 1, help="Pick the cluster."),)

@@ -1,0 +1,70 @@
+"""Fields of generated forms that a command would ignore or refuse beside another one; the form then hides them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from hsmctl.screens.forms.job import Situation
+
+from hsmctl.app.form_fields import Field, FieldValues, first
+from hsmctl.base.settings import ContextKind
+
+_CA = ("ca_key ca_cert ca_token", "ca_key_out ca_name", "signed_cert trust_anchor")
+_CERTIFICATE = ("files", "ca_key ca_certificate ca_token", "self_signed", "csr_folder")
+ALTERNATIVES: Mapping[str, tuple[str, ...]] = {
+    "client configure": ("host", "all_hosts"),
+    "client fix": ("host", "all_hosts"),
+    "cluster init run": _CA,
+    "cluster init sign": _CA,
+    "cluster modify": ("retention", "hsm_type"),
+    "cluster scale": ("total", "per_zone"),
+    "cluster what-if": ("zone", "hsm"),
+    "hsm add": ("zones", "count"),
+    "integration apply": _CERTIFICATE,
+    "integration plan": _CERTIFICATE,
+    "key derive": ("peer", "hkdf salt info bits label key_id kind purpose"),
+    "key wrap": ("by", "partner_file"),
+    "kms store repair": ("new_password", "ask_password"),
+    "lab fault clear": ("fault_id", "everything"),
+    "metrics unit": ("file", "serve"),
+    "net probe": ("typed_clients", "local"),
+    "timeline": ("sessions", "alarms"),
+}
+"""By command, groups of fields of which only one can have values."""
+NEEDS: Mapping[str, Mapping[str, str]] = {
+    "key copy": {"client": "replicate", "admin": "replicate"},
+    "kms key list": dict.fromkeys(("client", "admin", "admin_key", "passphrase_file"), "compare"),
+    "sync check": {"yes": "deep"},
+    "sync diff": {"yes": "deep"},
+}
+"""By command, fields that count only if another has a value."""
+
+
+def fitted(situation: Situation, field: Field, values: FieldValues) -> Field:
+    """Return the field, hidden if it would have no effect. What was typed after `:` is always shown."""
+    if field.name in situation.typed:
+        return field
+    if field.name == "yes":  # it confirms --deep, so it must be in sight
+        field = replace(field, label="Confirm", rare=False)
+    return replace(field, hidden=_is_needless(situation, field, values))
+
+
+def _is_needless(situation: Situation, field: Field, values: FieldValues) -> bool:
+    form = situation.form
+    command = " ".join(form.path)
+    context = situation.connection.context
+
+    def is_set(name: str) -> bool:
+        return first(values, name) not in ("", form[name].default)
+
+    groups = [group.split() for group in ALTERNATIVES.get(command, ())]
+    chosen = [group for group in groups if any(map(is_set, group))]
+    if chosen and any(field.name in group for group in groups):
+        return not any(field.name in group for group in chosen)
+    if field.name == "yes" and command.startswith("sync") and context.conveniences.sample_keys:
+        return True
+    if command == "doctor" and field.name == "assumptions":  # they are tested also without the tick
+        return context.environment is ContextKind.AWS or is_set("cluster")
+    needed = NEEDS.get(command, {}).get(field.name)
+    return needed is not None and not is_set(needed)

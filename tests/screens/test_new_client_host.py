@@ -1,0 +1,49 @@
+"""A host that is typed into the form is saved in the context, but only if its plan can be made."""
+
+from __future__ import annotations
+
+import tomllib
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from hsmctl.screens.state.new_client_host import with_new_host
+from support.world import World, lab_context
+
+from hsmctl.app.form_fields import FormAnswer
+from hsmctl.base.errors import Unreachable, UsageError
+
+TYPED = {"host": ("app2",), "ssh": ("ec2-user@10.0.0.8",), "source": ("10.0.0.8",), "sudo": ("yes",)}
+
+
+@pytest.mark.parametrize(
+    "clients",
+    ["", 'clients = [{ name = "app1", host = "app1" }]\n', '[[context.prod.clients]]\nname = "app1"\nhost = "app1"\n'],
+    ids=["none", "in one line", "as tables"],
+)
+def test_it_is_saved_once_after_the_other_hosts(clients: str, tmp_path: Path) -> None:
+    path = tmp_path / "config.toml"
+    path.write_text(f'[context.prod]  # ours\n{clients}\n[context.test]\nregion = "eu-west-1"\n')
+    connection = World().hsmctl(replace(lab_context(), name="prod"))
+    for _ in range(2):
+        with_new_host(connection, path, TYPED, FormAnswer)
+    saved = tomllib.loads(path.read_text())["context"]["prod"]["clients"]
+    assert saved[-1] == {"name": "app2", "host": "10.0.0.8", "user": "ec2-user", "source": "10.0.0.8", "sudo": True}
+    assert len(saved) == 1 + bool(clients)
+    assert "# ours" in path.read_text()
+    assert connection.context.clients[-1].name == "app2"
+    with pytest.raises(UsageError, match="other settings"):
+        with_new_host(connection, path, {**TYPED, "sudo": ()}, FormAnswer)
+
+
+def test_a_host_that_does_not_answer_is_not_kept(tmp_path: Path) -> None:
+    def fail() -> FormAnswer:
+        raise Unreachable("app2", "no answer", "ssh app2")
+
+    path = tmp_path / "config.toml"
+    path.write_text("[context.prod]\n")
+    context = replace(lab_context(), name="prod")
+    connection = World().hsmctl(context)
+    with pytest.raises(Unreachable):
+        with_new_host(connection, path, TYPED, fail)
+    assert (path.read_text(), connection.context) == ("[context.prod]\n", context)
