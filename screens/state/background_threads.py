@@ -75,8 +75,16 @@ async def wait_for(future: Future[T], seconds: float | None = None) -> T:
     Raises:
         TimeoutError: the time limit is over; the work continues.
     """
+    result = asyncio.wrap_future(future)
+    result.add_done_callback(_mark_as_seen)
     async with asyncio.timeout(seconds):
-        return await asyncio.shield(asyncio.wrap_future(future))
+        return await asyncio.shield(result)
+
+
+def _mark_as_seen(result: asyncio.Future[T]) -> None:
+    """Keep asyncio from printing the traceback of an error that nobody waited for any more."""
+    if not result.cancelled():
+        result.exception()
 
 
 async def stream(source: Callable[[], Iterator[T]]) -> AsyncIterator[tuple[T, ...]]:

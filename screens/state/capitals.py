@@ -6,7 +6,7 @@ import re
 
 _ABBREVIATIONS = {
     word.lower(): word
-    for word in ("ARN", "AZ", "CA", "CSR", "HSM", "HSMs", "ID", "IP", "KMS", "MFA", "SDK", "TLS", "UTC")
+    for word in ("ARN", "AZ", "CA", "CSR", "HSM", "HSMs", "ID", "IP", "KMS", "MAC", "MFA", "SDK", "TLS", "UTC")
 }
 _FIRST_WORD = re.compile(r"(?!hsmctl)[a-z]+(?=[ ,]|: |$)")
 
@@ -23,5 +23,10 @@ def heading_text(name: str) -> str:
     """Write the name of a column as a word, unless it is an abbreviation or no name."""
     if not name.isupper():
         return name
-    words = " ".join(_ABBREVIATIONS.get(word, word) for word in name.lower().split(" "))
+    return label_text(name.lower())
+
+
+def label_text(name: str) -> str:
+    """Write a name as a label: with a capital letter, and with abbreviations in capitals."""
+    words = " ".join(_ABBREVIATIONS.get(word, word) for word in name.split(" "))
     return words[:1].upper() + words[1:]

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from hsmctl.screens.state.capitals import label_text
 from hsmctl.screens.state.completion import paths
 from textual.binding import Binding, BindingType
 
@@ -146,8 +147,7 @@ class UiCommand(NamedTuple):
     @property
     def title(self) -> str:
         """Its text in the key line or the tab."""
-        words = self.label or self.name.replace("_", " ")
-        return words[:1].upper() + words[1:]
+        return label_text(self.label or self.name.replace("_", " "))
 
     def runs(self, screen: CommandTarget) -> bool:
         """Return whether the command can be used on this screen now."""

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import subprocess
 import sys
 from collections.abc import Iterator
+from concurrent.futures import Future
 from threading import Barrier, Event
 
 import pytest
-from hsmctl.screens.state.background_threads import THREADS, call, stream
+from hsmctl.screens.state.background_threads import THREADS, call, stream, wait_for
 
 from hsmctl.base.errors import Conflict, Unreachable
 
@@ -99,3 +101,14 @@ asyncio.run(main())
 
 def _fail() -> None:
     raise Conflict("no")
+
+
+async def test_an_error_that_nobody_waits_for_any_more_prints_nothing(caplog) -> None:
+    future: Future[int] = Future()
+    with pytest.raises(TimeoutError):
+        await wait_for(future, 0.001)
+    future.set_exception(Conflict("late", "nobody waits"))
+    await asyncio.sleep(0.01)
+    del future
+    gc.collect()
+    assert not caplog.records

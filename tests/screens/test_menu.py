@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from hsmctl.screens.state.command import Offer, UiCommand
 from hsmctl.screens.state.menu_search import begins_an_entry, matching
+from hsmctl.screens.views.registry import commands_by_screen
 from support.screens.stage import opened
 
 OFFERS = (
@@ -62,3 +63,8 @@ async def test_a_click_opens_a_tab():
         await stage.press("2")
         await stage.pilot.click(offset=(stage.line("4 Sync").index("Sync"), 1))
         await stage.shows("sync")
+
+
+def test_no_label_spells_an_abbreviation_as_a_word():
+    words = {word for _, command in commands_by_screen() for word in command.title.split()}
+    assert not [word for word in words if word.upper() in ("CA", "CSR", "HSM", "KMS", "MAC") and not word.isupper()]
