@@ -34,6 +34,13 @@ CHECK_SECONDS = 20.0
 """Time limit for one host, as in `client check`."""
 _FIXED_BY_HSMCTL = (*FIXED_BY_ADDRESSES, "CA", "mode", "retry mode")
 """The findings for which `client fix` has a step."""
+_BRIEFS = {
+    ("addresses", FindingLevel.WARN): "outdated HSM addresses",
+    ("addresses", FindingLevel.BAD): "wrong or no HSM addresses",
+    ("CA", FindingLevel.BAD): "not the cluster's CA",
+    ("availability check", FindingLevel.WARN): "availability check is off",
+}
+"""For the findings whose own words are too long for a row."""
 
 
 class ClusterCheck(NamedTuple):
@@ -138,16 +145,13 @@ class ClientRow(NamedTuple):
             return Mark.PENDING, "checking"
         if problems := self.problems:
             worst = problems[0][1]
-            return worst.level.mark, finding_words(worst)
+            return worst.level.mark, _BRIEFS.get((worst.what, worst.level)) or finding_words(worst)
         if not self.reading.checks:
             return Mark.ATTENTION, "configured for no cluster here"
         findings = [finding for check in self.reading.checks for finding in check.findings]
-        connections = [finding.says for finding in findings if finding.what == "connection"]
-        if len(connections) < len(self.reading.checks):
+        if sum(finding.what == "connection" for finding in findings) < len(self.reading.checks):
             return Mark.REPORTED, "passed; connection not tested"
-        if len(connections) == 1:
-            return Mark.REPORTED, connections[0]
-        return Mark.REPORTED, f"connected to {counted(len(connections), 'cluster')}"
+        return Mark.REPORTED, "passed and connected"
 
     @property
     def failed_probes(self) -> list[PastProbe]:

@@ -14,7 +14,7 @@ from hsmctl.token.rules.pkcs11_uri import uri_to_type
 
 def token_steps(row: ComparedKey, names: Sequence[str]) -> tuple[NextStep, ...]:
     """Return the step that repairs a difference, if there is a safe one. `names` are the tokens of the row's cells."""
-    lacking = [name for name, cell in zip(names, row.cells, strict=True) if cell is Cell.MISSING]
+    lacking = [name for name, cell in zip(names, row.cells, strict=True) if cell in (Cell.MISSING, Cell.HEALING)]
     only_missing = not {Cell.DIFFERENT, Cell.ATTRIBUTES} & set(row.cells)
     if not (lacking and only_missing) or row.renamed or row.shared > 1:
         return (NextStep(StepAction.REPAIR, "Find out which copy is right", "hsmctl cannot tell."),)

@@ -57,9 +57,9 @@ from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris
 
 
-def _form(verb: str, says: str, *, changes: bool = True, key: str = "") -> UiCommand:
+def _form(verb: str, says: str, *, changes: bool = True, key: str = "", label: str = "") -> UiCommand:
     """Make the command that opens the form of `hsmctl key VERB`."""
-    return UiCommand(name=verb, help=says, form=("key", verb), changes=changes, key=key)
+    return UiCommand(name=verb, help=says, form=("key", verb), changes=changes, key=key, label=label)
 
 
 GENERATE = _form("generate", "create a key for one purpose", key="plus")
@@ -84,14 +84,14 @@ KEYS = (
     _form("copy", "copy the marked keys, or this one, to another token")._replace(name="copy_keys"),
     SIGN,
     VERIFY,
-    _form("mac", "compute the MAC of a file with this key", changes=False),
+    _form("mac", "compute the MAC of a file with this key", changes=False, label="compute MAC"),
     _form("encrypt", "encrypt a file with this key", changes=False),
     _form("decrypt", "decrypt a file with this key", changes=False),
     _form("derive", "derive a secret from this key"),
-    _form("csr", "create a certificate signing request for this key", changes=False),
-    _form("selfsign", "create a self-signed certificate for this key", changes=False),
-    _form("issue", "issue a certificate for a request with this CA key", changes=False),
-    _form("set", "change attributes of this key"),
+    _form("csr", "create a certificate signing request for this key", changes=False, label="create CSR"),
+    _form("selfsign", "create a self-signed certificate for this key", changes=False, label="self-sign"),
+    _form("issue", "issue a certificate for a request with this CA key", changes=False, label="issue certificate"),
+    _form("set", "change attributes of this key", label="set attributes"),
     _form("rename", "change the label of this key"),
     _form("share", "let other crypto users use the marked keys, or this one")._replace(available=about_cluster),
     _form("unshare", "stop sharing the marked keys, or this one")._replace(available=about_cluster),

@@ -134,6 +134,9 @@ class SessionApp(BaseApp[None]):
         """Read everything again, on all screens, because something was changed."""
         for session in self.sessions.members:
             session.invalidate()
+            check = session.fleet.token_check
+            if check and not check.login_refused:  # the change may have made tokens differ, or repaired them
+                self.check_tokens(session, check.options)
         self.look()
 
     def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:

@@ -138,7 +138,7 @@ async def test_a_slow_host_delays_only_its_own_row_and_then_says_why_it_is_unkno
         world.clients.errors["app2"] = DOWN
         world.clients.look = lambda host: (host == "app1" or answered.wait(30), look(host))[1]
         await stage.pilot.press("at")
-        await stage.sees_line("app1", "connected to 3 of 3")
+        await stage.sees_line("app1", "passed and connected")
         await stage.sees_line("app2", "checking")
         screen = stage.app.current_screen
         assert screen.form_values(forms.form(("client", "remove"))) == {"host": ("app1",), "cluster": (CLUSTER,)}
