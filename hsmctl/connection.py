@@ -206,6 +206,13 @@ class Connection:
             ask=lambda prompt: self.ask(prompt),
         )
 
+    @property
+    def aws_requests(self) -> int:
+        """The number of requests sent to AWS. Counting does not open the session, which tokens alone do not need."""
+        if "aws" in vars(self):
+            return self.aws.requests
+        return 0
+
     @cached_property
     def account(self) -> Account:
         """The caller and the clusters."""

@@ -56,7 +56,9 @@ KMS = _screen("kms", "KMS", "M", "show KMS key stores, their keys, and imported 
 RECOVERY = _of_cluster("recovery", "Recovery", "R", "show restore tests, capacity, and what an AZ outage would mean")
 INTEGRATION = _screen("integration", "Integrations", "W", "check the servers and programs that use keys")
 TEAM = _screen("team", "Team", "", "show the shared state and who holds which lock")
-METRICS = _screen("metrics", "Metrics", "", "show the alerts for Prometheus and save its files")
+METRICS = _screen("metrics", "Metrics", "", "show the alerts for Prometheus and save its files")._replace(
+    available=uses_aws
+)
 LOG = _screen("log", "Journal", "l", "show the journal of changes", "journal")
 LAB = _screen("lab", "Lab", "L", "show the lab; inject faults, play scenarios")._replace(available=in_lab)
 OTHER_SCREENS = (

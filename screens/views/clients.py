@@ -76,6 +76,7 @@ FORMS = (
     form_command("release_mtls", "allow clients without a certificate", "mtls", "release", label="stop enforcing mTLS"),
 )
 MTLS = report_command("mtls_status", "show trust anchors and client certificates", "mtls", "status", label="show mTLS")
+_ON_THE_HOST = (TEST, SHELL, *(command for command in FORMS if command.form[0] == "client"))
 _AT_ONCE = THREADS // 2
 """The most hosts that are read at a time, so that hosts that hang leave threads for everything else."""
 _NO_HOST: tuple[Spans, ...] = (
@@ -142,15 +143,11 @@ class ClientsScreen(BaseScreen):
         """The commands in the key line."""
         if self.hosts.current is None:
             return (ADD,)
-        commands = (ADD, CHECK_HOSTS, TEST, CONFIGURE, REMOVE, SHELL, DESCRIBE)
+        every_command = (ADD, CHECK_HOSTS, TEST, CONFIGURE, REMOVE, SHELL, DESCRIBE)
+        commands = tuple(command for command in every_command if not self.why_unfit(command))
         if fix_action(self.selected_fix):
             return FIX, *commands
         return commands
-
-    def on_mount(self) -> None:
-        """Check the hosts."""
-        super().on_mount()
-        self.reload()
 
     def on_screen_resume(self) -> None:
         """Show the tests that were run on another screen."""
@@ -158,14 +155,26 @@ class ClientsScreen(BaseScreen):
 
     def reload(self) -> None:
         """Check all hosts again; AWS is asked once for all of them."""
-        connection = self.session.connection.for_one_reading()
-        for row in self._rows():
-            if row.is_readable:
-                self._readings.read(row.name, partial(self._check, connection, row.name))
+        self._read([row.name for row in self._rows() if row.is_readable])
         self.show()
 
+    def _read(self, hosts: Sequence[str]) -> None:
+        connection = self.session.connection.for_one_reading()
+        for host in hosts:
+            self._readings.read(host, partial(self._check, connection, host))
+
+    def why_unfit(self, command: UiCommand) -> str:
+        """Say that nothing can be run on a client that only AWS describes."""
+        row = self.hosts.current
+        if row and not row.is_readable and command in _ON_THE_HOST:
+            return f"{row.name} has no SSH host"
+        return ""
+
     def show(self) -> None:
-        """Show the answers so far."""
+        """Show the answers so far, and check the hosts that are new in the context."""
+        unread = (row.name for row in self._rows() if row.is_readable and row.outcome is None)
+        if new_hosts := [host for host in unread if host not in self._readings.awaited]:
+            self._read(new_hosts)
         rows = sorted(self._rows(), key=lambda row: min(rank(row.mark), rank(Mark.PENDING)))
         self.hosts.show(rows)
         note = ""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hsmctl.screens.state.command import Offer, UiCommand, keycaps
-from hsmctl.screens.state.command_list import BACKUPS, COMMON, OTHER_SCREENS, TIMELINE
+from hsmctl.screens.state.command import Offer, UiCommand, keycaps, uses_aws
+from hsmctl.screens.state.command_list import BACKUPS, COMMON, FLEET, LAB, OTHER_SCREENS, TIMELINE
 from hsmctl.screens.views.data_screen import DataScreen
 from hsmctl.screens.views.unavailable_command import why_unavailable
 from hsmctl.screens.widgets.header import KeyLine
@@ -36,11 +36,14 @@ class CommandMenu:
         return next(iter(self.keys_of(command)), f":{command.name}")
 
     def offers(self) -> list[Offer]:
-        """Return all commands with their keys, and why some cannot be used now."""
+        """Return the commands with their keys, and why some cannot be used now."""
         screen = self._screen
+        commands = screen.commands
+        if not screen.hsmctl_app.sessions.uses_aws:
+            commands = tuple(command for command in commands if not _needs_aws(command))
         return [
             Offer(command, self.keys_of(command), why_unavailable(command, screen) or screen.why_unfit(command))
-            for command in screen.commands
+            for command in commands
         ]
 
     def open_help(self) -> None:
@@ -75,3 +78,8 @@ class CommandMenu:
 
     def _all_keys(self, command: UiCommand) -> tuple[str, ...]:
         return keycaps(self._screen.hsmctl_app.key_of(command.name, command.key))
+
+
+def _needs_aws(command: UiCommand) -> bool:
+    """Return whether it opens a screen that a context with only tokens never has."""
+    return command.available is uses_aws or command in (FLEET, LAB)

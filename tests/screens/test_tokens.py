@@ -18,9 +18,10 @@ from support.world import CLUSTER, World, aes, aws_context
 from hsmctl.app import forms
 from hsmctl.base.errors import Denied, Unreachable, UsageError
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings import Context
+from hsmctl.base.settings import Context, Settings
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.base.settings_tokens import has_only_tokens
+from hsmctl.connection import Connection
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 
@@ -66,12 +67,13 @@ async def test_a_context_with_one_token_opens_on_its_keys_and_never_asks_aws() -
         assert "every HSM" not in stage.text
         await stage.press("n")
         await stage.sees("Network cannot be shown: the context has only tokens")
+        assert not {"net", "metrics", "fleet"} & {offer.command.name for offer in stage.app.screen.menu.offers()}
         await stage.press("0")
         await stage.sees("Logged in to 1 token")
 
 
 async def test_several_tokens_are_listed_compared_and_each_gets_its_own_commands() -> None:
-    _, connection = without_aws(DEV, SPARE)
+    world, connection = without_aws(DEV, SPARE)
     async with staged(connection, (120, 40), every=NEVER, start_on="overview") as stage:
         await stage.sees_line("spare", "not read; enter asks for its PIN")
         await stage.press("down", "enter")
@@ -83,6 +85,9 @@ async def test_several_tokens_are_listed_compared_and_each_gets_its_own_commands
         await stage.press("escape")
         await stage.sees_line("spare", "lacks desk-key")
         assert stage.app.current_screen.selected_id == "spare"
+        world.tokens.held["spare"].append(aes("desk-key"))
+        stage.app.look_anew()
+        await stage.sees("no differences")
 
 
 def test_every_key_command_has_a_field_for_the_token() -> None:
@@ -141,3 +146,11 @@ async def test_the_ui_begins_on_the_token_that_the_command_line_names() -> None:
     for words, why in ((("kees",), "it does not exist"), (("token", "dev"), "it takes no name")):
         with pytest.raises(UsageError, match=why):
             named_screen(words)
+
+
+def test_wrong_aws_settings_stop_neither_changes_nor_checks_of_tokens(tmp_path: Path) -> None:
+    context = Context(name="soft", tokens=(DEV,), endpoint_url="http://127.0.0.1:9")
+    connection = Connection(Settings(context=context, state_folder=tmp_path, lab_home=tmp_path), ask=None)
+    assert (list(connection.operations.all()), connection.aws_requests) == ([], 0)
+    with pytest.raises(UsageError, match="localhost"):
+        connection.account.clusters()

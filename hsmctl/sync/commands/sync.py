@@ -138,7 +138,7 @@ def check_sync(
         else:
             _save(save_to, report, session)
     requirements = CheckRequirements(proved=bool(require), full_scope=bool(require_scope), copies=min_copies or 0)
-    answer = document(report, requirements, baseline_changes, session.connection.aws.requests)
+    answer = document(report, requirements, baseline_changes, session.connection.aws_requests)
     if wants_evidence(session.connection.context, options):
         until = None
         if typed_seconds is not None:
