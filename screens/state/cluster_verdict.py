@@ -12,6 +12,7 @@ from hsmctl.screens.state.last_known import KnownCluster, LastKnown
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.problem_screens import screen_of
 from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.state.stopped_lab import LAB_STOPPED
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark, Tone
@@ -40,10 +41,15 @@ class Verdict(NamedTuple):
     sentence: str
 
 
+STOPPED = Verdict(Mark.UNREADABLE, "stopped", "The lab is not running")
+
+
 def cluster_verdict(cluster: Cluster, fleet: FleetState) -> Verdict:
     """Return the verdict; it is healthy only when every source has answered and the keys were checked."""
     problems = problems_of(cluster, fleet)
     mark = cluster_mark(cluster, fleet)
+    if fleet.error is LAB_STOPPED:
+        return STOPPED
     if risk := risk_of(cluster):
         return Verdict(Mark.BAD, "unsafe", f"{risk}. Press I to activate it.")
     if cluster.state.awaits_activation:

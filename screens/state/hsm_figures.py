@@ -75,7 +75,7 @@ def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFi
             # A client that reaches no HSM says nothing against this one.
             if any(len(path.cut_off_hsms) < len(cluster.hsms) for path in blocked_paths):
                 mark = blocked_paths[0].mark
-        elif hsm.state is HsmState.ACTIVE and mark is Mark.UNREADABLE:
+        elif hsm.state is HsmState.ACTIVE and mark in (Mark.UNREADABLE, Mark.UNPROVEN):
             state = "unknown"
         users = None
         if name in free_user_slots:

@@ -49,6 +49,11 @@ class KnownFacts:
             if self.stored.get(cluster_id) is stored:
                 del self.stored[cluster_id]
 
+    def forget(self) -> None:
+        """Forget all facts."""
+        self.stored.clear()
+        self._read = {}
+
     def judge(self, fleet: FleetState, now: datetime) -> FleetState:
         """Return the fleet with the status of each cluster."""
         self._judged = {cluster.cluster_id: self._status(cluster, fleet, now) for cluster in fleet.clusters or ()}

@@ -22,6 +22,7 @@ from hsmctl.screens.state.command_list import (
     REPLACE,
 )
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.hsm_figures import HsmFigures, figures_by_zone
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.problem_screens import screen_of
 from hsmctl.screens.state.shared_forms import RESET_LOGIN
@@ -32,7 +33,6 @@ from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.hsm_details import count_text, hsm_description
 from hsmctl.screens.views.measure_panel import MeasurePanel
 from hsmctl.screens.views.problem_panel import sentence
-from hsmctl.screens.views.zone_cards import HsmFigures, figures_by_zone
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import Detail, heading

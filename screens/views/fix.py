@@ -5,14 +5,18 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Mapping
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.screens.state import command_list as commands
+from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
-from hsmctl.screens.state.hints import ui_line
+from hsmctl.screens.state.hints import error_text, ui_line
+from hsmctl.screens.state.stopped_lab import LAB_STOPPED, start_lab
 from hsmctl.screens.views.unavailable_command import OWN_WAYS, read_line, why_refused
 
+from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix, leading_command
 
 if TYPE_CHECKING:
@@ -28,8 +32,10 @@ _TITLES: Mapping[str, str] = {
     "net probe": "Test the connections",
     "backup list": "List the backups",
     "operation resume": "Resume",
+    "lab up": "Start the lab",
 }
 """What the UI's own ways do."""
+_LAB_START_SECONDS = 180.0
 _DEEPER = ("cluster init", "kms key", "kms store", "user mfa")
 """Commands with a third word. The tree of commands would know, but drawing a problem must not import it."""
 
@@ -96,6 +102,9 @@ def _argument(command: UiCommand, rest: str) -> str:
 
 async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction) -> None:
     """Open the plan, form or window of the fix, or copy it if only a shell can run it."""
+    if action.line == "lab up" and screen.session.fleet.error is LAB_STOPPED:
+        screen.app.run_worker(partial(_start_lab, screen), group="operation")
+        return
     command = None
     arguments = ""
     refusal = ""
@@ -118,3 +127,13 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
         screen.warn(refusal)
     else:
         screen.action_describe()
+
+
+async def _start_lab(screen: DataScreen) -> None:
+    app = screen.hsmctl_app
+    app.notify("Starting the lab")
+    try:
+        await call(partial(start_lab, screen.session.connection), seconds=_LAB_START_SECONDS)
+    except HsmctlError as error:
+        app.notify(error_text(error), severity="error", markup=False, timeout=15)
+    app.look_anew()

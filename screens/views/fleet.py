@@ -23,11 +23,13 @@ from hsmctl.screens.state.context_session import ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import read_last_known
 from hsmctl.screens.state.session_group import SessionGroup
+from hsmctl.screens.state.stopped_lab import LAB_STOPPED
 from hsmctl.screens.views import fleet_empty
 from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.overall_screen import OverallScreen
 from hsmctl.screens.views.problem_panel import ProblemPanel
+from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import Detail, fact_lines
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.panel import Panel, Split
@@ -106,6 +108,8 @@ class FleetScreen(OverallScreen):
         if not self._sessions.uses_aws:
             return ()
         if self.cluster is None:
+            if self.fleet.error is LAB_STOPPED:
+                return FIX, MORE
             if self.fleet.error:
                 return DESCRIBE, NEW, REFRESH, MORE
             return NEW, REFRESH, MORE
@@ -157,19 +161,26 @@ class FleetScreen(OverallScreen):
         self.call_after_refresh(self._moved)
 
     def _show_answers(self, fleet: FleetState) -> None:
+        from hsmctl.screens.state.cluster_verdict import STOPPED
         from hsmctl.screens.views.fleet_panels import FleetPanels
         from hsmctl.screens.views.fleet_table import fleet_columns, fleet_verdict, worst_first
 
         problems = self._sessions.problems
         now = self.session.connection.clock.now()
         tokens = [token for token in self._sessions.tokens if not is_cluster_token(token.entry)]
-        error_fills_list = fleet.clusters is None and not tokens
+        is_stopped = fleet.error is LAB_STOPPED
+        error_fills_list = fleet.clusters is None and not tokens and not is_stopped
         self._problems_panel.show(
             [problem for problem in problems if not (error_fills_list and problem.error is fleet.error)]
         )
-        self.verdict.draw(lambda room: fleet_verdict(fleet, problems, room.width))
+        if is_stopped:
+            self.verdict.draw(lambda room: verdict_lines(*STOPPED, room.width))
+        else:
+            self.verdict.draw(lambda room: fleet_verdict(fleet, problems, room.width))
         self.list_panel.entitle("Clusters and tokens" if tokens else "Clusters")
-        if not error_fills_list:
+        if is_stopped and fleet.clusters is None:
+            self.clusters.set_empty_text(fleet_empty.last_known_lines(self._last_known))
+        elif not error_fills_list:
             clusters = worst_first(fleet.clusters or (), fleet)
             self.clusters.set_empty_text(fleet_empty.no_cluster_lines(self.session))
             columns = self.clusters.rows.columns or fleet_columns(self._sessions)

@@ -28,12 +28,14 @@ from hsmctl.screens.state.command_list import (
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hsm_figures import figures_by_zone
 from hsmctl.screens.state.mark_rank import is_problem
+from hsmctl.screens.state.stopped_lab import LAB_STOPPED
 from hsmctl.screens.views import recent_events
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.hsm_details import hsm_description
 from hsmctl.screens.views.measure_panel import MeasurePanel
 from hsmctl.screens.views.overview_panels import (
+    NOT_READ,
     READING,
     CapacityPanel,
     ClientRow,
@@ -181,8 +183,12 @@ class OverviewScreen(ClusterBaseScreen):
         clients = client_rows(status)
         self._clients.can_focus = bool(clients)
         self._clients.show(clients, client_columns(clients))
-        self._clients.set_empty_text(no_client_lines(status))
-        self._backups.draw(lambda room: backup_lines(status, now(), room))
+        if status is None and self.fleet.status_error:
+            self._clients.set_empty_text(NOT_READ)
+            self._backups.show(NOT_READ)
+        else:
+            self._clients.set_empty_text(no_client_lines(status))
+            self._backups.draw(lambda room: backup_lines(status, now(), room))
         self._capacity.show(cluster, status)
         self._show_sessions()
         self._events.draw(self._event_lines)
@@ -198,7 +204,8 @@ class OverviewScreen(ClusterBaseScreen):
 
     def reload(self) -> None:
         """Read the events again."""
-        self._read_events()
+        if self.fleet.error is not LAB_STOPPED:
+            self._read_events()
 
     def action_refresh(self) -> None:
         """Read everything again."""
@@ -351,6 +358,8 @@ class OverviewScreen(ClusterBaseScreen):
         return [*verdict_lines(*cluster_verdict(cluster, self.fleet), room.width, note, most=2), tuple(areas)]
 
     def _event_lines(self, room: Size) -> Sequence[Spans]:
+        if self.fleet.error is LAB_STOPPED:
+            return NOT_READ
         if self._recent_events:
             return list(recent_events.event_lines(self._recent_events, room))
         return READING

@@ -31,6 +31,7 @@ _ROOMY = 34
 """Width from which a summary has room for long texts."""
 _NOT_CONNECTED = {Cause.NOT_CONNECTED: "not connected"}
 """What a client's row says where the brief form of its problem would not do."""
+NOT_READ: list[Spans] = [(SPACE, sign(Mark.UNPROVEN), (" not read", TextRole.MUTED))]
 READING: list[Spans] = [(SPACE, sign(Mark.PENDING), (" reading", TextRole.MUTED))]
 
 

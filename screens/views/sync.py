@@ -104,6 +104,8 @@ class SyncScreen(ClusterOrTokenScreen):
     def __init__(self, session: ContextSession, subject: Cluster | ShownToken) -> None:
         self._unfolded = False
         self._searching = False
+        self._checked_from: tuple[Hashable] | None = None
+        """While a check that the user asked for is running: the row that was selected then."""
         self._rows_made_from: tuple[object, ...] = ()
         """What the rows were made from."""
         self._counts: Sequence[HsmCounts] = ()
@@ -194,10 +196,9 @@ class SyncScreen(ClusterOrTokenScreen):
             else:
                 self._counts = ()
                 self._logs = {}
-            finding_before = self._finding(first=True)
             self._fill()
-            if finding_before is None and self._finding(first=True):
-                self.rows.cursor = 0
+            if self._checked_from and not check.running:
+                self._select_result()
         counted_at = max((hsm.at for hsm in self._counts if hsm.at), default=None)
         note = ""
         if counted_at:
@@ -207,6 +208,18 @@ class SyncScreen(ClusterOrTokenScreen):
         self._past.draw(partial(sync_evidence.past_lines, check.past))
         self.detail.update()
         self._explain()
+
+    def action_check(self, arguments: str = "") -> None:
+        """Check now, and then show the result."""
+        self._checked_from = (self.rows.current_identity,)
+        super().action_check(arguments)
+
+    def _select_result(self) -> None:
+        """Go to the worst finding of the check that the user asked for, unless another row was selected meanwhile."""
+        is_unmoved = self._checked_from == (self.rows.current_identity,)
+        self._checked_from = None
+        if self.rows.is_selection_gone or (is_unmoved and self._finding(first=True) and not self._finding()):
+            self.rows.action_move(-len(self.rows.rows.items))
 
     def reload(self) -> None:
         """Check again after a change, which may have been the repair. The lab is checked anyway."""
@@ -243,6 +256,7 @@ class SyncScreen(ClusterOrTokenScreen):
     async def action_filter(self) -> None:
         """Search all keys, including those that agree."""
         self._searching = True
+        self.rows.expect_other_items()
         self._fill()
         await super().action_filter()
 
@@ -292,6 +306,7 @@ class SyncScreen(ClusterOrTokenScreen):
     def action_all(self) -> None:
         """Show all keys, or only those that differ."""
         self._unfolded = not self._unfolded
+        self.rows.expect_other_items()
         self._fill()
         self.update_header()
 

@@ -7,7 +7,7 @@ from math import ceil
 from typing import ClassVar, NamedTuple
 
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.hsm_figures import HsmFigures, figures_by_zone
+from hsmctl.screens.state.hsm_figures import HsmFigures
 from hsmctl.screens.widgets.column import apart, fit_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
@@ -22,8 +22,6 @@ from textual.widgets import Sparkline
 
 from hsmctl.base.marks import Tone
 from hsmctl.base.text_format import counted
-
-__all__ = ["HsmClicked", "HsmFigures", "ZoneCards", "figures_by_zone"]
 
 _TILE = Size(34, 4)
 """Least size of a tile with the space below it."""
@@ -280,6 +278,8 @@ def _state(hsm: HsmFigures) -> Span:
         state_role = TextRole.GOOD
     elif hsm.mark.tone is Tone.GOOD:
         state_role = TextRole.WARN
+    elif hsm.mark.tone is Tone.MUTED:
+        state_role = TextRole.MUTED
     else:
         state_role = TextRole.ACCENT
     return capital(hsm.state), state_role

@@ -67,16 +67,12 @@ class LabProgram:
         """The current state of the lab; changes nothing."""
         return _status(self._run("status"))
 
-    def exists(self) -> bool:
-        """Whether the folder has a lab; no program is run."""
-        return (self._folder / "context.toml").exists()
-
     def is_stopped(self) -> bool:
         """Whether there is a lab whose supervisor has ended; no program is run."""
         try:
             supervisor = json.loads((self._folder / "supervisor.json").read_text())
         except OSError:
-            return self.exists()
+            return (self._folder / "context.toml").exists()
         return not Path(f"/proc/{supervisor['pid']}").exists()
 
     def context(self, name: str) -> LabContext:

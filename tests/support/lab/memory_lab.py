@@ -36,6 +36,9 @@ class FakeLab:
         self.running, self.exists, self.options = True, True, options
         return self.status()
 
+    def is_stopped(self) -> bool:
+        return self.exists and not self.running
+
     def activate(self, cluster_id: str) -> None:
         self._plane.held[cluster_id] = replace(self._plane.held[cluster_id], state=ClusterState.ACTIVE)
 
