@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import cache, partial
 from typing import ClassVar
 
@@ -64,6 +64,9 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Ok
 from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.status import ClusterStatus
+
+_USUAL_DELAY = timedelta(minutes=3)
+"""How late CloudWatch's newest value may be before the plot shows that as a gap."""
 
 
 class OverviewScreen(ClusterBaseScreen):
@@ -355,7 +358,8 @@ class OverviewScreen(ClusterBaseScreen):
                 bullet = ("–", TextRole.MUTED)
             areas += [bullet, (f" {name}{gap}", name_role)]
         areas[-1] = areas[-1][0].rstrip(), areas[-1][1]
-        return [*verdict_lines(*cluster_verdict(cluster, self.fleet), room.width, note, most=2), tuple(areas)]
+        most_lines = 2 if self.has_class("-tall") or not self.table.rows.items else 1
+        return [*verdict_lines(*cluster_verdict(cluster, self.fleet), room.width, note, most_lines), tuple(areas)]
 
     def _event_lines(self, room: Size) -> Sequence[Spans]:
         if self.fleet.error is LAB_STOPPED:
@@ -378,5 +382,9 @@ class OverviewScreen(ClusterBaseScreen):
         most_hsms = max(hsm_counts.values(), default=0)
         samples = [Sample(at, sums[at]) for at in sorted(sums) if hsm_counts[at] == most_hsms]
         until = facts.at if facts else self.session.connection.clock.now()
-        since = samples[0].at if samples else until
+        since = until
+        if samples:
+            since = samples[0].at
+            if until - samples[-1].at < _USUAL_DELAY:
+                until = samples[-1].at + timedelta(minutes=1)
         self._sessions.show(samples, since, until)

@@ -67,7 +67,7 @@ class ProblemPanel(Panel):
             explanation = f"{problem.details.effect} {problem.details.caution}".strip()
         beside_width = 24 if self._of_several else 4
         if not explanation and len(problem.says) > width - beside_width:
-            explanation = sentence(problem.says.partition(": ")[2] or problem.says)
+            explanation = sentence(problem.says.rpartition(": ")[2])
         explanation = explanation or f"Next: {next_step_text(problem.next_step)}"
         if self.screen.has_class("-tall"):
             most_lines = 3

@@ -28,8 +28,6 @@ _TILE = Size(34, 4)
 _LINE = 24
 """Least width of an HSM's line."""
 _SIGN = 2
-_STATE = 24
-"""Room for a state beside the id and the number of keys."""
 
 
 class HsmClicked(Message):
@@ -326,8 +324,9 @@ def _cells(hsm: HsmFigures, width: int, selected: str) -> list[_Cell]:
     trouble_role = role(hsm.mark) if hsm.is_troubled else None
     name = _name(hsm, trouble_role or TextRole.PLAIN, selected=hsm.hsm_id == selected)
     keys = ((_count(hsm.keys), trouble_role or TextRole.MUTED),)
-    if hsm.state != "active" and width >= _LINE + _STATE:
-        return [_Cell(hsm.hsm_id, apart((*name, SPACE, SPACE, _state(hsm)), keys, width))]
+    with_state = (*name, SPACE, SPACE, _state(hsm))
+    if hsm.state != "active" and sum(len(text) for text, _ in (*with_state, SPACE, *keys)) <= width:
+        return [_Cell(hsm.hsm_id, apart(with_state, keys, width))]
     cells = [_Cell(hsm.hsm_id, apart(name, keys, width))]
     if hsm.is_troubled:
         cells.append(_Cell(hsm.hsm_id, tuple(fit_spans((("   ", TextRole.PLAIN), _state(hsm)), width))))
