@@ -99,5 +99,5 @@ def _problem_state(problem: Problem, keys_behind: int) -> str:
 
 def _blocked_state(paths: Sequence[Problem]) -> str:
     if len(paths) == 1:
-        return f"blocked for {paths[0].client}"
+        return f"blocked: {paths[0].client}"
     return f"{len(paths)} clients blocked"

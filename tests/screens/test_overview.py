@@ -120,7 +120,7 @@ async def test_tiles_show_their_problems_and_keep_the_selection_when_another_arr
     world = healthy()
     FAULTS["net-zone-detached"](world)
     async with started(world, context=replace(world.context, kind=ContextKind.AWS), folder=tmp_path) as stage:
-        await stage.sees("Blocked for app1", "1/3 blocked")
+        await stage.sees("Blocked: app1", "1/3 blocked")
         screen = stage.app.screen
         await stage.press("up", "left", "left")
         FAULTS["key-missing"](world)
