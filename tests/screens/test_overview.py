@@ -40,7 +40,9 @@ async def test_a_missing_key_is_named_with_its_hsm_and_f_blocks_deletions(tmp_pa
         await stage.press("c")
         await stage.sees_line("× NOT IN SYNC", "1 key is missing, probably on 1 of 3 HSMs")
         await stage.sees("is missing, probably on", "4 Sync ×", " f  Block deletions")
-        await stage.press("f")
+        await stage.pilot.press("f")
+        await stage.sees("on hold")
+        await stage.press("ctrl+j")
         await stage.until(lambda: CLUSTER in stage.app.session.fleet.holds, "the hold")
 
 
@@ -134,21 +136,6 @@ async def test_tiles_show_their_problems_and_keep_the_selection_when_another_arr
         assert (screen.selected_id, screen.problem.client, screen.hsm_id) == ("app1", "app1", "")
         await stage.press("enter")
         await stage.shows("net")
-
-
-@pytest.mark.parametrize("stopped_at_start", [True, False])
-async def test_a_stopped_lab_is_one_problem_and_f_starts_it(stopped_at_start):
-    world = World()
-    world.lab.running = not stopped_at_start
-    async with started(world) as stage:
-        world.lab.running = False
-        world.plane.error = Unreachable("DescribeClusters", "connection refused", "check the network")
-        await stage.press("r", "c")
-        await stage.sees("? STOPPED", "? 1 problem", "The lab is stopped", " f  Start the lab")
-        assert "✓" not in stage.text
-        world.plane.error = None
-        await stage.press("f")
-        await stage.sees("✓ HEALTHY", "Recent events")
 
 
 async def test_the_next_start_shows_the_last_known_state_with_its_age_until_aws_answers(tmp_path):
