@@ -103,7 +103,7 @@ def _argument(command: UiCommand, rest: str) -> str:
 async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction) -> None:
     """Open the plan, form or window of the fix, or copy it if only a shell can run it."""
     if action.line == "lab up" and screen.session.fleet.error is LAB_STOPPED:
-        screen.app.run_worker(partial(_start_lab, screen), group="operation")
+        screen.app.run_worker(_start_lab(screen), group="operation")
         return
     command = None
     arguments = ""
