@@ -12,10 +12,12 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.lab_session import LabSession
 from hsmctl.screens.state.other_contexts import OtherContexts
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.settings import ContextKind
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
@@ -207,7 +209,11 @@ def context_name(session: ContextSession) -> str:
 
 def open_sessions(opened: OpenedContexts, publish: Callable[[FleetState], None]) -> SessionGroup:
     """Create a session for each context and region."""
-    return SessionGroup([ContextSession(connection, publish) for connection in opened.connections], opened.closed)
+    sessions = []
+    for connection in opened.connections:
+        session_type = LabSession if connection.context.kind is ContextKind.LAB else ContextSession
+        sessions.append(session_type(connection, publish))
+    return SessionGroup(sessions, opened.closed)
 
 
 def _first(parts: Iterable[Mapping[str, T]]) -> Mapping[str, T]:

@@ -16,9 +16,10 @@ from hsmctl.screens.state.last_known import keep_last_known
 from hsmctl.screens.state.other_contexts import OtherContexts
 from hsmctl.screens.state.preferences import Preferences, PreferencesFile
 from hsmctl.screens.state.session_group import (
-    SessionGroup,
+    OpenedContexts,
     UnopenedContext,
     context_name,
+    open_sessions,
 )
 from hsmctl.screens.widgets.base_app import BaseApp
 from textual.signal import Signal
@@ -61,9 +62,7 @@ class SessionApp(BaseApp[None]):
         self.changed: Signal[FleetState] = Signal(self, "fleet")
         self.other_contexts = other_contexts
         """None where the context cannot be changed, as in a screenshot."""
-        self.sessions = SessionGroup(
-            [ContextSession(connection, self.changed.publish) for connection in connections], closed
-        )
+        self.sessions = open_sessions(OpenedContexts(tuple(connections), tuple(closed)), self.changed.publish)
         self._keys = dict(keymap or {})
         self.approval_file = ""
         """The file of the last quorum approval that was requested or signed here."""

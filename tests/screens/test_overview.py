@@ -138,6 +138,21 @@ async def test_tiles_show_their_problems_and_keep_the_selection_when_another_arr
         await stage.shows("net")
 
 
+@pytest.mark.parametrize("stopped_at_start", [True, False])
+async def test_a_stopped_lab_is_one_problem_and_f_starts_it(stopped_at_start):
+    world = World()
+    world.lab.running = not stopped_at_start
+    async with started(world) as stage:
+        world.lab.running = False
+        world.plane.error = Unreachable("DescribeClusters", "connection refused", "check the network")
+        await stage.press("r", "c")
+        await stage.sees("? STOPPED", "? 1 problem", "The lab is stopped", " f  Start the lab")
+        assert "✓" not in stage.text
+        world.plane.error = None
+        await stage.press("f")
+        await stage.sees("✓ HEALTHY", "Recent events")
+
+
 async def test_the_next_start_shows_the_last_known_state_with_its_age_until_aws_answers(tmp_path):
     world, go = World(), Event()
     async with started(world, folder=tmp_path) as stage:

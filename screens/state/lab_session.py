@@ -1,0 +1,53 @@
+"""The session of the lab's own context, which asks a stopped lab nothing."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.stopped_lab import LAB_STOPPED, is_lab_stopped, of_stopped_lab
+
+if TYPE_CHECKING:
+    from hsmctl.screens.state.sync_check import CheckOptions
+
+    from hsmctl.aws.cluster import Cluster
+
+
+class LabSession(ContextSession):
+    """Readings that were under way when the lab stopped end as that one problem too."""
+
+    async def look(self) -> None:
+        """Read the clusters, or report that the lab is stopped."""
+        if is_lab_stopped(self.connection):
+            self._set_fleet(self.fleet)
+        else:
+            await super().look()
+
+    async def refresh_status(self, *, afresh: bool = False) -> None:
+        """Read the status of a running lab."""
+        if not is_lab_stopped(self.connection):
+            await super().refresh_status(afresh=afresh)
+
+    async def read_unfinished(self) -> None:
+        """Read the unfinished work of a running lab."""
+        if not is_lab_stopped(self.connection):
+            await super().read_unfinished()
+
+    async def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
+        """Check a cluster of a running lab."""
+        if is_lab_stopped(self.connection):
+            self._set_fleet(self.fleet)
+        else:
+            await super().check(cluster, options)
+
+    def _set_fleet(self, fleet: FleetState) -> None:
+        if is_lab_stopped(self.connection):
+            self._facts.forget()
+            self.fleet = of_stopped_lab(fleet)
+            self._publish(self.fleet)
+        elif fleet.status_error is LAB_STOPPED:
+            self.invalidate()
+            super()._set_fleet(fleet._replace(status_error=None))
+        else:
+            super()._set_fleet(fleet)
