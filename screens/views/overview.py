@@ -250,23 +250,20 @@ class OverviewScreen(ClusterBaseScreen):
         return cluster_title(self.cluster), [*problem_text, *fact_lines(cluster_facts(self.cluster), width)]
 
     def on_key(self, event: Key) -> None:
-        """Let the arrow keys lead from the HSMs to the problems to the clients, and back."""
-        focused = self.focused
-        if focused is None and event.key in ("up", "down", "left", "right"):
+        """Let any arrow key make a first selection, and ← and → lead from a list to the HSMs."""
+        if self.focused is None and event.key in ("up", "down", "left", "right"):
             self._focus_next((self._zones, self.table, self._clients))
-        elif not isinstance(focused, Table):
-            return
-        elif event.key in ("left", "right"):
+            event.stop()
+        elif isinstance(self.focused, Table) and event.key in ("left", "right"):
             self._focus_next((self._zones,))
-        elif focused.is_selection_gone:
-            return
-        elif event.key == "up" and focused.cursor == 0:
+            event.stop()
+
+    @on(Table.Left)
+    def _beyond_list(self, event: Table.Left) -> None:
+        if event.upwards:
             self._focus_next((self.table, self._zones))
-        elif event.key == "down" and focused is self.table and focused.cursor + 1 >= focused.counts[0]:
-            self._focus_next((self._clients,))
         else:
-            return
-        event.stop()
+            self._focus_next((self._clients,))
 
     @on(ZoneCards.Left)
     def _below_zones(self) -> None:

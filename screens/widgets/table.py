@@ -416,6 +416,13 @@ class Table(TableView[Item], can_focus=True):
     class Clicked(Moved):
         """An item was clicked."""
 
+    class Left(Message):
+        """The user has moved up from the first row, or down from the last."""
+
+        def __init__(self, *, upwards: bool) -> None:
+            super().__init__()
+            self.upwards = upwards
+
     class MenuWanted(Moved):
         """An item was clicked with the right button."""
 
@@ -583,6 +590,8 @@ class Table(TableView[Item], can_focus=True):
         self.keep_selection()
         if self.is_selection_gone and by > 0:
             by -= 1
+        elif not self.is_selection_gone and abs(by) == 1 and not 0 <= self.cursor + by < len(self._shown):
+            self.post_message(self.Left(upwards=by < 0))
         self._select_row(max(0, min(len(self._shown) - 1, self.cursor + by)))
 
     def action_page(self, by: int) -> None:
