@@ -207,9 +207,10 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
         """Show the help and keys of the current field, the note, and the same command for a shell, without secrets."""
         submit = f"^j {str(self._run_button.label).lower()}"
         self._frame.name_keys([*self._fields.keys, submit, "esc cancel"])
-        outcome = self._fields.form.note
-        self._outcome.update(content([((line, TextRole.STRONG),) for line in outcome.splitlines()]))
-        self._outcome.set_class(bool(outcome), "-said")
+        outcome = content([((line, TextRole.STRONG),) for line in self._fields.form.note.splitlines()])
+        if outcome != self._outcome.content:
+            self._outcome.update(outcome)
+            self._outcome.set_class(bool(outcome), "-said")
         self._help.update(content([((self._fields.help, TextRole.MUTED),)]), layout=False)
         if self._note:
             self._line.update(content([((self._note, TextRole.MUTED),)]))

@@ -99,7 +99,7 @@ class Picker(Input):
         if self.value and self.value == self.field.suggested:
             self.call_next(self.select_all)
         elif self.field.required and not self.value:
-            self._show(self.field.offered)
+            self._show(self.field.offered, 0)
 
     def on_blur(self) -> None:
         """Close the list."""
