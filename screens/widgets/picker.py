@@ -150,7 +150,16 @@ class Picker(Input):
             return False
         self._replace_word(picked)
         self.close()
+        if self.field.several:
+            self.suggest(f"{self.value} ")
+            self._show(self._not_taken, used=True)
         return not self.field.several
+
+    @property
+    def _not_taken(self) -> Sequence[Pick]:
+        """What can still be picked; of several values, each only once."""
+        taken = self.value.split(" ")[:-1] if self.field.several else []
+        return [pick for pick in self.field.offered if pick.value not in taken]
 
     def complete(self) -> bool:
         """Take the entry that was moved to, or complete the text as a shell does; returns whether the text changed."""
@@ -194,11 +203,11 @@ class Picker(Input):
             return
         if self.field.several and self._word in {pick.value for pick in self.field.offered}:
             self.suggest(f"{self.value} ")
-        values = [pick.value for pick in self.field.offered]
+        values = [pick.value for pick in self._not_taken]
         cursor = 0
         if self._word in values:
             cursor = values.index(self._word)
-        self._show(self.field.offered, cursor, used=True)
+        self._show(self._not_taken, cursor, used=True)
 
     def _show(self, matches: Sequence[Pick], cursor: int | None = None, *, used: bool = False) -> None:
         self._listed_for = self.value

@@ -18,6 +18,7 @@ async def test_picking_with_the_keyboard(tmp_path: Path) -> None:
         Field(name="role", label="Role").choosing((Pick("a", meaning="first"), Pick("b", meaning="second"))),
         Field(name="file", label="File", kind=FieldKind.FILE),
         Field(name="out", label="Out", kind=FieldKind.FILE, written=True, suggested=f"{tmp_path}/new.csr"),
+        Field(name="subnets", label="Subnets", several=True, picks=(Pick("a"), Pick("b"), Pick("c"))),
     )
     form = Form(path=("try",), title="Try", help="", fields=fields, changes=False, plans=False)
     async with opened(size=(100, 40)) as stage:
@@ -33,4 +34,5 @@ async def test_picking_with_the_keyboard(tmp_path: Path) -> None:
         await stage.pilot.press("right", "down", "enter", "escape")
         assert window.filled["out"] == (f"{tmp_path}/certs/new.csr",)
         assert not window.controls["out"].matches
-        assert stage.app.screen is window
+        await stage.pilot.press("enter", "right", "enter", "down", "enter")
+        assert window.filled["subnets"] == ("a", "b")
