@@ -180,6 +180,8 @@ def key_count(check: SyncCheck, name: str) -> str:
 
 def _note(check: SyncCheck, name: str) -> str:
     shown = key_count(check, name)
+    if shown == "1":
+        return "1 key"
     if shown[:1].isdigit():
         return f"{shown} keys"
     return shown

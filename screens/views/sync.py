@@ -20,6 +20,7 @@ from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.shared_forms import COMPARE
 from hsmctl.screens.state.short_names import listed
+from hsmctl.screens.state.token_steps import token_steps
 from hsmctl.screens.views import sync_coverage, sync_evidence, sync_matrix
 from hsmctl.screens.views.check_verdict import check_scope, check_verdict
 from hsmctl.screens.views.cluster_screen import ClusterOrTokenScreen
@@ -222,13 +223,11 @@ class SyncScreen(ClusterOrTokenScreen):
             self.rows.action_move(-len(self.rows.rows.items))
 
     def reload(self) -> None:
-        """Check again after a change, which may have been the repair. The lab is checked anyway."""
+        """Check again after a change, which may have been the repair. The lab and tokens are checked anyway."""
         check = self.check
         if not (check.at and self._finding(first=True)) or check.login_refused:
             return
-        if self.cluster is None:
-            self.hsmctl_app.check_tokens(self.session)
-        elif not self.session.conveniences.free_reads:
+        if self.cluster and not self.session.conveniences.free_reads:
             self.hsmctl_app.check(self.cluster)
 
     def form_values(self, form: Form) -> FieldValues | None:
@@ -425,6 +424,12 @@ class SyncScreen(ClusterOrTokenScreen):
         """The selected finding or else the worst, and its steps. A passed check leaves only a hold to release."""
         held = self._cluster_id in self.fleet.holds
         check = self.check
+        if self.cluster is None and check.judgement and check.judgement.different:
+            row = self.rows.current
+            if not isinstance(row, ComparedKey) or row.agrees:
+                row = check.judgement.different[0]
+            names = [reading.replica.name for reading in check.judgement.report.readings]
+            return self._finding() or self._finding(first=True), token_steps(row, names)
         if finding := self._finding() or self._finding(first=True):
             if steps := finding.with_hold(held=held).steps:
                 return finding, steps

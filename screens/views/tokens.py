@@ -15,6 +15,7 @@ from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.state.shared_forms import COMPARE, FAILED_LOGINS, MECHANISMS, RESET_LOGIN, TEST_TOKEN
 from hsmctl.screens.state.token_reader import TokenReader
 from hsmctl.screens.views.check_verdict import check_verdict, token_status
+from hsmctl.screens.views.command_runner import HandedOver
 from hsmctl.screens.views.overall_screen import OverallScreen
 from hsmctl.screens.views.row_data import RowData
 from hsmctl.screens.widgets.banner import verdict_lines
@@ -140,8 +141,8 @@ class TokensScreen(OverallScreen):
     def action_check(self, arguments: str = "") -> None:
         """Compare the tokens of the selected one's context, and show the result."""
         if self.token:
-            self.check_tokens(self.token, arguments)
             self.hsmctl_app.go_to_token(SYNC.name, self.token)
+            self.app.screen.post_message(HandedOver(CHECK.name, arguments))
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the selected token."""

@@ -81,7 +81,7 @@ async def test_several_tokens_are_listed_compared_and_each_gets_its_own_commands
         assert "desk-key" not in stage.text
         assert stage.app.current_screen.form_values(forms.form(("key", "delete")))["on"] == ("spare",)
         await stage.press("s", "c")
-        await stage.sees("spare lacks key desk-key", "1 problem")
+        await stage.sees("spare lacks key desk-key", "1 problem", "Restore it on spare from a backup")
         await stage.press("escape")
         await stage.sees_line("spare", "lacks desk-key")
         assert stage.app.current_screen.selected_id == "spare"
