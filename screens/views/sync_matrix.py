@@ -203,7 +203,7 @@ _NAME_FROM_WIDTH = 9
 Line = ComparedKey | AgreeingKeys
 """One key, or a group of keys that agree."""
 
-_ABSENT = (Cell.MISSING, Cell.UNREADABLE, None)
+_ABSENT = (Cell.MISSING, Cell.HEALING, Cell.UNREADABLE, None)
 """Results that do not count as a copy; None means no answer yet."""
 
 
