@@ -50,11 +50,20 @@ def with_picks(situation: Situation) -> Form:
     form = situation.form
     fields = []
     for field in form.fields:
-        if field.kind is FieldKind.TEXT and field.name not in situation.filled:
+        if _may_be_file(form, field):
+            fields.append(replace(field, kind=FieldKind.FILE))
+        elif field.kind is FieldKind.TEXT and field.name not in situation.filled:
             fields.append(replace(field, picks=_picks(situation, argument_kind(form, field))))
         else:
             fields.append(field)
     return replace(form, fields=tuple(fields))
+
+
+def _may_be_file(form: Form, field: Field) -> bool:
+    """Return whether a text usually names a file, although its command takes other names too."""
+    if field.name == "key":
+        return form.path[0] in ("posture", "quorum", "recovery", "user")
+    return (form.path[0], field.name) in (("cluster", "ca_key"), ("mtls", "file"))
 
 
 def _picks(situation: Situation, kind: ArgumentKind) -> tuple[Pick, ...]:

@@ -16,7 +16,7 @@ from hsmctl.screens.forms.registry import layout_for
 from support.world import CLUSTER, ZONES, World, lab_context, three_hsms
 
 from hsmctl.app import forms
-from hsmctl.app.form_fields import FieldValues, Form, command_line, settled
+from hsmctl.app.form_fields import FieldKind, FieldValues, Form, command_line, settled
 from hsmctl.app.root import MODULES
 from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.errors import UsageError
@@ -115,6 +115,7 @@ def test_hosts_azs_and_the_backups_that_fit_are_picked_in_generated_forms() -> N
         return [pick.value for pick in layout_for(_situation(command, context))({})[name].offered]
 
     assert offered("net probe", "typed_clients") == offered("client add", "host") == ["app1"]
+    assert layout_for(_situation("quorum sign"))({})["key"].kind is FieldKind.FILE
     assert offered("key csr", "hosts") == []
     assert offered("cluster what-if", "zone") == list(ZONES)
     assert offered("backup copy", "backup") == [READY.backup_id]
