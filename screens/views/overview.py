@@ -184,13 +184,15 @@ class OverviewScreen(ClusterBaseScreen):
             self.set_focus(self._part or self.table)
         self._show_zones()
         clients = client_rows(status)
+        is_unread = status is None and self.fleet.status_error
         self._clients.can_focus = bool(clients)
-        self._clients.show(clients, client_columns(clients))
-        if status is None and self.fleet.status_error:
-            self._clients.set_empty_text(NOT_READ)
+        if clients != list(self._clients.rows.items):
+            self._clients.show(clients, client_columns(clients))
+        if not clients:
+            self._clients.set_empty_text(NOT_READ if is_unread else no_client_lines(status))
+        if is_unread:
             self._backups.show(NOT_READ)
         else:
-            self._clients.set_empty_text(no_client_lines(status))
             self._backups.draw(lambda room: backup_lines(status, now(), room))
         self._capacity.show(cluster, status)
         self._show_sessions()

@@ -62,23 +62,31 @@ class ProblemPanel(Panel):
 
     def _explanation(self, problem: Problem, width: int) -> list[Spans]:
         """The effect, or else the cause if the row is cut, or else the next step; then the keys."""
-        explanation = ""
-        if problem.details:
-            explanation = f"{problem.details.effect} {problem.details.caution}".strip()
-        beside_width = 24 if self._of_several else 4
-        if not explanation and len(problem.says) > width - beside_width:
-            explanation = sentence(problem.says.rpartition(": ")[2])
-        explanation = explanation or f"Next: {next_step_text(problem.next_step)}"
         if self.screen.has_class("-tall"):
             most_lines = 3
         elif self.table.counts[0] == 1:
             most_lines = 2
         else:
             most_lines = 1
+        explanation = ""
+        if problem.details:
+            explanation = f"{problem.details.effect} {problem.details.caution}".strip()
+        beside_width = 24 if self._of_several else 4
+        if not explanation and len(problem.says) > width - beside_width:
+            explanation = sentence(_cause(problem.says, most_lines * (width - 3)))
+        explanation = explanation or f"Next: {next_step_text(problem.next_step)}"
         lines = wrap_spans((("   ", TextRole.PLAIN), (explanation, TextRole.MUTED)), width, most_lines)
         if self.table.is_selection_gone:
             return [*lines, (("   ", TextRole.PLAIN), *keycap("↓", "Select"), (_GONE, TextRole.MUTED))]
         return [*lines, self._keys(problem, width)]
+
+
+def _cause(says: str, room: int) -> str:
+    """What follows the first colon; if that is too long, what follows the next."""
+    cause = says.partition(": ")[2] or says
+    while len(cause) > room and ": " in cause:
+        cause = cause.partition(": ")[2]
+    return cause
 
 
 def show_problems(table: Table[Problem], problems: Sequence[Problem], columns: Sequence[TableColumn[Problem]]) -> None:
