@@ -70,7 +70,10 @@ class _Late:
 
         def late(*arguments, **options):
             self._answers.wait(f"{type(self._adapter).__name__}.{name}")
-            return method(*arguments, **options)
+            try:
+                return method(*arguments, **options)
+            except KeyError as error:  # how the world in memory says that it has no such host or token
+                raise Unreachable(str(error), "there is none of this name") from error
 
         return late
 

@@ -19,6 +19,8 @@ from support.screens.stage import staged
 from support.world import CLUSTER, World, aes, aws_context, lab_context
 from support.world_faults import FAULTS, healthy
 
+from hsmctl.base.settings import Context
+from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.connection import Connection
 
 _SESSION = 500
@@ -88,11 +90,15 @@ async def _session(user: RandomUser, chance: random.Random, folder: Path, until:
 
 
 def _connections(failing: World, folder: Path) -> list[Connection]:
-    """A cluster with a client host, the lab with odd labels, and a region without clusters."""
+    """A cluster with a client host, the lab with odd labels, a region without clusters, and tokens without AWS."""
     lab = World(keys=(*World().keys, aes("鍵🔑-wide"), aes("[/bold]"), aes("\x1b[2J")))
     empty = World()
     empty.plane.held = {}
+    desk = World()
+    desk.tokens.held = {"dev": [aes("desk-key"), aes("both")], "spare": [aes("both")]}
+    tokens = tuple(TokenEntry(name=name, module="libsofthsm2.so") for name in desk.tokens.held)
     return [
+        desk.hsmctl(Context(name="desk", tokens=tokens), folder=folder),
         failing.hsmctl(failing.context, folder=folder),
         lab.hsmctl(lab_context(), folder=folder),
         empty.hsmctl(replace(aws_context(), name="new"), folder=folder),
