@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from hsmctl.base.fix import Fix
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
-from hsmctl.sync.rules.replicas.compared_key import ComparedKey
+from hsmctl.sync.rules.replicas.compared_key import PROVENANCE, ComparedKey
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.pkcs11_uri import uri_to_type
 
@@ -24,6 +24,7 @@ def token_steps(row: ComparedKey, names: Sequence[str]) -> tuple[NextStep, ...]:
         says = f"It is not extractable, so it cannot be copied from {source}."
         return (NextStep(StepAction.REPAIR, f"Restore it on {lacking[0]} from a backup", says),)
     copy = Fix.run("key", "copy", uri_to_type(key.identity), "--from", source, "--to", lacking[0])
-    return (
-        NextStep(StepAction.REPAIR, f"Copy it to {lacking[0]}", f"From {source}; the plan comes first.", copy.command),
-    )
+    says = f"From {source}; the plan comes first."
+    if provenance := sorted(PROVENANCE & key.attributes):
+        says += f" The copy counts as imported: on tokens of one vendor it still differs in {', '.join(provenance)}."
+    return (NextStep(StepAction.REPAIR, f"Copy it to {lacking[0]}", says, copy.command),)
