@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from slow.lab_records import journal
-from support.forked_runs import data, hsmctl, own_lab
+from support.forked_runs import Operator, data, hsmctl, own_lab
 
 pytestmark = pytest.mark.slow
 
@@ -27,6 +27,10 @@ def test_a_cluster_is_created_scaled_and_deleted(hsms: int) -> None:
         step("client configure local")
         step("client install-ca local")
         step(f"cluster activate {cluster} --sink file:{folder}/admin --second-sink file:{folder}/admin2 {confirm}")
+        admin = Operator({"admin": Path("admin").read_text().strip()})
+        # No HSM is deleted before this user has listed the keys.
+        step(f"user create ops_cu --role crypto-user --client local --sink file:{folder}/lab/secrets/ops_cu", admin)
+        step("key generate AES --label kept")
         step(f"cluster scale {cluster} --to {hsms}")
         step(f"cluster scale {cluster} --to 5 {confirm}")
         step(f"cluster scale {cluster} --to 0 --allow-outage 'the end of the test' {confirm}")
@@ -37,9 +41,9 @@ def test_a_cluster_is_created_scaled_and_deleted(hsms: int) -> None:
         print(f"{len(journal('step-done'))} steps, {calls().total()} requests to AWS")  # noqa: T201
 
 
-def step(line: str) -> None:
+def step(line: str, operator: Operator | None = None) -> None:
     before = calls()
-    seconds = hsmctl(line).seconds
+    seconds = hsmctl(line, operator=operator).seconds
     asked = calls() - before
     print(f"{line}: {seconds:.1f} s, {asked.total()} requests to AWS: {dict(asked.most_common(6))}")  # noqa: T201
 
