@@ -23,6 +23,7 @@ from hsmctl.change.operation_run import Run
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.client_options import ALLOW_STALE
 from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
@@ -35,7 +36,9 @@ from hsmctl.host.rules.client_check import UNCONFIGURED, ClientState, expected_a
 from hsmctl.host.rules.serving import hsm_addresses
 from hsmctl.state.known_problems import keep, recall
 from hsmctl.state.rules.past_check import ADDRESSES, KnownProblem, addresses_of
+from hsmctl.sync.removal_check import RemovalCheck
 from hsmctl.sync.rules.known_problems import CLIENT
+from hsmctl.sync.rules.last_copy import LastCopyInputs
 
 _READ_SECONDS = 20.0
 _WRITE_SECONDS = 180.0
@@ -94,12 +97,35 @@ class ClientUpdates(Service):
         hosts = self._read(cluster)
         if not _creations(plan) and not _remaining_hsms(cluster, _deleted_ids(plan)):
             parking = _reporting(_with_warnings(plan, _parking_warnings(hosts)), cluster)
+            parking = self._with_reading_host(parking, cluster, hosts)
             return PlanChoice(updating=parking, leaving_alone=parking)
         plan = _with_warnings(plan, _skipped_warnings(cluster, hosts))
+        leaving_alone = self._with_reading_host(_leaving_alone(plan, cluster, hosts), cluster, hosts)
         return PlanChoice(
             updating=_reporting(_updating(plan, hosts), cluster),
-            leaving_alone=_reporting(_leaving_alone(plan, cluster, hosts), cluster),
+            leaving_alone=_reporting(leaving_alone, cluster),
         )
+
+    def _with_reading_host(self, plan: Plan, cluster: Cluster, hosts: _Hosts) -> Plan:
+        """Refuse a plan that would stop halfway: the key check before each deletion needs a host that can connect."""
+        deleted_ids = _deleted_before_last_key_check(plan)
+        if not deleted_ids or not hosts.serving or not self.use(RemovalCheck).reads_keys(cluster):
+            return plan
+        kept_addresses = _addresses(_remaining_hsms(cluster, deleted_ids))
+        configured = {
+            address for entries in hosts.serving.values() for own in entries for address in own.entry.addresses
+        }
+        if configured & kept_addresses:
+            return plan
+        names = list(hosts.serving)
+        obstacle = Precondition(
+            what="a client host can check the keys before each deletion",
+            problem="no client host could check the keys before the last deletions",
+            holds=False,
+            why=f"the addresses on {some(names)} are those of HSMs that are deleted before",
+            fix=f"first run {_configure_command(names, cluster)}",
+        )
+        return replace(plan, preconditions=(*plan.preconditions, obstacle))
 
     def added_to(self, playbook: Playbook) -> Playbook:
         """The playbook for clusters with the update, and with a report on the hosts at the end of a plan."""
@@ -259,6 +285,19 @@ def _deletions(plan: Plan) -> list[HsmDeletion]:
 
 def _deleted_ids(plan: Plan) -> tuple[str, ...]:
     return tuple(deletion.hsm for deletion in _deletions(plan))
+
+
+def _deleted_before_last_key_check(plan: Plan) -> list[str]:
+    """The HSMs that are gone when the keys are checked for the last time, unless that check may fail."""
+    deleted_ids: list[str] = []
+    gone_at_check: list[str] = []
+    for step in plan.steps:
+        for check in step.preconditions:
+            if check.key == SafetyCheck.LAST_COPY and not LastCopyInputs.of(check.inputs).unchecked_reason:
+                gone_at_check = deleted_ids.copy()
+        if step.action == ClusterAction.DELETE_HSM:
+            deleted_ids.append(HsmDeletion.of(step.inputs).hsm)
+    return gone_at_check
 
 
 def _updating(plan: Plan, hosts: _Hosts) -> Plan:

@@ -69,6 +69,11 @@ class RemovalCheck(Service):
             readers={**playbook.readers, SafetyCheck.LAST_COPY: self._read},
         )
 
+    def reads_keys(self, cluster: Cluster) -> bool:
+        """Whether the check lists the keys itself, which needs a stored login and a client host."""
+        context = self.connection.context_of(cluster)
+        return bool(context.user and is_stored(context.password) and self.connection.host_names(cluster))
+
     def _read(self, planned: Precondition, results: StepResults) -> Precondition:
         cluster = self.account.cluster(results["cluster_id"])
         inputs = LastCopyInputs.of(planned.inputs)
@@ -92,8 +97,7 @@ class RemovalCheck(Service):
 
     def _checked(self, cluster: Cluster, leaving: Collection[str]) -> tuple[KeyRisks, Collection[str]]:
         """The result of a new check, and the subjects whose stored problems it supersedes."""
-        context = self.connection.context_of(cluster)
-        if not (context.user and is_stored(context.password) and self.connection.host_names(cluster)):
+        if not self.reads_keys(cluster):
             basis = "keys were not checked now, which needs a stored login and a client host; run hsmctl sync check"
             return KeyRisks(basis=basis), ()
         try:

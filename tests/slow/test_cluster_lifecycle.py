@@ -32,7 +32,7 @@ def test_a_cluster_is_created_scaled_and_deleted(hsms: int) -> None:
         step(f"user create ops_cu --role crypto-user --client local --sink file:{folder}/lab/secrets/ops_cu", admin)
         step("key generate AES --label kept")
         step(f"cluster scale {cluster} --to {hsms}")
-        step(f"cluster scale {cluster} --to 5 {confirm}")
+        step(f"cluster scale {cluster} --to 5 --update-clients {confirm}")
         step(f"cluster scale {cluster} --to 0 --allow-outage 'the end of the test' {confirm}")
         step(f"cluster delete {cluster} {confirm}")
         started = journal("operation-started")

@@ -224,3 +224,19 @@ def test_the_replacement_of_an_hsm_that_lacked_a_key_may_hold_its_last_copy(worl
     report = world.hsmctl(stored).use(EvidenceChecks).check(three_hsms(), frozenset(EvidenceLevel))
     assert at_risk_now(report, [GOOD]) == []
     assert [key.name for key in at_risk_now(report, ["hsm-replaced"])] == ["lacking"]
+
+
+@pytest.mark.parametrize("line", [PARK, "cluster scale --to 1 --allow-outage test --allow-single-az test"])
+def test_a_plan_is_refused_if_its_first_deletion_leaves_no_host_for_the_next_key_check(world, stored, line):
+    first = three_hsms().hsms[0 if line == PARK else 1]
+    assert f"1 delete {first.hsm_id}" in planned(world, stored, line).out
+    world.clients.hosts.update(dict.fromkeys(world.clients.hosts, (first.address,)))
+    refused = planned(world, stored, line)
+    assert refused.code == ExitCode.CONFLICT
+    assert "no client host could check the keys before the last deletions" in refused.out
+    assert planned(world, stored, f"{line} {UNEQUAL}").code == 0
+    assert planned(world, world.context, line).code == 0  # without a stored login, no host is asked
+
+    advice = refused.out.partition("first run hsmctl ")[2].partition("\n")[0]
+    assert hsmctl(world, *advice.split(), context=stored).code == 0
+    assert planned(world, stored, line).code == 0
