@@ -10,6 +10,7 @@ import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
+from functools import partial
 from pathlib import Path
 
 from hsmctl.aws.cluster import Backup, Cluster
@@ -18,8 +19,9 @@ from hsmctl.base.polling import Wait, until
 from hsmctl.base.text_format import counted, instant, lasting
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.interlock import SafetyCheck
-from hsmctl.change.rules.operation import OperationFailed, StepResults
+from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.change_preconditions import crypto_user_uses, host_uses
 from hsmctl.cluster.clusters import Clusters
@@ -214,7 +216,9 @@ class Drills(Service):
             DrillAction.ADMIT_CLIENT: _going_on(Runner(self._admit)),
             ClusterAction.CREATE_HSM: _going_on(usual[ClusterAction.CREATE_HSM]),
             ClusterAction.WAIT_HSM: _going_on(usual[ClusterAction.WAIT_HSM]),
-            DrillAction.COMPARE_MANIFEST: Runner(self._compare, self._recorded, uses=crypto_user_uses),
+            DrillAction.COMPARE_MANIFEST: Runner(
+                self._compare, self._recorded, uses=crypto_user_uses, secrets=self._secrets
+            ),
             **self.use(DrillRemoval).runners(),
             DrillAction.UNCONFIGURE_CLIENT: Runner(self._unconfigure, uses=host_uses),
             DrillAction.REPORT_DRILL: Runner(self._report),
@@ -251,6 +255,10 @@ class Drills(Service):
             result = replace(result, says=str(error), fix=error.hint)
         self.journal.append(RECORD, {"cluster": result.cluster_id, "what": str(result), "result": result})
         return {"result": str(result)}
+
+    def _secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
+        source = DrillInputs.of(step.inputs).source
+        yield StepSecret(read=partial(self.connection.checking_login, source))
 
     def _recorded(self, step: Step, _: StepResults) -> StepResults | None:
         result = self._result_of(step)
@@ -328,7 +336,7 @@ def _on_temporary(runner: Runner) -> Runner:
             return runner.look(step, known(step, found))
         return None
 
-    return Runner(run, look, late=runner.late, uses=runner.uses)
+    return Runner(run, look, late=runner.late, uses=runner.uses, secrets=runner.secrets)
 
 
 def _going_on(runner: Runner, after: type[HsmctlError] = HsmctlError) -> Runner:

@@ -20,6 +20,9 @@ T = TypeVar("T")
 class UnfinishedWorkFinder(Service):
     """Reads the journal, and asks AWS only about what it finds there."""
 
+    last_running: tuple[Operation, ...] = ()
+    """The operations that a process was running when the interrupted ones were last looked for."""
+
     def interrupted(self, operations: Sequence[Operation] | None = None) -> list[Operation]:
         """The open operations of all accounts that no process is running; by default those of the journal."""
         runner = self.connection.operations
@@ -33,6 +36,7 @@ class UnfinishedWorkFinder(Service):
             return last_by_target[operation.plan.target] is operation and bool(runner.running_by(operation))
 
         idle_operations = [operation for operation in open_operations if not is_running(operation)]
+        self.last_running = tuple(operation for operation in open_operations if operation not in idle_operations)
         if not idle_operations:
             return []
         # One that has ended between reading the journal and its lock was not interrupted.

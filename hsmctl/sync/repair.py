@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
@@ -17,8 +18,9 @@ from hsmctl.base.errors import Conflict, Denied, Partial, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions, crypto_user_uses
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
@@ -87,7 +89,9 @@ class KeyRepair(Service):
             RepairAction.SHARE_KEY: Runner(self._share, lambda _, __: None),
             RepairAction.CHECK_KEY: Runner(self._check),
         }
-        runners = {action: replace(runner, uses=crypto_user_uses) for action, runner in runners.items()}
+        runners = {
+            action: replace(runner, uses=crypto_user_uses, secrets=self._secrets) for action, runner in runners.items()
+        }
         preconditions = self.use(ChangePreconditions)
         return Playbook(runners, preconditions.readers, preconditions.looking)
 
@@ -215,6 +219,15 @@ class KeyRepair(Service):
             if wrong:
                 raise Partial(_named(key), f"HSMs still disagree: {', '.join(wrong)}", "hsmctl sync check --via login")
         return {"key": inputs.reference, "release": f"hsmctl sync hold release {inputs.cluster_id} --reason …"}
+
+    def _secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        cluster_id = operation.found["cluster_id"]
+
+        def log_in() -> None:
+            with self._session(cluster_id, step.inputs.get("host", "")):
+                pass
+
+        yield StepSecret(read=partial(self.connection.checking_login, cluster_id), test=log_in)
 
     @contextmanager
     def _session(self, cluster_id: str, host: str) -> Iterator[CliSession]:

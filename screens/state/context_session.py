@@ -6,6 +6,7 @@ widget.
 
 from __future__ import annotations
 
+import os
 from asyncio import Lock
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -47,6 +48,8 @@ STATUS_SECONDS = 20.0
 SLOW_SECONDS = 1.5
 """From how many seconds AWS counts as slow."""
 _CLUSTERS_PER_PAGE = 25
+_ELSEWHERE_SECONDS = 120.0
+"""How long an operation of another process is shown as running without a new look at the journal."""
 LAB_PACE = 5
 STATUS_EVERY = 300.0
 """Age in seconds from which the status is read again automatically."""
@@ -102,6 +105,9 @@ class ContextSession:
         self._circumstances: Circumstances | None = None
         self._reading_status = False
         self._reading_unfinished = False
+        self._runs_elsewhere: tuple[RunningChange, ...] = ()
+        self._elsewhere_until = 0.0
+        """Until when, on the monotonic clock, the operations of other processes count as running."""
 
     @cached_property
     def _facts(self) -> KnownFacts:
@@ -212,6 +218,7 @@ class ContextSession:
                 epoch = self.epoch
                 statuses = tuple(self.fleet.statuses.values())
                 work = await call(lambda: _unfinished(self.connection), seconds=STATUS_SECONDS + 10.0)
+                await self._note_runs_elsewhere()
                 problems = work_problems(statuses, work)
                 if problems != self.fleet.unfinished:
                     self._set_fleet(self.fleet._replace(unfinished=problems))
@@ -219,6 +226,28 @@ class ContextSession:
             self._set_fleet(self.fleet._replace(status_error=error))
         finally:
             self._reading_unfinished = False
+
+    async def _note_runs_elsewhere(self) -> None:
+        from hsmctl.screens.state.running_change import of_journal
+
+        fleet = self.fleet
+        clock = self.connection.clock
+        operations = await call(partial(_running_elsewhere, self.connection, fleet.account, fleet.region))
+        self._runs_elsewhere = tuple(self._named(of_journal(operation, clock.now())) for operation in operations)
+        self._elsewhere_until = clock.monotonic() + _ELSEWHERE_SECONDS
+
+    def _named(self, run: RunningChange) -> RunningChange:
+        if run.plan.cluster_id and (cluster := self.fleet.cluster(run.plan.cluster_id)):
+            return replace(run, cluster_name=cluster.name)
+        return run
+
+    @property
+    def running(self) -> tuple[RunningChange, ...]:
+        """The operations that run here, then those that other processes were just seen to run."""
+        own_runs = tuple(run for run in self.fleet.runs if run.running)
+        if self._runs_elsewhere and self.connection.clock.monotonic() < self._elsewhere_until:
+            return *own_runs, *self._runs_elsewhere
+        return own_runs
 
     def _outdated(self, what: str) -> bool:
         return self._read_in.get(what) != self.epoch
@@ -364,8 +393,7 @@ class ContextSession:
 
         clock = self.connection.clock
         run = RunningChange(plan=plan, began=clock.now(), done=done)
-        if plan.cluster_id and (cluster := self.fleet.cluster(plan.cluster_id)):
-            run = replace(run, cluster_name=cluster.name)
+        run = self._named(run)
         index = len(self.fleet.runs)
         self._set_fleet(self.fleet._replace(runs=(*self.fleet.runs, run)))
         try:
@@ -463,6 +491,23 @@ def _read_stored(connection: Connection, cluster: Cluster) -> StoredFacts:
 
 def _with_run_at(runs: tuple[RunningChange, ...], index: int, run: RunningChange) -> tuple[RunningChange, ...]:
     return (*runs[:index], run, *runs[index + 1 :])
+
+
+def _running_elsewhere(connection: Connection, account: str, region: str) -> list[Operation]:
+    """Return the operations of other processes in this account and region, from the journal as it was just read."""
+    from hsmctl.status.unfinished import UnfinishedWorkFinder
+
+    return [
+        operation
+        for operation in connection.use(UnfinishedWorkFinder).last_running
+        if operation.plan.account in ("", account)
+        and operation.plan.region in ("", region)
+        and (connection.operations.running_elsewhere(operation) or _is_local_other(connection, operation))
+    ]
+
+
+def _is_local_other(connection: Connection, operation: Operation) -> bool:
+    return connection.operations.holder(operation) not in (None, os.getpid())
 
 
 def _unfinished(connection: Connection) -> tuple[UnfinishedWork, ...]:

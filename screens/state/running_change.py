@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
-from hsmctl.change.rules.operation import StepState
+from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.plan import Plan
 
 KEPT = 200
@@ -68,6 +68,19 @@ class RunningChange:
         if number == self.number and self.running:
             return StepState.UNCERTAIN
         return StepState.PLANNED
+
+
+def of_journal(operation: Operation, now: datetime) -> RunningChange:
+    """Return an operation that another process is running, as far as the journal shows it."""
+    done = len(operation.steps) - len(operation.left)
+    return RunningChange(
+        plan=operation.plan,
+        began=operation.started_at or now,
+        operation_id=operation.operation_id,
+        number=min(done + 1, len(operation.steps)),
+        step_began=operation.updated_at,
+        done=done,
+    )
 
 
 def with_event(run: RunningChange, event: Event, now: datetime) -> RunningChange:

@@ -85,7 +85,7 @@ class ScreenBars:
         """Show the running operations above the key line; the widget exists only while there are any."""
         screen = self._screen
         app = screen.hsmctl_app
-        runs = [run for member in app.sessions.members for run in member.fleet.runs if run.running]
+        runs = [run for member in app.sessions.members for run in member.running]
         commands = app.background_commands.titles
         if not (runs or commands):
             if self._strip:
@@ -148,7 +148,7 @@ def _state(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
         yield Part(((f"{sessions.read} of {sessions.total} regions read", TextRole.WARN),), FLEET)
     elif sessions.many and roomy:
         yield Part(((f"{sessions.total} regions", TextRole.PLAIN),), FLEET)
-    runs = sum(run.running for member in sessions.members for run in member.fleet.runs)
+    runs = sum(len(member.running) for member in sessions.members)
     if operations := runs + len(app.background_commands.titles):
         count = str(operations)
         if roomy:

@@ -355,6 +355,8 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         """If the plan is longer than the window, keep its cost and what cannot be undone in sight."""
         if self._frame.show_vertical_scrollbar:
             self._frame.add_class("-long")
+        elif self._frame.outer_size.height < self.size.height:  # it scrolled only while the size was changing
+            self._frame.remove_class("-long")
         self._name_keys()
 
     def _name_keys(self) -> None:
@@ -510,7 +512,8 @@ def refusal_text(refusal: Refusal, refused_logins: int) -> str:
     """Say why a password was not accepted. `refused_logins` counts those that the window has sent in vain."""
     prompt = refusal.question.prompt
     if isinstance(refusal.error, LoginBlocked):
-        return f"This {prompt} was refused before, and was not sent again. Type another, or run :reset_login."
+        retry = "if it is right by now, :reset_login allows it"
+        return f"This {prompt} was refused before, and was not sent again. Type another; {retry}."
     if isinstance(refusal.error, PinRefused):
         tries = counted(refused_logins, "failed login")
         return f"The {prompt} was refused ({tries} here). CloudHSM locks a user after 5, other tokens maybe sooner."

@@ -35,6 +35,7 @@ class PasswordWindow(ModalScreen[Secret | None]):
     def __init__(self, prompt: Prompt) -> None:
         super().__init__()
         self._prompt = prompt
+        self._expired = False
         self._first: Secret | None = None
         """The first entry of a new password."""
         self._typed = Input(password=True, compact=True)
@@ -56,7 +57,17 @@ class PasswordWindow(ModalScreen[Secret | None]):
 
     def on_mount(self) -> None:
         """Start the time limit."""
-        self.set_timer(OPEN_SECONDS, lambda: self.dismiss(None))
+        self.set_timer(OPEN_SECONDS, self._expire)
+
+    def on_screen_resume(self) -> None:
+        """Close now if the time ended while another window was on top."""
+        if self._expired:
+            self._expire()
+
+    def _expire(self) -> None:
+        self._expired = True
+        if self.is_active:
+            self.dismiss(None)
 
     def on_input_submitted(self) -> None:
         """Submit with enter, too."""

@@ -7,6 +7,8 @@ import asyncio
 import pytest
 from hsmctl.screens import password_asker
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.widgets import password_window
+from hsmctl.screens.widgets.result_window import ResultWindow
 from support.screens.stage import Stage, opened
 
 from hsmctl.base.errors import UsageError
@@ -31,6 +33,19 @@ async def test_escape_refuses() -> None:
         await stage.pilot.press("escape")
         with pytest.raises(UsageError, match="no password was entered"):
             await asking
+
+
+async def test_the_window_closes_when_its_time_is_over_and_takes_no_other_with_it(monkeypatch) -> None:
+    monkeypatch.setattr(password_window, "OPEN_SECONDS", 0.05)
+    answers = []
+    async with opened() as stage:
+        lower = password_window.PasswordWindow(Prompt(PromptKind.PASSWORD, "ops_cu"))
+        stage.app.push_screen(lower, answers.append)
+        await stage.app.push_screen(upper := ResultWindow("Result", []))
+        await stage.pilot.pause(0.1)
+        assert stage.app.screen is upper
+        await stage.pilot.press("escape")
+        await stage.until(lambda: answers == [None], "the refusal")
 
 
 async def _asked(stage: Stage) -> asyncio.Task[Secret]:

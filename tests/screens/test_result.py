@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+import os
 from datetime import timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.widgets.glyph import TextRole
 from hsmctl.screens.widgets.operation_strip import strip_lines
 from hsmctl.screens.widgets.result_window import ResultWindow, suggested_name
+from support.screens.operation_world import with_operation
 from support.screens.stage import opened
-from support.world import ACCOUNT, CLUSTER, NOW, REGION
+from support.world import ACCOUNT, CLUSTER, NOW, REGION, World
 from textual.widgets import Input
 
+from hsmctl.app import forms
+from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.plan import Plan, Step
 
 PEM = f"-----BEGIN PUBLIC KEY-----\n{'A' * 200}\n-----END PUBLIC KEY-----\n"
@@ -58,3 +64,24 @@ def test_the_strip_has_title_step_and_times(width: int) -> None:
     assert " ".join(first.split()) == "● Add 1 HSM to pay step 2/2 wait 3 min, usually 6 min"
     assert len(first) == width
     assert others == "● 3 more operations running"
+
+
+@pytest.mark.parametrize(
+    ("holder", "shown"), [(os.getpid() + 1, [(2, 1)]), (os.getpid(), []), (None, [])], ids=["other", "own", "none"]
+)
+async def test_an_operation_of_another_process_is_shown_while_it_is_known_to_run(holder, shown) -> None:
+    world = with_operation(World(), CLUSTER)
+    connection = world.hsmctl()
+    connection.locks = SimpleNamespace(holder=lambda _: holder, holder_elsewhere=lambda _: "")
+    session = ContextSession(connection, lambda _: None)
+    await session.look()
+    await session.read_unfinished()
+    assert [(run.number, run.done) for run in session.running] == shown
+    world.clock.sleep(121)
+    assert session.running == ()
+
+
+def test_no_result_holds_a_plain_data_key() -> None:
+    values = {"key": ["db-kek-000"], "file": ["dump.key"], "plaintext": ["-"]}
+    with pytest.raises(UsageError, match="standard"):
+        forms.fill(World().hsmctl(), forms.form(("key", "data-key", "decrypt")), values)
