@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from hsmctl.screens.state.command import Offer, UiCommand
 from hsmctl.screens.state.menu_search import begins_an_entry, matching
 from hsmctl.screens.views.registry import commands_by_screen
 from support.screens.stage import opened
+from support.world import CLUSTER, World
 
 OFFERS = (
     Offer(UiCommand("drill", "restore it in a temporary cluster", label="test a restore"), ("T",), ""),
@@ -68,3 +71,15 @@ async def test_a_click_opens_a_tab():
 def test_no_label_spells_an_abbreviation_as_a_word():
     words = {word for _, command in commands_by_screen() for word in command.title.split()}
     assert not [word for word in words if word.upper() in ("CA", "CSR", "HSM", "KMS", "MAC") and not word.isupper()]
+
+
+async def test_a_list_says_when_its_selected_row_is_gone():
+    world = World()
+    async with opened(world) as stage:
+        await stage.press("2")
+        cluster = world.plane.held[CLUSTER]
+        world.plane.held[CLUSTER] = replace(cluster, hsms=cluster.hsms[1:])
+        await stage.press("r")
+        await stage.sees("the selected row is gone")
+        await stage.press("down")
+        await stage.misses("the selected row is gone")
