@@ -98,9 +98,9 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
     "fleet": {"check": ("", _checked), "create": ("", "cluster create"), "new": ("", "cluster up NAME")},
     "cluster": {
         "check": ("", _checked),
-        "hold": ("a reason", "hold: cluster-"),
-        "release": ("a reason", "release: cluster-"),
-        "add": ("", "Create an HSM"),
+        "hold": ("a reason", "lab is on hold"),
+        "release": ("a reason", "Released the hold on lab"),
+        "add": ("", "Balanced takes the AZs"),
         "remove": ("", f"Delete {HSMS[0]}"),
         "replace": ("", "Create an HSM"),
         **{each.name: ("", f"$ hsmctl --lab {' '.join(each.form)}") for each in FORMS},
@@ -108,8 +108,8 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
     "sync": {
         "check": ("", _checked),
         "all": ("", "Fold keys"),
-        "hold": ("a reason", "hold: cluster-"),
-        "release": ("a reason", "release: cluster-"),
+        "hold": ("a reason", "lab is on hold"),
+        "release": ("a reason", "Released the hold on lab"),
         "evidence": ("", ".json"),
     },
     "key": {
@@ -175,9 +175,9 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
     "overview": {
         "evidence": ("", ".json"),
         "check": ("", _checked),
-        "hold": ("a reason", "hold: cluster-"),
-        "release": ("a reason", "release: cluster-"),
-        "add": ("", "Create an HSM"),
+        "hold": ("a reason", "lab is on hold"),
+        "release": ("a reason", "Released the hold on lab"),
+        "add": ("", "Balanced takes the AZs"),
         "remove": ("", "hsm remove"),
         "replace": ("", "hsm replace"),
     },
@@ -190,7 +190,7 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "remove": ("", f"Delete {HSMS[0]}"),
         "replace": ("", "Create an HSM"),
     },
-    "operation": {"resume": ("", "only an interrupted operation"), "abandon": ("", ":abandon REASON")},
+    "operation": {"resume": ("", "only an interrupted operation"), "abandon": ("", "can be abandoned")},
     "lab": {"inject": ("", ":inject"), "clear": ("", ":clear"), "play": ("", ":play")},
     "integration": {
         **{verb: ("", f"integration {verb}") for verb in ("apply", "plan", "guide")},
@@ -207,8 +207,9 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
 """The other commands, by screen."""
 
 
+@pytest.mark.parametrize("step", [4, pytest.param(1, marks=pytest.mark.slow)], ids=["some forms", "all forms"])
 @pytest.mark.parametrize("noun", [noun.name for noun in NOUNS])
-async def test_every_command_of_a_screen_does_what_it_says(noun: str, tmp_path: Path) -> None:
+async def test_every_command_of_a_screen_does_what_it_says(noun: str, step: int, tmp_path: Path) -> None:
     context = replace(lab_context(), clients=(ClientEntry(name="app1", source="10.0.0.7"),))
     if noun == "token":
         context = replace(context, tokens=tuple(TokenEntry(name=name, module="/lib/p11.so") for name in "ab"))
@@ -218,8 +219,10 @@ async def test_every_command_of_a_screen_does_what_it_says(noun: str, tmp_path: 
         own = {command.name for command in screen.commands if command not in COMMON}
         forms = {command.name for command in screen.commands if command.form}
         assert own - forms <= set(OWN[noun]) <= own
+        chosen_forms = [name for name in OWN[noun] if name in forms][::step]
         for name, (argument, seen) in OWN[noun].items():
-            await _run(stage, noun, name, argument, seen)
+            if name not in forms or name in chosen_forms:
+                await _run(stage, noun, name, argument, seen)
 
 
 async def test_every_command_of_all_screens_does_what_it_says(tmp_path: Path) -> None:
@@ -248,8 +251,10 @@ async def _run(stage: Stage, noun: str, name: str, argument: str, seen: Seen) ->
 async def _arrive(stage: Stage, noun: str) -> BaseScreen:
     """Open a screen on top of the fleet, with changes allowed."""
     app = stage.app
-    while not isinstance(app.screen, BaseScreen):
-        await stage.pilot.press("escape")
+    for _ in range(2 * len(app.screen_stack)):  # a form with changes asks for a second key
+        if not isinstance(app.screen, BaseScreen):
+            await stage.pilot.press("escape")
+    await stage.until(lambda: isinstance(app.screen, BaseScreen), "a screen without a window")
     while len(app.screen_stack) > 1:
         await app.pop_screen()
     app.clear_notifications()

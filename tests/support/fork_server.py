@@ -41,18 +41,12 @@ STAND_IN = """#!{python} -IS
 import _signal, _socket, marshal, posix, sys
 
 words = sys.argv[1:]
-program = None
-if words[:3] == ["-P", "-m", "hsmctl.lab"]:
-    program = "supervisor" if words[3] == "serve" else "commands"
-if words[:3] == ["-P", "-m", "hsmctl.agent"]:
-    program = "agent"
-if words[:3] == ["-P", "-m", "hsmctl.lab.client.configure"] and "--cluster-id" in words:
-    program = "configure"
-# The lab knows its other client hosts by their processes, and an isolated client needs its own namespace.
-if words[:3] == ["-P", "-m", "hsmctl.lab.client.cloudhsm_cli"] and "/clients/" not in words[3]:
-    program = "cli" if posix.readlink("/proc/self/ns/mnt") == {namespace!r} else None
+program = {programs!r}.get(words[2]) if words[:2] == ["-P", "-m"] else None
+if program == "commands" and words[3] == "serve":
+    program = "supervisor"
+is_isolated = posix.readlink("/proc/self/ns/mnt") != {namespace!r}
 server = _socket.socket(_socket.AF_UNIX, _socket.SOCK_SEQPACKET)
-if not program or server.connect_ex({folder!r} + "/" + program):
+if not program or is_isolated or server.connect_ex({folder!r} + "/" + program):
     posix.execv({python!r}, [{python!r}, *words])
 request = marshal.dumps((words[3:], posix.getcwd(), posix.environ, posix.umask(0)))
 streams = b"".join(number.to_bytes(4, sys.byteorder) for number in (0, 1, 2))
@@ -71,7 +65,8 @@ def serving(*, with_moto: bool) -> Iterator[None]:
     with tempfile.TemporaryDirectory(prefix="hsmctl-forks-") as folder:
         python = Path(folder, "python")
         namespace = str(Path("/proc/self/ns/mnt").readlink())
-        python.write_text(STAND_IN.format(python=sys.executable, folder=folder, namespace=namespace))
+        programs = {_module(program): program for program in ("commands", "configure", "cli", "agent")}
+        python.write_text(STAND_IN.format(python=sys.executable, folder=folder, namespace=namespace, programs=programs))
         python.chmod(0o700)
         command = [sys.executable, "-P", __file__, folder, *(MOTO if with_moto else ())]
         with subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True):
@@ -111,6 +106,10 @@ class _ForkedHsm:
         self.send_signal(signal.SIGKILL)
 
 
+def _module(program: str) -> str:
+    return IMPORTS[program][0].removesuffix(".__main__")
+
+
 def _start_servers(folder: Path, services: list[str]) -> tuple[str, socket.socket]:
     """Fork a server at the first request for its program; returns only there."""
     waiting = {}
@@ -139,6 +138,8 @@ def _next_request(listeners: list[socket.socket]) -> socket.socket:
 def _import(program: str, services: list[str]) -> None:
     for module in IMPORTS[program]:
         importlib.import_module(module)
+    if program == "hsm":
+        _count_forks_as_descendants()
     if program == "supervisor":
         starter = SimpleNamespace(**vars(subprocess) | {"Popen": _ForkedHsm})
         sys.modules["hsmctl.lab.hsm.process"].subprocess = starter
@@ -148,6 +149,23 @@ def _import(program: str, services: list[str]) -> None:
             importlib.import_module(f"moto.{service}.urls")
     del sys.modules[IMPORTS[program][0]]  # it runs again, as __main__
     gc.freeze()
+
+
+def _count_forks_as_descendants() -> None:
+    """An HSM knows a client host by the descendants of its sshd; a fork counts as a child of its stand-in."""
+    hosts = sys.modules["hsmctl.lab.client.host_of_connection"]
+    real = hosts.descendants
+
+    def descendants(pid: int) -> list[int]:
+        with suppress(FileNotFoundError, ValueError):
+            return [int(_note_of_fork(pid).read_text())]
+        return real(pid)
+
+    hosts.descendants = descendants
+
+
+def _note_of_fork(stand_in: int) -> Path:
+    return Path(sys.executable).with_name(f"fork-of-{stand_in}")
 
 
 def _serve(listener: socket.socket) -> socket.socket:
@@ -210,8 +228,12 @@ def main(folder: str, *services: str) -> None:
     _become(client)
     if program != "hsm":
         _end_with(client)
+    note = _note_of_fork(int.from_bytes(client.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 4), sys.byteorder))
+    if program == "cli":
+        note.write_text(str(os.getpid()))
     client.send(b"%d" % os.getpid())
-    code = _run(IMPORTS[program][0].removesuffix(".__main__"))
+    code = _run(_module(program))
+    note.unlink(missing_ok=True)
     client.send(b"%d" % code)
     os._exit(code)
 

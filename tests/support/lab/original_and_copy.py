@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from support import fork_server
 from support.forked_runs import CLIENT, data, hsmctl, own_lab
 
 from hsmctl.lab.client.configuration_file import Installation
@@ -69,6 +72,9 @@ def original_and_copy() -> Iterator[OriginalAndCopy]:
         backup = data("backup list", "[0].backup_id")
         copy = restore(backup, "copy")
         installations = {host: install(folder / host) for host in HOSTS}
+        for installation in installations.values():
+            program = installation.bin / "cloudhsm-cli"
+            program.write_text(program.read_text().replace(sys.executable, os.environ[fork_server.VARIABLE]))
         lab = OriginalAndCopy(folder, original, copy, backup, installations)
         text = lab.context_file.read_text().partition("[[context.lab.clients]]")[0]
         for host, installation in installations.items():

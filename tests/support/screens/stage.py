@@ -90,10 +90,11 @@ class Stage:
 
     async def until(self, reached: Callable[[], object], what: object) -> None:
         """Wait until a condition is true; `what` names it in the error."""
-        deadline = time.monotonic() + PATIENCE
+        began = time.monotonic()
         while not reached():
-            assert time.monotonic() < deadline, f"{what} is not on the screen:\n{self.text}"
-            await self.pilot.pause(0.01)
+            waited = time.monotonic() - began
+            assert waited < PATIENCE, f"{what} is not on the screen:\n{self.text}"
+            await self.pilot.pause(max(0.01, waited / 10))  # each look draws the screen
 
     async def _until(self, shown: Callable[[str], bool], parts: Sequence[str]) -> None:
         await self.until(lambda: shown(self.text), parts)
