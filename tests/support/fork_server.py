@@ -37,7 +37,7 @@ IMPORTS = {
 MOTO = ("ec2", "s3", "iam", "sts", "logs", "cloudwatch", "secretsmanager", "ssm")
 """The services that the server of supervisors imports, if enough labs will start to be worth those seconds."""
 
-STAND_IN = """#!{python} -IS
+STAND_IN = """#!{folder}/interpreter -IS
 import _signal, _socket, marshal, posix, sys
 
 words = sys.argv[1:]
@@ -64,6 +64,7 @@ def serving(*, with_moto: bool) -> Iterator[None]:
     """Run the servers for this process and its children."""
     with tempfile.TemporaryDirectory(prefix="hsmctl-forks-") as folder:
         python = Path(folder, "python")
+        Path(folder, "interpreter").symlink_to(Path(sys.executable).resolve())  # a #! line takes no path with spaces
         namespace = str(Path("/proc/self/ns/mnt").readlink())
         programs = {_module(program): program for program in ("commands", "configure", "cli", "agent")}
         python.write_text(STAND_IN.format(python=sys.executable, folder=folder, namespace=namespace, programs=programs))
