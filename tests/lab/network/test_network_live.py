@@ -24,6 +24,7 @@ from hsmctl.base.settings_loader import load as load_settings
 from hsmctl.connection import Connection
 from hsmctl.host.rules.probe import ProbeAnswer, probe_targets
 from hsmctl.lab.network.address_plan import SECRET
+from hsmctl.lab.network.packet_filter import block_clients
 from hsmctl.lab_client.values import LAB_NETWORKS, LabFault, LabOptions
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints
@@ -106,6 +107,14 @@ def vpn(lab_with) -> NetLab:
     return lab_with("vpn")
 
 
+def may_drop_packets() -> bool:
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        return block_clients(listening)
+
+
+needs_dropped_packets = pytest.mark.skipif(
+    not may_drop_packets(), reason="the kernel refuses this user a socket filter, so blocked HSMs do not time out"
+)
 WELL = dict.fromkeys(ZONES, ProbeAnswer.OPEN_TLS_SERVER)
 BLOCKING_FAULTS = {
     "same-vpc": ("net-group", "SG_INGRESS_NO_MATCH"),
@@ -117,6 +126,7 @@ BLOCKING_FAULTS = {
 """A fault for each network, and its finding. tests/slow/test_network_faults.py tries all of them."""
 
 
+@needs_dropped_packets
 @pytest.mark.parametrize("network", LAB_NETWORKS)
 def test_every_hsm_is_reachable_until_a_fault_blocks_it(network: str, lab_with) -> None:
     lab = lab_with(network)
@@ -140,6 +150,7 @@ def test_hsmctl_hides_the_secrets_in_descriptions_of_vpn_tunnels(vpn: NetLab) ->
     assert set(vpn.explained()) == set(ZONES)  # it refuses a document that has a secret
 
 
+@needs_dropped_packets
 def test_a_zone_that_is_detached_is_silent_to_clients_and_open_to_the_lab(tgw: NetLab) -> None:
     fault = tgw.inject("net-zone-detached", ZONES[1])
     found = tgw.explained()
@@ -164,6 +175,7 @@ def test_another_certificate_at_a_port_is_seen_by_the_probe_alone(tgw: NetLab) -
     assert tgw.probed() == WELL
 
 
+@needs_dropped_packets
 def test_a_fault_survives_a_restart_and_affects_new_hsms(vpn: NetLab) -> None:
     fault = vpn.inject("net-tunnels")
     vpn.live.program.stop()
