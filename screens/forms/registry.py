@@ -10,6 +10,10 @@ from hsmctl.screens.forms.cluster import add_hsm, cluster_up
 from hsmctl.screens.forms.compare import compare
 from hsmctl.screens.forms.generated import generated
 from hsmctl.screens.forms.job import Job, Situation, with_typed_fields
+from hsmctl.screens.forms.key_change import delete_keys, rotate_key
+from hsmctl.screens.forms.key_output import cipher, with_suggested_file
+from hsmctl.screens.forms.key_use import request_certificate, sign, verify
+from hsmctl.screens.forms.new_key import generate_key, import_key
 from hsmctl.screens.forms.picks import with_picks
 
 from hsmctl.app.form_fields import Layout
@@ -18,6 +22,19 @@ JOBS: Mapping[tuple[str, ...], Job] = {
     ("client", "add"): add_client,
     ("cluster", "up"): cluster_up,
     ("hsm", "add"): add_hsm,
+    ("key", "csr"): request_certificate,
+    ("key", "decrypt"): cipher,
+    ("key", "delete"): delete_keys,
+    ("key", "encrypt"): cipher,
+    ("key", "export"): with_suggested_file,
+    ("key", "generate"): generate_key,
+    ("key", "import"): import_key,
+    ("key", "issue"): with_suggested_file,
+    ("key", "rotate"): rotate_key,
+    ("key", "selfsign"): request_certificate,
+    ("key", "sign"): sign,
+    ("key", "verify"): verify,
+    ("key", "wrap"): with_suggested_file,
     ("sync", "diff"): compare,
     ("user", "create"): create_user,
 }

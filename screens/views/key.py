@@ -377,6 +377,16 @@ class KeyScreen(ClusterOrTokenScreen):
         self.keys_table.mark(selected)
         self.update_header()
 
+    def why_unfit(self, command: UiCommand) -> str:
+        """Say that the selected key does not allow the use that a command needs."""
+        row = self.keys_table.current
+        use = _NEEDS.get(command.name)
+        if row is None or use is None or use in row.uses or any(use in half.unknown for half in row.halves):
+            return ""
+        if use == "verify" and row.kind == "private":  # its public values may do
+            return ""
+        return f"{row.key.identity} cannot {use}"
+
     def action_use(self) -> None:
         """Open the menu of what the selected key can do."""
         row = self.keys_table.current

@@ -93,7 +93,7 @@ async def test_a_command_that_was_sent_off_goes_on_counts_and_is_answered(
     monkeypatch.setattr(windows, "FORM_SECONDS", seconds)
     async with _at_keys(World()) as stage:
         await stage.enter("generate")
-        await stage.sees("Label *")
+        await stage.sees("aes-data")
         await stage.pilot.press("k", "ctrl+j")
         assert slow.began.wait(10)
         if seconds > 1:

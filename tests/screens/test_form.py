@@ -136,7 +136,7 @@ async def test_a_form_asks_again_when_the_time_for_changes_is_over() -> None:
     world = World()
     async with _at_keys(world) as stage:
         await stage.enter("generate")
-        await stage.sees("Label *")
+        await stage.sees("aes-data")
         await _fill(stage, label="late")
         stage.app.session.arming.disarm()
         await stage.pilot.press("ctrl+j")
@@ -154,11 +154,11 @@ async def test_what_is_missing_is_said_and_escape_does_nothing() -> None:
     world = World()
     async with _at_keys(world) as stage:
         await stage.enter("generate")
-        await stage.sees("Label *")
-        await stage.pilot.press("ctrl+j")
+        await stage.sees("aes-data")
+        await stage.pilot.press("backspace", "ctrl+j")
         await stage.sees_line("× Label: a value is required")
         await stage.pilot.press("escape")
-        await stage.misses("Label *")
+        await stage.misses("Generate key")
         assert all(len(held) == 5 for held in world.tokens.held.values())
 
 

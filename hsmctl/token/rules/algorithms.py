@@ -63,13 +63,20 @@ class Signing:
     """The bytes in front of the digest."""
 
 
+def signing_algorithms(key: Key) -> tuple[str, ...]:
+    """The algorithms with which a key of this type can sign, the default first."""
+    if key.curve == "X25519":
+        return ()
+    return _MACS.get(key.key_type, ("hmac",) if _is_secret(key) else ())
+
+
 def signing_method(key: Key, algorithm: str | None, digest: str) -> Signing:
     """How the key signs with this algorithm, or with the default for its type.
 
     Raises:
         UsageError: The key's type does not support the algorithm.
     """
-    able = () if key.curve == "X25519" else _MACS.get(key.key_type, ("hmac",) if _is_secret(key) else ())
+    able = signing_algorithms(key)
     chosen = algorithm or (able[0] if able else "")
     if chosen not in able:
         raise UsageError(

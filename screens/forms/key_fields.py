@@ -1,0 +1,100 @@
+"""What the forms for keys share: the selected key, labels and file names that are free, and the order of fields."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Collection
+from dataclasses import replace
+from itertools import count
+
+from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.state.key_rows import KeyRow
+
+from hsmctl.app.form_fields import Field, FieldValues, first
+from hsmctl.base.marks import Mark
+from hsmctl.token.rules.key import Key, text
+
+_ONLY_IN_A_CLUSTER = ("cluster", "share_with", "use_quorum", "manage_quorum", "bundle")
+
+
+def chosen_rows(situation: Situation) -> list[KeyRow]:
+    """Return the rows that the command is about; none if its keys were typed."""
+    if not {"key", "keys"} & situation.filled.keys():
+        return []
+    return [row for row in situation.selected if isinstance(row, KeyRow)]
+
+
+def chosen_key(situation: Situation) -> Key | None:
+    """Return the selected key; of a pair, the private one."""
+    return next((row.key for row in chosen_rows(situation)), None)
+
+
+def listed_labels(situation: Situation) -> frozenset[str]:
+    """Return the labels of all listed objects."""
+    rows = [row for row in situation.rows if isinstance(row, KeyRow)]
+    return frozenset(text(half.identity.label) for row in rows for half in row.halves)
+
+
+def free_label(wanted: str, taken: Collection[str]) -> str:
+    """Return the label, or the next that is free: after data-2026 comes data-2027, after web comes web-2."""
+    if wanted not in taken:
+        return wanted
+    stem = wanted
+    digits = "1"
+    if numbered := re.fullmatch(r"(.*)-([0-9]{1,9})", wanted):
+        stem, digits = numbered.groups()
+    labels = (f"{stem}-{number:0{len(digits)}}" for number in count(int(digits) + 1))
+    return next(label for label in labels if label not in taken)
+
+
+def new_label(field: Field, wanted: str, taken: Collection[str], values: FieldValues) -> Field:
+    """Return a field that suggests a free label, and says if the one entered is in use."""
+    field = replace(field, suggested=free_label(wanted, taken), required=True, picks=())
+    label = first(values, field.name)
+    if not (label and taken):
+        return field
+    if label in taken:
+        return replace(field, remark=(Mark.ATTENTION, "A key with this label exists"))
+    return replace(field, remark=(Mark.REPORTED, "No listed key has this label"))
+
+
+def file_stem(key: Key) -> str:
+    """Return the key's label as the name of a file in the current folder."""
+    return re.sub(r"[^\w.-]+", "-", str(key.identity)).strip(".-") or "key"
+
+
+def output_file(situation: Situation, values: FieldValues, stem: str, suffix: str) -> Field:
+    """Return the field `out`. It suggests a name that no file has, and refuses one that a file has."""
+    field = replace(situation.form["out"], label="Save as", help="")
+    if stem:
+        name = f"{stem}{suffix}"
+        numbers = count(2)
+        while _exists(name):
+            name = f"{stem}-{next(numbers)}{suffix}"
+        field = replace(field, suggested=name)
+    entered = first(values, "out")
+    if _exists(entered) and entered != first(situation.typed, "out"):
+        return replace(field, remark=(Mark.BAD, "This file exists; choose another name"))
+    return field
+
+
+def _exists(name: str) -> bool:
+    return os.path.lexists(os.path.expanduser(name))  # noqa: PTH111 - Path.expanduser raises for an unknown user
+
+
+def with_the_rest(situation: Situation, *usual: Field) -> tuple[Field, ...]:
+    """Return these fields, then the command's others under Advanced; none that the screen has filled in."""
+    names = {field.name for field in usual}
+    others = [replace(field, rare=not field.required) for field in situation.form.fields if field.name not in names]
+    fields = []
+    for field in (*usual, *others):
+        if field.name in situation.filled:
+            continue
+        if field.name in situation.typed:
+            fields.append(replace(field, hidden=False, rare=False))
+        elif field.name in _ONLY_IN_A_CLUSTER and not (situation.cluster or situation.clusters):
+            fields.append(replace(field, hidden=True))
+        else:
+            fields.append(field)
+    return tuple(fields)

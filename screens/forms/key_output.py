@@ -1,0 +1,73 @@
+"""The forms that write a file with the selected key: encrypt, decrypt, export, wrap and issue."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import PurePath
+
+from hsmctl.screens.forms.generated import generated
+from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.key_fields import chosen_key, file_stem, output_file, with_the_rest
+
+from hsmctl.app.form_fields import FieldValues, Form, Layout, Pick, first
+
+_PKCS1 = Pick("rsa-pkcs", "RSA PKCS#1 v1.5")
+_CIPHERS = {
+    "AES": (
+        Pick("aes-gcm", "AES-GCM", "detects changes; about 16 KB at most"),
+        Pick("aes-cbc", "AES-CBC", "any size; does not detect changes"),
+        Pick("aes-ctr", "AES-CTR", "any size; does not detect changes"),
+    ),
+    "RSA": (Pick("rsa-oaep", "RSA-OAEP"), _PKCS1),
+}
+
+
+def cipher(situation: Situation) -> Layout:
+    """Ask for a file to encrypt or decrypt, and offer the algorithms of the key's type and the cluster's mode."""
+    form = situation.form
+    key = chosen_key(situation)
+    if key is None or key.key_type not in _CIPHERS:
+        return generated(situation)
+    is_fips = situation.cluster is not None and situation.cluster.mode == "FIPS"
+    ciphers = [pick for pick in _CIPHERS[key.key_type] if not (is_fips and pick is _PKCS1)]
+
+    def layout(values: FieldValues) -> Form:
+        name = first(values, "file")
+        algorithm = first(values, "algorithm") or ciphers[0].value
+        if form.path[-1] == "encrypt":
+            out = output_file(situation, values, name, ".enc")
+        else:
+            plain = name.removesuffix(".enc")
+            suffix = PurePath(plain).suffix
+            out = output_file(situation, values, plain.removesuffix(suffix), suffix)
+        fields = with_the_rest(
+            situation,
+            form["file"],
+            out,
+            replace(form["algorithm"], help="").choosing(ciphers),
+            *(replace(form[name], hidden=algorithm != "aes-gcm") for name in ("aad", "iv_length", "tag_bits")),
+            *(replace(form[name], hidden=algorithm != "rsa-oaep") for name in ("digest", "mgf", "oaep_label")),
+        )
+        return replace(form, fields=fields)
+
+    return layout
+
+
+def with_suggested_file(situation: Situation) -> Layout:
+    """Return the generated form of export, wrap or issue, with a name for the file that it writes."""
+    key = chosen_key(situation)
+    usual = generated(situation)
+    if key is None:
+        return usual
+
+    def layout(values: FieldValues) -> Form:
+        form = usual(values)
+        if form.path[-1] == "issue":
+            out = output_file(situation, values, first(values, "csr").removesuffix(".csr"), ".crt")
+        elif form.path[-1] == "wrap":
+            out = output_file(situation, values, file_stem(key), ".wrapped")
+        else:
+            out = output_file(situation, values, file_stem(key), f".{first(values, 'encoding') or 'pem'}")
+        return replace(form, fields=tuple(out if field.name == "out" else field for field in form.fields))
+
+    return layout

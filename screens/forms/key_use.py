@@ -1,0 +1,122 @@
+"""The forms that use the selected key: sign, verify, and request a certificate."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+
+from hsmctl.screens.forms.generated import generated
+from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.key_fields import chosen_key, file_stem, output_file, with_the_rest
+
+from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
+from hsmctl.base.marks import Mark
+from hsmctl.token.rules.algorithms import signing_algorithms
+from hsmctl.token.rules.key import Key
+
+_ALGORITHMS = {
+    "rsa-pkcs": "RSA PKCS#1 v1.5",
+    "rsa-pss": "RSA-PSS",
+    "ecdsa": "ECDSA",
+    "eddsa": "EdDSA",
+    "ml-dsa": "ML-DSA",
+    "hmac": "HMAC",
+    "cmac": "CMAC",
+}
+_OF_A_DIGEST = ("rsa-pkcs", "rsa-pss", "ecdsa")
+_ECDSA_FORMATS = (Pick("yes", "DER", "as OpenSSL reads it"), Pick("raw", "Raw", "r and s, as in PKCS#11 and JWT"))
+_SUBJECT = {
+    "CN": Field(name="common_name", label="Common name", help="Such as www.example.com.", required=True),
+    "OU": Field(name="unit", label="Unit", rare=True),
+    "O": Field(name="organization", label="Organization"),
+    "L": Field(name="city", label="City", rare=True),
+    "ST": Field(name="state", label="State", rare=True),
+    "C": Field(name="country", label="Country", help="Two letters, such as DE."),
+}
+
+
+def sign(situation: Situation) -> Layout:
+    """Ask for a file, and offer the algorithms of the key's type."""
+    form = situation.form
+    key = chosen_key(situation)
+    if key is None or not signing_algorithms(key):
+        return generated(situation)
+
+    def layout(values: FieldValues) -> Form:
+        file = replace(form["file"], label="File to sign")
+        out = output_file(situation, values, first(values, "file"), ".sig")
+        return replace(_signature_form(situation, key, values, file, out), help="Signs a file of any size.")
+
+    return layout
+
+
+def verify(situation: Situation) -> Layout:
+    """Ask for a file and its signature, and offer the algorithms of the key's type."""
+    form = situation.form
+    key = chosen_key(situation)
+    if key is None or not signing_algorithms(key):
+        return generated(situation)
+
+    def layout(values: FieldValues) -> Form:
+        signature = form["signature"]
+        if name := first(values, "file"):
+            signature = replace(signature, suggested=f"{name}.sig")
+        files = replace(form["file"], label="Signed file"), signature
+        return replace(_signature_form(situation, key, values, *files), help="Checks the signature of a file.")
+
+    return layout
+
+
+def _signature_form(situation: Situation, key: Key, values: FieldValues, *files: Field) -> Form:
+    form = situation.form
+    algorithms = signing_algorithms(key)
+    algorithm = first(values, "algorithm") or algorithms[0]
+    takes_hash = algorithm in _OF_A_DIGEST or (algorithm == "hmac" and not key.key_type.endswith("-HMAC"))
+    asks_format = algorithm == "ecdsa" and "der" not in situation.typed
+    fixed: FieldValues = {}
+    if asks_format and first(values, "ecdsa_format") != "raw":
+        fixed = {"der": ("yes",)}
+    fields = with_the_rest(
+        situation,
+        *files,
+        replace(form["algorithm"], help="", required=True).choosing([Pick(n, _ALGORITHMS[n]) for n in algorithms]),
+        replace(form["digest"], hidden=not takes_hash),
+        Field(name="ecdsa_format", label="Format", hidden=not asks_format).choosing(_ECDSA_FORMATS),
+        replace(form["der"], hidden=True),
+        replace(form["prehashed"], hidden=algorithm not in _OF_A_DIGEST),
+        replace(form["salt"], hidden=algorithm != "rsa-pss"),
+        replace(form["mgf"], hidden=algorithm != "rsa-pss" or situation.cluster is not None),
+    )
+    return replace(form, fields=fields, fixed=fixed)
+
+
+def request_certificate(situation: Situation) -> Layout:
+    """Ask for the subject part by part, and suggest the common name as the host name."""
+    form = situation.form
+    key = chosen_key(situation)
+    if key is None or "subject" in situation.typed:
+        return generated(situation)
+    suffix = {"csr": ".csr", "selfsign": ".crt"}[form.path[-1]]
+
+    def layout(values: FieldValues) -> Form:
+        parts = {attribute: first(values, field.name).strip() for attribute, field in _SUBJECT.items()}
+        parts["C"] = parts["C"].upper()
+        subject = ",".join(f"{attribute}={_escaped(value)}" for attribute, value in parts.items() if value)
+        asked = dict(_SUBJECT)
+        if not re.fullmatch(r"([A-Z]{2})?", parts["C"]):
+            asked["C"] = replace(asked["C"], remark=(Mark.BAD, "Use two letters, such as DE"))
+        hosts = replace(form["hosts"], label="Host names", help="DNS names or IP addresses; TLS clients check these.")
+        if re.fullmatch(r"(\*\.)?[\w-]+(\.[\w-]+)+", parts["CN"], re.ASCII):
+            hosts = replace(hosts, suggested=parts["CN"])
+        out = output_file(situation, values, file_stem(key), suffix)
+        own = [form[name] for name in ("days", "ca") if form.field(name)]
+        fields = with_the_rest(situation, *asked.values(), hosts, *own, out)
+        without_subject = tuple(field for field in fields if field.name != "subject")
+        return replace(form, fields=without_subject, fixed={"subject": (subject,)})
+
+    return layout
+
+
+def _escaped(value: str) -> str:
+    """Return a value as RFC 4514 writes it."""
+    return re.sub(r'[\\,+;"<>]|^#', r"\\\g<0>", value)

@@ -1,0 +1,121 @@
+"""The forms that put a new key on a token: generate and import."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.key_fields import listed_labels, new_label, with_the_rest
+
+from hsmctl.app.form_choices import narrowed
+from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.key.io.file_formats import Content, file_parts
+
+_LARGEST_KEY_FILE = 64 * 1024
+"""In bytes. The form does not look into a larger file, because it does so after every key."""
+_CONTENTS: dict[str, str] = {
+    Content.PRIVATE: "private key",
+    Content.PUBLIC: "public key",
+    Content.CERTIFICATE: "certificate",
+    Content.PKCS12: "PKCS#12 keystore",
+    Content.JSON: "JSON Web Key",
+}
+_RAW_KINDS = (
+    Pick("aes", "AES"),
+    Pick("generic", "Generic (HMAC)"),
+    Pick("ed25519", "Ed25519"),
+    Pick("x25519", "X25519"),
+)
+_OBJECTS = (
+    Pick("auto", "All"),
+    Pick("private", "Private key"),
+    Pick("public", "Public key"),
+    Pick("certificate", "Certificate"),
+)
+
+
+def generate_key(situation: Situation) -> Layout:
+    """Ask for the type, then for what a key of that type can have."""
+    taken = listed_labels(situation)
+    lab = situation.connection.context.conveniences.hsms_are_tokens
+    about = "Creates a key for one purpose."
+    if situation.cluster:
+        about = "Creates a key for one purpose, and checks that every HSM has it."
+
+    def layout(values: FieldValues) -> Form:
+        form = narrowed(situation.form, values, situation.cluster, lab=lab)
+        kind = first(values, "kind") or form["kind"].default
+        purpose = first(values, "purpose")
+        if purpose not in form["purpose"].choices:
+            purpose = form["purpose"].default
+        fields = with_the_rest(
+            situation,
+            new_label(form["label"], f"{kind}-{purpose}", taken, values),
+            form["kind"],
+            form["size"],
+            form["purpose"],
+            form["extractable"],
+            form["share_with"],
+        )
+        return replace(form, help=about, fields=fields)
+
+    return layout
+
+
+def import_key(situation: Situation) -> Layout:
+    """Ask for a file, say what it holds, and ask for a type only if the file does not tell it."""
+    form = situation.form
+    taken = listed_labels(situation)
+
+    def layout(values: FieldValues) -> Form:
+        name = first(values, "file")
+        contents = _contents(name)
+        is_raw = contents == []
+        file = replace(form["file"], help="PEM, DER, PKCS#12, JWK, OpenSSH or plain bytes.", remark=_holds(contents))
+        fields = with_the_rest(
+            situation,
+            file,
+            new_label(form["label"], Path(name).stem, taken, values),
+            _kind_field(situation, is_raw=is_raw),
+            replace(form["purpose"], rare=True),
+            replace(form["extractable"], hidden=contents in ([Content.PUBLIC], [Content.CERTIFICATE])),
+            replace(form["encoding"], hidden=bool(contents)),
+            replace(form["kid"], hidden=contents is not None and Content.JSON not in contents),
+            replace(form["passphrase_file"], rare=True, hidden=is_raw),
+        )
+        return replace(form, fields=fields)
+
+    return layout
+
+
+def _kind_field(situation: Situation, *, is_raw: bool) -> Field:
+    field = situation.form["kind"]
+    if "kind" in situation.typed:
+        return field
+    if is_raw:
+        return replace(field, label="Type", help="Plain bytes do not tell their type.").choosing(_RAW_KINDS)
+    return replace(field, label="Take", help="What to take from a file with several.", rare=True).choosing(_OBJECTS)
+
+
+def _contents(name: str) -> list[str] | None:
+    """Return what a file holds: nothing for plain bytes, and None if that is not known."""
+    try:
+        path = Path(name).expanduser()
+        if not path.is_file() or not 0 < path.stat().st_size <= _LARGEST_KEY_FILE:
+            return None
+        return list(dict.fromkeys(part.content for part in file_parts(path.read_bytes())))
+    except (OSError, RuntimeError, ValueError, HsmctlError):  # the command names the cause
+        return None
+
+
+def _holds(contents: list[str] | None) -> tuple[Mark, str] | None:
+    if contents is None:
+        return None
+    if not contents:
+        return Mark.UNPROVEN, "No known format: taken as the plain bytes of a key"
+    if names := [_CONTENTS[content] for content in contents if content in _CONTENTS]:
+        return Mark.REPORTED, f"Found: {', '.join(names)}"
+    return Mark.ATTENTION, "Found no key or certificate that can be imported"

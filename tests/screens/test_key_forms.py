@@ -1,0 +1,87 @@
+"""What the forms for keys offer, suggest and pass on, without a running app."""
+
+from __future__ import annotations
+
+import pytest
+from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.registry import layout_for
+from hsmctl.screens.state.key_rows import NOT_COMPARED, KeyRow
+from support.world import World
+
+from hsmctl.app import forms
+from hsmctl.app.form_fields import command_line, settled
+from hsmctl.base.errors import UsageError
+from hsmctl.base.marks import Mark
+from hsmctl.token.rules.key import Identity, Key, ObjectClass
+from hsmctl.token.rules.key_pairs import KeyGroup
+
+
+@pytest.fixture(autouse=True)
+def _in_an_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def _filled_in(verb, key_type="RSA", /, **entered):
+    key = Key(identity=Identity(ObjectClass.PRIVATE, b"1", b"web-09"), key_type=key_type)
+    rows = [KeyRow(KeyGroup(key), Mark.REPORTED, "", NOT_COMPARED, (), (None,))]
+    command = forms.form(["key", verb])
+    filled = {name: ("web-09",) for name in ("key", "keys") if command.field(name)}
+    situation = Situation(form=command, connection=World().hsmctl(), filled=filled, selected=rows, rows=rows)
+    given = {**filled, **{name: (text,) for name, text in entered.items()}}
+    form = settled(layout_for(situation), given)
+    values = {**{field.name: (field.preset,) for field in form.shown}, **given}
+    form.check(values)
+    return form, command_line(command, form.arguments(values)).removeprefix(f"hsmctl key {verb} ")
+
+
+def test_sign_offers_only_the_algorithms_of_the_key():
+    assert _filled_in("sign", file="a")[0]["algorithm"].choices == ("rsa-pkcs", "rsa-pss")
+    assert _filled_in("sign", "EC", file="a")[1] == "web-09 a --out a.sig --algorithm ecdsa --der"
+    assert "--der" not in _filled_in("sign", "EC", file="a", ecdsa_format="raw")[1]
+
+
+def test_no_file_is_overwritten(tmp_path):
+    (tmp_path / "a.sig").touch()
+    assert "--out a-2.sig" in _filled_in("sign", file="a")[1]
+    with pytest.raises(UsageError, match="exists"):
+        _filled_in("sign", file="a", out="a.sig")
+
+
+def test_the_subject_is_put_together_from_its_parts():
+    _, line = _filled_in("csr", common_name="a.example", organization="A, Inc.", country="de")
+    assert line == r"web-09 --subject 'CN=a.example,O=A\, Inc.,C=DE' --host a.example --out web-09.csr"
+    with pytest.raises(UsageError, match="two letters"):
+        _filled_in("csr", common_name="a", country="Germany")
+
+
+def test_rotate_passes_on_what_becomes_of_the_old_key():
+    assert _filled_in("rotate")[1] == "web-09 --label web-10"
+    assert _filled_in("rotate", old_key="disable")[1] == "web-09 --label web-10 --disable-old"
+    assert _filled_in("rotate", old_key="rename")[1] == "web-09 --rename-old web-09-old"
+
+
+def test_import_asks_for_the_type_of_plain_bytes(tmp_path):
+    (tmp_path / "kek.bin").write_bytes(bytes(range(128, 160)))
+    assert _filled_in("import", file="kek.bin")[1] == "kek.bin --kind aes --label kek"
+
+
+def test_a_plain_token_has_no_users_to_share_with():
+    form, _ = _filled_in("generate", kind="ec")
+    assert form["share_with"].hidden
+    assert form["label"].suggested.startswith("ec-")
+
+
+def test_delete_counts_what_goes():
+    form, _ = _filled_in("delete")
+    assert form.note.startswith("Deletes 1 key")
+    assert form["pair"].hidden
+
+
+def test_a_cipher_fits_the_key_and_decrypting_spares_the_original(tmp_path):
+    (tmp_path / "a.txt").touch()
+    assert _filled_in("encrypt", file="a.txt")[1] == "web-09 a.txt --algorithm rsa-oaep --out a.txt.enc"
+    assert _filled_in("decrypt", "AES", file="a.txt.enc")[1] == "web-09 a.txt.enc --algorithm aes-gcm --out a-2.txt"
+
+
+def test_export_names_the_file_after_the_key_and_the_format():
+    assert _filled_in("export", encoding="der")[0]["out"].suggested == "web-09.der"
