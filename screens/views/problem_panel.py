@@ -62,7 +62,7 @@ class ProblemPanel(Panel):
 
     def _explanation(self, problem: Problem, width: int) -> list[Spans]:
         """The effect, or else the cause if the row is cut, or else the next step; then the keys."""
-        if self.screen.has_class("-tall"):
+        if self.is_attached and self.screen.has_class("-tall"):
             most_lines = 3
         elif self.table.counts[0] == 1:
             most_lines = 2

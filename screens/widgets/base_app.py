@@ -10,6 +10,7 @@ from hsmctl.screens.widgets.glyph import AsciiFilter
 from hsmctl.screens.widgets.key_queue import KeyQueue
 from hsmctl.screens.widgets.theme import DARK, THEMES, mixed_colours
 from textual.app import App
+from textual.css.query import NoMatches
 from textual.events import Event, Key, MouseEvent, Paste
 from textual.filter import LineFilter
 from textual.worker import WorkerFailed
@@ -99,6 +100,12 @@ class BaseApp(App[Result]):
         if self.focused and self.focused.check_consume_key(key.key, key.character):
             return False
         return await self._check_bindings(key.key, priority=True) or await self._check_bindings(key.key)
+
+    def _handle_exception(self, error: Exception) -> None:
+        """End with a bug. A widget that is not found while the app closes is none: Textual then mounts no children."""
+        is_closing = self._exit or not self.is_running
+        if not (is_closing and isinstance(error, NoMatches)):
+            super()._handle_exception(error)
 
     def _fatal_error(self) -> None:
         """Exit without Textual's traceback: it prints local variables, which may hold passwords."""

@@ -328,7 +328,8 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         self.set_focus(None)
         self._build()
         await self.recompose()
-        self._begin(now, focus)
+        if self.children:  # none if the window was closed meanwhile
+            self._begin(now, focus)
 
     def on_resize(self) -> None:
         """Try whether the plan fits now."""

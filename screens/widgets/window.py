@@ -60,8 +60,10 @@ class ReadingWindow(ModalScreen[None]):
 
     def on_click(self, event: Click) -> None:
         """Close the window, unless its content was clicked."""
+        if not self.is_active:
+            return
         inside = self.query_one("Vertical, VerticalScroll").content_region
-        if self.is_active and not inside.contains_point(event.screen_offset):
+        if not inside.contains_point(event.screen_offset):
             self.dismiss(None)
 
 

@@ -162,7 +162,7 @@ def test_the_shared_options_work_before_the_noun_and_after_the_verb() -> None:
 
 
 def test_a_noun_without_a_verb_lists_its_verbs_and_no_noun_lists_the_nouns() -> None:
-    for arguments, shown in ((["cluster"], "  show  "), ([], "  cluster  ")):
+    for arguments, shown in ((["cluster"], "  show  "), ([], " cluster, hsm,")):
         ran = hsmctl(World(), *arguments)
         assert (ran.code, ran.out) == (2, "")
         assert shown in ran.err

@@ -8,6 +8,8 @@ from support.screens.random_use import confine, use_at_random
 from support.screens.stage import opened
 from support.world import World, aws_context
 from textual.events import Key, MouseDown, MouseUp
+from textual.screen import ModalScreen
+from textual.widgets import Static
 
 
 @pytest.mark.usefixtures("every_frame")
@@ -53,3 +55,17 @@ def test_a_configuration_that_is_broken_meanwhile_offers_no_context(tmp_path):
     assert contexts.contexts() == ["prod"]
     (tmp_path / "config.toml").write_text("[context.")
     assert (contexts.contexts(), contexts.regions()) == ([], [])
+
+
+async def test_a_window_that_opens_while_the_app_closes_is_no_bug():
+    class Window(ModalScreen):
+        def compose(self):
+            yield Static(id="text")
+
+        def on_mount(self):
+            self.query_one("#text")
+
+    async with opened() as stage:
+        stage.app.exit()
+        await stage.app.push_screen(Window())
+    assert stage.app.bug is None
