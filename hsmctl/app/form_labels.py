@@ -100,6 +100,8 @@ _TITLES: Mapping[str, str] = {
     "sync diff": "Compare keys",
     "sync history": "Earlier sync checks",
     "sync hold list": "Clusters on hold",
+    "sync hold release": "Release the hold",
+    "sync hold set": "Put the cluster on hold",
     "sync repair": "Repair key",
     "sync report": "Summary of sync checks",
     "token doctor": "Test mechanisms",

@@ -11,7 +11,7 @@ from hsmctl.screens.state.new_client_host import ADDRESS
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Layout, Pick, first
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings import ContextKind
+from hsmctl.base.settings import Context, ContextKind
 from hsmctl.host.rules.user import HsmUser, check_name
 
 _ROLES = (Pick("crypto-user", "Crypto user"), Pick("admin", "Admin"))
@@ -96,15 +96,14 @@ def add_client(situation: Situation) -> Layout:
     entries = {client.name: client for client in context.clients}
     ca_file = situation.context.customer_ca
     has_ca = ca_file is not None and ca_file.exists()
-    takes_new_hosts = bool(context.name) and context.kind is ContextKind.AWS
     host_help = "Pick a host of the context."
-    if takes_new_hosts:
+    if takes_new_hosts(context):
         host_help = "Pick a host of the context, or type the name of a new one."
 
     def layout(values: FieldValues) -> Form:
         name = first(values, "host")
         entry = entries.get(name)
-        is_new = takes_new_hosts and bool(name) and entry is None
+        is_new = takes_new_hosts(context) and bool(name) and entry is None
         host = replace(form["host"], picks=host_picks(context), help=host_help)
         peers = replace(form["peers"], help="Security group or prefix to allow in the cluster's security group.")
         if (entry and not entry.source) or (is_new and not first(values, "source")):
@@ -114,7 +113,7 @@ def add_client(situation: Situation) -> Layout:
         ca = replace(form["ca"], rare=has_ca, help="Certificate of the CA that signed the cluster's certificate.")
         fields = (
             host,
-            *(replace(field, hidden=not is_new) for field in _new_host_fields(name)),
+            *(replace(field, hidden=not is_new) for field in new_host_fields(name)),
             peers,
             *_cluster_field(situation),
             ca,
@@ -130,7 +129,13 @@ def add_client(situation: Situation) -> Layout:
     return layout
 
 
-def _new_host_fields(name: str) -> tuple[Field, ...]:
+def takes_new_hosts(context: Context) -> bool:
+    """Return whether the context stands in the configuration file, where a host can be added to it."""
+    return bool(context.name) and context.kind is ContextKind.AWS
+
+
+def new_host_fields(name: str) -> tuple[Field, ...]:
+    """Return the fields that say how a host is reached which the context lacks."""
     address_help = "Name, address or alias, as for ssh: [USER@]HOST."
     source_help = "Its instance, network interface or address in AWS."
     return (

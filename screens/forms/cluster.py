@@ -7,9 +7,10 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from hsmctl.screens.forms.access import new_host_fields, takes_new_hosts
 from hsmctl.screens.forms.generated import generated
 from hsmctl.screens.forms.job import Situation
-from hsmctl.screens.forms.picks import zone_picks
+from hsmctl.screens.forms.picks import subnet_pick, zone_picks
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Layout, Pick, first
 from hsmctl.aws.cluster import Cluster, ClusterState
@@ -26,6 +27,7 @@ _BALANCED = "balanced"
 _HOURS_A_MONTH = 730
 _MOST_HSMS = 32
 _MODES = (Pick("fips", "FIPS"), Pick("non_fips", "Non-FIPS"))
+_SINK_HELP = "Where the generated password is saved. hsmctl asks for it until the context names it as passwords.admin."
 
 
 def add_hsm(situation: Situation) -> Layout:
@@ -53,7 +55,7 @@ def add_hsm(situation: Situation) -> Layout:
             form,
             help=f"{cluster.name or cluster.cluster_id} has {counted(len(cluster.hsms), 'HSM')}.",
             fields=(zones.choosing((balanced, *zone_picks(cluster))), number),
-            note=_cost(context, count),
+            note=_cost(context, count, len(cluster.hsms)),
             fixed=fixed,
         )
 
@@ -79,11 +81,13 @@ def _number_field(field: Field, values: FieldValues, *, label: str, suggested: s
     return replace(field, label=label, suggested=suggested, required=True, usual="", remark=remark, check=lambda _: "")
 
 
-def _cost(context: Context, count: int) -> str:
+def _cost(context: Context, count: int, present: int = 0) -> str:
+    """Return what so many new HSMs cost in a cluster that has `present` ones."""
     if count <= 0:
         return ""
     if context.price_per_hour is None:
-        return f"Cost: {counted(count, 'more HSM')}, billed by the hour (the context has no price_per_hour)"
+        noun = "more HSM" if present else "HSM"
+        return f"Cost: {counted(count, noun)}, billed by the hour (price_per_hour is not set)"
     hourly = count * context.price_per_hour
     return f"Cost: +{hourly:.2f} USD per hour, about {hourly * _HOURS_A_MONTH:,.0f} USD a month"
 
@@ -121,6 +125,7 @@ def _restore(situation: Situation) -> Layout:
             replace(_name_field(situation, values), suggested=suggested_name),
             _number_field(form["hsms"], values, label="HSMs", suggested="2"),
             backup,
+            *_restore_host_fields(context, first(values, "host")),
             subnets,
             *(replace(field, rare=True) for field in advanced),
         )
@@ -129,6 +134,24 @@ def _restore(situation: Situation) -> Layout:
         return replace(form, title="Restore to a new cluster", help=about, fields=fields, note=cost)
 
     return layout
+
+
+def _restore_host_fields(context: Context, name: str) -> tuple[Field, ...]:
+    """Offer to add a host to the context, since those that it has may all serve other clusters."""
+    if not takes_new_hosts(context):
+        return ()
+    is_known = any(client.name == name for client in context.clients)
+    remark = None
+    if is_known:
+        remark = (Mark.BAD, "The context has this host; it is used if it serves no other cluster")
+    host = Field(
+        name="host",
+        label="New client host",
+        help="Needed if every host of the context serves another cluster. It is saved when the plan is shown.",
+        usual="none: use a free host of the context",
+        remark=remark,
+    )
+    return host, *(replace(field, hidden=is_known or not name) for field in new_host_fields(name))
 
 
 def _create(situation: Situation) -> Layout:
@@ -159,7 +182,7 @@ def _create(situation: Situation) -> Layout:
             replace(form[root], label=label, hidden=not signs, rare=bool(context.hardware_roots))
             for root, label in (("aws_root", "AWS root"), ("manufacturer_root", "Vendor root"))
         ]
-        sink = replace(form["sink"], label="Admin password", hidden=not activates, rare=True)
+        sink = replace(form["sink"], label="Save admin password", help=_SINK_HELP, hidden=not activates, rare=True)
         if not (own_secrets or "admin" in context.passwords):
             sink = replace(sink, rare=False, required=True, suggested="secretsmanager:hsm/{cluster}/admin")
         backup = replace(form["backup"], label="From backup", rare=True, hidden=existing is not None)
@@ -183,7 +206,7 @@ def _create(situation: Situation) -> Layout:
         if existing:
             fixed = {"name": situation.filled["name"]}
             present = len(existing.hsms)
-        cost = _cost(context, _count(first(values, "hsms")) - present)
+        cost = _cost(context, _count(first(values, "hsms")) - present, present)
         return replace(form, title=title, help=about, fields=fields, note=cost, fixed=fixed)
 
     return layout
@@ -218,7 +241,7 @@ def _subnets_field(situation: Situation, original: Cluster | None) -> Field:
     except HsmctlError:
         subnets = ()
     by_vpc = sorted(subnets, key=lambda subnet: (subnet.vpc_id, subnet.zone))
-    picks = tuple(Pick(subnet.subnet_id, meaning=f"{subnet.zone} · {subnet.vpc_id}") for subnet in by_vpc)
+    picks = tuple(subnet_pick(subnet) for subnet in by_vpc)
     return replace(field, picks=picks, required=bool(picks) and "backup" not in situation.typed)
 
 

@@ -13,6 +13,7 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings import Context
 from hsmctl.base.text_format import age, counted
+from hsmctl.cluster.rules.creation_checks import ClusterSubnet
 
 _KINDS: Mapping[str, ArgumentKind] = {
     "backup": ArgumentKind.BACKUP,
@@ -91,6 +92,12 @@ def zone_picks(cluster: Cluster) -> tuple[Pick, ...]:
     """Return the AZs in which the cluster has a subnet, each with its number of HSMs."""
     hsms = cluster.hsms_by_zone()
     return tuple(Pick(zone, meaning=counted(len(hsms[zone]), "HSM")) for zone in sorted(cluster.subnets))
+
+
+def subnet_pick(subnet: ClusterSubnet) -> Pick:
+    """Return a subnet with what people know it by."""
+    facts = (subnet.zone, subnet.name, subnet.cidr, subnet.vpc_id)
+    return Pick(subnet.subnet_id, meaning=" · ".join(filter(None, facts)))
 
 
 def backup_picks(situation: Situation) -> tuple[Pick, ...]:

@@ -83,10 +83,14 @@ NOUNS = (*TABS[:-1], *OTHER_SCREENS)
 
 OPEN = UiCommand(name="open", help="open the selected item", key="enter")
 BACK = UiCommand(name="back", help="remove the filter, or go up the path", key="escape")
-LAST = UiCommand(name="last", help="return to the last screen", key="minus", of_app=True)
+LAST = UiCommand(name="last", label="previous screen", help="return to the last screen", key="minus", of_app=True)
 ACTIONS = UiCommand(name="actions", help="list all that can be done with the selected item", key="a,full_stop")
-DETAIL_DOWN = UiCommand(name="detail_down", help="scroll the details down", key="right_square_bracket")
-DETAIL_UP = UiCommand(name="detail_up", help="scroll the details up", key="left_square_bracket")
+DETAIL_DOWN = UiCommand(
+    name="detail_down", label="scroll details down", help="scroll the details down", key="right_square_bracket"
+)
+DETAIL_UP = UiCommand(
+    name="detail_up", label="scroll details up", help="scroll the details up", key="left_square_bracket"
+)
 SHELL = UiCommand(
     name="shell", help="open a shell on a client host", key="S", takes=ArgumentKind.CLIENT, available=has_client_host
 )
@@ -97,7 +101,7 @@ REFRESH = UiCommand(name="refresh", help="refresh now", key="r")
 DESCRIBE = UiCommand(name="describe", label="details", help="show all details of the selected item", key="d")
 FIX = UiCommand(name="fix", help="open the fix of the selected problem; in Network, copy it", key="f")
 COPY = UiCommand(name="copy", help="copy the id of the selected item", key="y")
-ALL_KEYS = UiCommand(name="all", help="show all keys, or only those that differ", key="a")
+ALL_KEYS = UiCommand(name="all", label="all keys", help="show all keys, or only those that differ", key="a")
 CHECK = UiCommand(
     name="check",
     help="check now that every HSM has every key",
@@ -123,16 +127,22 @@ EVIDENCE = UiCommand(
     available=about_cluster,
 )
 SORT = UiCommand(name="sort", help="sort by the next column, or by the named one", key="o", takes=ArgumentKind.COLUMN)
-TURN = UiCommand(name="turn", help="reverse the sort order", key="O")
-HIDE = UiCommand(name="hide", help="hide a column, or show it again", takes=ArgumentKind.COLUMN)
+TURN = UiCommand(name="turn", label="reverse order", help="reverse the sort order", key="O")
+HIDE = UiCommand(name="hide", label="hide column", help="hide a column, or show it again", takes=ArgumentKind.COLUMN)
 SAVE = UiCommand(name="save", help="save this screen as csv, json or svg", key="ctrl+s", takes=ArgumentKind.FILE)
-STOP = UiCommand(name="stop", help="stop waiting for answers", of_app=True)
+STOP = UiCommand(name="stop", label="stop waiting", help="stop waiting for answers", of_app=True)
 PAUSE = UiCommand(name="pause", help="pause or continue automatic refresh", key="p", of_app=True)
 EVERY = UiCommand(
-    name="every", help="set the refresh interval in seconds, or off", takes=ArgumentKind.SECONDS, of_app=True
+    name="every",
+    label="refresh interval",
+    help="set the refresh interval in seconds, or off",
+    takes=ArgumentKind.SECONDS,
+    of_app=True,
 )
-ARM = UiCommand(name="arm", help="allow changes for 10 minutes", takes=ArgumentKind.REASON, of_app=True)
-DISARM = UiCommand(name="disarm", help="forbid changes again", of_app=True)
+ARM = UiCommand(
+    name="arm", label="allow changes", help="allow changes for 10 minutes", takes=ArgumentKind.REASON, of_app=True
+)
+DISARM = UiCommand(name="disarm", label="forbid changes", help="forbid changes again", of_app=True)
 CONTEXT = UiCommand(
     name="context",
     help="switch to another context, or show several: a,b",
@@ -201,13 +211,15 @@ ABANDON = UiCommand(
     changes=True,
 )
 NEXT_HSM = UiCommand(name="next_hsm", help="show the path to the next HSM", key="h", label="next HSM")
-PROBE = UiCommand(name="probe", help="test from all client hosts whether the HSMs answer", key="c")
-CLIENT = UiCommand(name="client", help="add a client to the table", takes=ArgumentKind.CLIENT)
+PROBE = UiCommand(name="probe", label="test", help="test from all client hosts whether the HSMs answer", key="c")
+CLIENT = UiCommand(name="client", label="show client", help="add a client to the table", takes=ArgumentKind.CLIENT)
 SINCE = UiCommand(name="since", help="show events since then: 24h, 7d, or a time", takes=ArgumentKind.TIME)
 UNTIL = UiCommand(name="until", help="show events until this time; by default until now, live", takes=ArgumentKind.TIME)
 SESSIONS = UiCommand(name="sessions", help="show or hide logins and logouts", key="e")
 ALARMS = UiCommand(name="alarms", help="show only alarms (deleted, opened, failed), or all events", key="w")
-CREATE = form_command("create", "create a cluster without HSMs, or from a backup", "cluster", "create")
+CREATE = form_command(
+    "create", "create a cluster without HSMs, or from a backup", "cluster", "create", label="create without HSMs"
+)
 NEW = UiCommand(name="new", label="new cluster", help="create a cluster step by step", key="plus", of_app=True)
 INJECT = UiCommand(name="inject", help="inject a fault at the selected HSM", key="i", takes=ArgumentKind.FAULT)
 CLEAR = UiCommand(name="clear", help="clear a fault, or all", key="C", takes=ArgumentKind.ACTIVE_FAULT)

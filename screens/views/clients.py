@@ -64,7 +64,7 @@ REMOVE = form_command(
     key="ctrl+d",
 )._replace(at_once=True)
 CHECK_HOSTS = UiCommand(name="check_clients", label="check", help="check every host again, without a login", key="c")
-TEST = PROBE._replace(label="test", help="test the connection from this host to every HSM", key="T")
+TEST = PROBE._replace(help="test the connection from this host to every HSM", key="T")
 CONFIGURE = form_command("configure", "write the HSMs' addresses to this host", "client", "configure", key="w")
 FORMS = (
     CONFIGURE,

@@ -6,7 +6,7 @@ It also finishes a cluster that exists, all at once or one step at a time.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 from itertools import chain
 from typing import ClassVar
@@ -25,11 +25,11 @@ from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.context_form import ask_for_context
 from hsmctl.screens.views.data_screen import Description
-from hsmctl.screens.views.initialization_steps import TEXTS, TO_DO, exposure_lines, step_lines, summary
+from hsmctl.screens.views.initialization_steps import TEXTS, TO_DO, count_line, exposure_lines, step_lines, summary
 from hsmctl.screens.views.plan_change import confirm_and_resume
 from hsmctl.screens.views.unavailable_command import why_unavailable
 from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.column import TableColumn, apart, wrap_spans
+from hsmctl.screens.widgets.column import TableColumn, wrap_spans
 from hsmctl.screens.widgets.detail import Detail, heading
 from hsmctl.screens.widgets.facts import error_details
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, keycap, sign
@@ -44,26 +44,41 @@ from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import lasting
 from hsmctl.cluster.rules.initialization import InitializationStep
 from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.initialization.rules.up_steps import NOUN
 
-UP = form_command("up", "create a cluster that applications can use, or finish one", "cluster", "up")
+UP = form_command(
+    "up", "create a cluster that applications can use, or finish one", "cluster", "up", label="create or finish"
+)
 PROCEED = UiCommand(
     name="proceed", label="continue", help="plan all steps that are left, or resume them", key="ctrl+j", changes=True
 )
 BEGIN = NEW._replace(name="begin", help="begin another cluster", of_app=False)
 _SINGLE = (
     form_command("first_hsm", "create the first HSM", "hsm", "add"),
-    form_command("csr", "save the CSR and certificates of the HSM", "cluster", "init", "csr"),
-    form_command("verify", "verify the HSM's certificates against the root certificates", "cluster", "init", "verify"),
-    form_command("sign", "sign the CSR with your CA", "cluster", "init", "sign"),
-    form_command("submit", "initialize the cluster with the signed certificate", "cluster", "init", "submit"),
+    form_command("csr", "save the CSR and certificates of the HSM", "cluster", "init", "csr", label="save CSR"),
+    form_command(
+        "verify",
+        "verify the HSM's certificates against the root certificates",
+        "cluster",
+        "init",
+        "verify",
+        label="verify hardware",
+    ),
+    form_command("sign", "sign the CSR with your CA", "cluster", "init", "sign", label="sign CSR"),
+    form_command(
+        "submit",
+        "initialize the cluster with the signed certificate",
+        "cluster",
+        "init",
+        "submit",
+        label="submit certificate",
+    ),
     form_command("activate", "activate the cluster: set the first admin's password", "cluster", "activate"),
-    form_command("configure", "tell a client host the HSM's address", "client", "configure"),
+    form_command("configure", "tell a client host the HSM's address", "client", "configure", label="configure client"),
     form_command("install_ca", "install the cluster's CA certificate on a client host", "client", "install-ca"),
-    form_command("run", "do all remaining steps up to initialization", "cluster", "init", "run"),
+    form_command("run", "do all remaining steps up to initialization", "cluster", "init", "run", label="initialize"),
 )
 
 
@@ -303,11 +318,10 @@ class InitializationScreen(BaseScreen):
     def _draw(self) -> None:
         progress = self._progress
         time_left = progress.usually_left
-        estimate = ""
-        if time_left and not self.session.lab:
-            estimate = f"about {lasting(time_left)} left "
-        done = f" {sum(mark is not Mark.UNPROVEN for mark in progress.passed.values())} of {len(Stage)} done"
-        self._count.draw(lambda room: [apart(((done, TextRole.PLAIN),), ((estimate, TextRole.MUTED),), room.width)])
+        if self.session.lab:
+            time_left = timedelta()
+        done = sum(mark is not Mark.UNPROVEN for mark in progress.passed.values())
+        self._count.draw(lambda room: [count_line(done, time_left, room.width)])
         self._bar.update(progress=len(progress.passed))
         self._exposure.display = progress.sources is not None
         self._exposure.draw(lambda room: exposure_lines(progress, room.width))

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from datetime import timedelta
 from typing import NamedTuple
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_progress import ClusterProgress, Stage
-from hsmctl.screens.widgets.column import wrap_spans
+from hsmctl.screens.widgets.column import apart, wrap_spans
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
 
@@ -153,6 +154,18 @@ def step_lines(stage: Stage, progress: ClusterProgress, context: Context, width:
             yield from ((), heading(title), *shown)
 
 
+def count_line(done: int, time_left: timedelta | None, width: int) -> Spans:
+    """Show how many steps are done and how long the others usually take, in fewer words where there is no room."""
+    count = f" {done} of {len(Stage)} done"
+    estimate = ""
+    if time_left:
+        estimate = f"about {lasting(time_left)} left "
+        if len(count) + len(estimate) >= width:
+            count = f" {done} of {len(Stage)}"
+            estimate = f"~{lasting(time_left)} left "
+    return apart(((count, TextRole.PLAIN),), ((estimate, TextRole.MUTED),), width)
+
+
 def exposure_lines(progress: ClusterProgress, width: int) -> list[Spans]:
     """Warn until the activation, and name who can reach the HSM."""
     sources = progress.sources
@@ -220,11 +233,11 @@ def _context_lines(context: Context, width: int) -> Iterator[Spans]:
     your_ca = "the lab's own" if lab else ""
     roots = ""
     if context.hardware_roots:
-        roots = "of AWS and of the manufacturer"
+        roots = "of AWS and the HSM vendor"
     optional = {
         "Subnets": ", ".join(context.subnets),
         "Your CA": your_ca,
-        "Roots": roots,
+        "Root CAs": roots,
         "Passwords": _passwords_text(context),
     }
     for name, value, fix in needed:
@@ -236,7 +249,7 @@ def _context_lines(context: Context, width: int) -> Iterator[Spans]:
             bullet = sign(Mark.REPORTED)
         else:
             bullet = TO_DO
-        yield from _checked(bullet, name, value or "the form asks", width)
+        yield from _checked(bullet, name, value or "chosen in the form", width)
 
 
 _WRITABLE = "use a context with read_only = false"

@@ -153,8 +153,8 @@ _NONE: tuple[Spans, ...] = (
 )
 
 
-def _form(name: str, says: str, *path: str, changes: bool = True) -> UiCommand:
-    return form_command(name, says, "kms", *path, changes=changes)
+def _form(name: str, says: str, *path: str, changes: bool = True, label: str = "") -> UiCommand:
+    return form_command(name, says, "kms", *path, changes=changes, label=label)
 
 
 KMS_FORMS = (
@@ -162,17 +162,31 @@ KMS_FORMS = (
     _form("repair_store", "repair the key store", "store", "repair"),
     _form("connect_store", "connect the key store", "store", "connect"),
     _form("disconnect_store", "disconnect the key store", "store", "disconnect"),
-    _form("preflight_store", "check whether a cluster can have a key store", "store", "preflight", changes=False),
+    _form(
+        "preflight_store",
+        "check whether a cluster can have a key store",
+        "store",
+        "preflight",
+        changes=False,
+        label="check cluster",
+    ),
     _form("create_store", "create a key store", "store", "create"),
     _form("delete_store", "delete the key store", "store", "delete"),
-    _form("kms_compare", "find missing and orphaned keys in the key store's cluster", "key", "list", changes=False),
-    _form("kms_usage", "show who uses the KMS key", "key", "usage", changes=False),
-    _form("kms_create", "create a KMS key in the key store", "key", "create"),
-    _form("kms_import", "import a key of an HSM into KMS", "key", "import"),
-    _form("kms_enable", "enable the KMS key", "key", "enable"),
-    _form("kms_disable", "disable the KMS key", "key", "disable"),
-    _form("kms_delete", "schedule the deletion of the KMS key", "key", "delete"),
-    _form("kms_undelete", "cancel the deletion of the KMS key", "key", "undelete"),
+    _form(
+        "kms_compare",
+        "find missing and orphaned keys in the key store's cluster",
+        "key",
+        "list",
+        changes=False,
+        label="compare keys",
+    ),
+    _form("kms_usage", "show who uses the KMS key", "key", "usage", changes=False, label="show key usage"),
+    _form("kms_create", "create a KMS key in the key store", "key", "create", label="create key"),
+    _form("kms_import", "import a key of an HSM into KMS", "key", "import", label="import key"),
+    _form("kms_enable", "enable the KMS key", "key", "enable", label="enable key"),
+    _form("kms_disable", "disable the KMS key", "key", "disable", label="disable key"),
+    _form("kms_delete", "schedule the deletion of the KMS key", "key", "delete", label="delete key"),
+    _form("kms_undelete", "cancel the deletion of the KMS key", "key", "undelete", label="undelete key"),
 )
 
 

@@ -247,7 +247,7 @@ class NetScreen(ClusterBaseScreen):
         commands = []
         if any(pair.primary for pair in self._reachability.pairs):
             commands.append(FIX._replace(label="copy fix"))
-        commands += [PROBE._replace(label="test"), NEXT_HSM]
+        commands += [PROBE, NEXT_HSM]
         if not self.has_class("-narrow"):
             commands.append(SHELL)
         return *commands, DESCRIBE, _EXPOSURE, CLIENTS

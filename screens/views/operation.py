@@ -276,7 +276,7 @@ class OperationScreen(BaseScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, RESUME, ABANDON)
     reload_seconds = 5.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, FILTER)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE._replace(label="show, copy, save"), FILTER)
     has_verdict = True
 
     def __init__(self, session: ContextSession) -> None:
@@ -311,6 +311,14 @@ class OperationScreen(BaseScreen):
         if entry is None or entry.result:
             return None
         return entry.operation_id
+
+    @property
+    def detail_title(self) -> str:
+        """What the selected operation does; its id is among the details."""
+        entry = self.operations.current
+        if entry is None:
+            return super().detail_title
+        return capital(entry.plan.title)
 
     @property
     def data_time(self) -> datetime | None:

@@ -41,12 +41,21 @@ from hsmctl.recovery.what_if import WhatIfs
 SECONDS = 120.0
 """Time limit for each part."""
 FORMS = (
-    form_command("manifest", "sign the list of keys and users", "recovery", "manifest", changes=False),
+    form_command(
+        "manifest", "sign the list of keys and users", "recovery", "manifest", changes=False, label="sign key list"
+    ),
     DRILL,
     form_command(
-        "what_if", "show what the loss of an HSM or the region would mean", "cluster", "what-if", changes=False
+        "what_if",
+        "show what the loss of an HSM or the region would mean",
+        "cluster",
+        "what-if",
+        changes=False,
+        label="simulate outage",
     ),
-    form_command("clean_drill", "delete what an unfinished drill left", "recovery", "clean"),
+    form_command(
+        "clean_drill", "delete what an unfinished restore test left", "recovery", "clean", label="clean up restore test"
+    ),
 )
 
 

@@ -35,8 +35,12 @@ from hsmctl.state.shared_locks import TeamLock
 
 UNLOCK = form_command("break_lock", "break the selected lock", "team", "unlock")._replace(key="ctrl+d")
 VERIFY = form_command("verify_journal", "check the hashes of the journal", "journal", "verify", changes=False)
-OFFLINE = form_command("offline", "work without shared locks for an hour during an S3 outage", "team", "offline")
-ONLINE = form_command("online", "refuse changes again while S3 fails", "team", "online", changes=False)
+OFFLINE = form_command(
+    "offline", "work without shared locks for an hour during an S3 outage", "team", "offline", label="work offline"
+)
+ONLINE = form_command(
+    "online", "refuse changes again while S3 fails", "team", "online", changes=False, label="work online"
+)
 _NOT_SHARED: tuple[Spans, ...] = (
     (('To share locks, holds and the journal, set state = "s3://BUCKET/PREFIX" in the context.', TextRole.MUTED),),
 )

@@ -153,7 +153,9 @@ DELETE = form_command("delete_user", "delete this user from all HSMs", "user", "
 )
 _USER_COMMANDS = (
     CREATE,
-    form_command("password", "change this user's password on all HSMs", "user", "change-password"),
+    form_command(
+        "password", "change this user's password on all HSMs", "user", "change-password", label="change password"
+    ),
     form_command("unlock", "unlock this user by setting a password", "user", "unlock"),
     form_command("repair", "make this user equal on all HSMs", "user", "repair"),
     form_command("replicate_user", "create this user on the HSMs that lack it", "user", "replicate", label="replicate"),
@@ -164,11 +166,19 @@ _USER_COMMANDS = (
     DELETE,
     FAILED_LOGINS,
     RESET_LOGIN,
-    UiCommand(name="bundle", help="show what a file asks approval for", takes=ArgumentKind.PATH),
+    UiCommand(
+        name="bundle", label="show approval file", help="show what a file asks approval for", takes=ArgumentKind.PATH
+    ),
     form_command("approve", "approve the request in a file with your key", "quorum", "sign", changes=False),
-    form_command("register", "make this admin an approver", "quorum", "register"),
+    form_command("register", "make this admin an approver", "quorum", "register", label="register approver"),
     form_command("set_quorum", "set how many approvals a service needs", "quorum", "set"),
-    form_command("drop_tokens", "delete open quorum tokens; they must be requested again", "quorum", "delete"),
+    form_command(
+        "drop_tokens",
+        "delete open quorum tokens; they must be requested again",
+        "quorum",
+        "delete",
+        label="delete quorum tokens",
+    ),
 )
 _ABOUT_SELECTED_USER = {("user", verb) for verb in ("change-password", "unlock", "repair", "replicate", "delete")} | {
     ("user", "mfa", "enrol"),

@@ -42,7 +42,7 @@ class AllowWindow(ModalScreen[bool]):
             else:
                 mode = "read-only now"
             state = (self._where, TextRole.STRONG), (f" is {mode}.", TextRole.PLAIN)
-            yield Static(content([state, (("You still confirm each change; :disarm ends this.", TextRole.MUTED),)]))
+            yield Static(content([state, (("You still confirm each change.", TextRole.MUTED),)]))
             if self._arming.needs_reason:
                 yield Input(placeholder="reason, such as a ticket number", compact=True)
             with Horizontal(id="answers"):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from contextlib import nullcontext
 from dataclasses import replace
 from datetime import timedelta
@@ -9,11 +10,14 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from hsmctl.screens.views.command_form import typed_values
 from support import world
 from support.host.memory_clients import MemoryConsole, MemoryConsoles
 from support.initialization import certificates
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion, Killed
 
+from hsmctl.app import forms
+from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.base.settings import ContextKind
@@ -192,6 +196,17 @@ def test_a_port_that_cannot_be_tested_only_warns(region: Region) -> None:
     region.port_answer = ProbeAnswer.FAILED
     ran = region.run(*UP)
     assert (ran.code, "could not be tested" in ran.err) == (0, True)
+
+
+def test_a_blocked_path_is_waived_also_by_a_reason_that_is_given_with_the_confirmation(region: Region) -> None:
+    region.path = replace(region.path, blocked_by=ACL)
+    region.port_answer = ProbeAnswer.TIMED_OUT
+    connection = region.hsmctl(context=WITH_SOURCE, folder=region.folder)
+    region.stand_in(connection)
+    form = forms.form(("cluster", "up"))
+    plan = forms.fill(connection, form, typed_values(form, shlex.join(UP[2:-2]))).plan
+    list(connection.operations.apply(plan.waiving(dict([WAIVED])), playbook_of(connection, plan.noun)))
+    assert region.states() == [ClusterState.ACTIVE]
 
 
 def test_cluster_init_has_the_same_proofs_and_ends_with_the_risk(region: Region) -> None:

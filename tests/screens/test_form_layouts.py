@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from hsmctl.screens.forms.dependent_fields import ALTERNATIVES, NEEDS
 from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.picks import subnet_pick
 from hsmctl.screens.forms.registry import layout_for
 from support.world import CLUSTER, ZONES, World, lab_context, three_hsms
 
@@ -23,6 +24,7 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.cli.verb import Noun, Verb
+from hsmctl.cluster.io.subnets import _subnet
 from hsmctl.host.rules.user import HsmUser
 
 ORDINARY = replace(lab_context(), kind=ContextKind.AWS, name="prod", subnets={"eu-central-1a": "subnet-a"})
@@ -73,10 +75,36 @@ def test_a_wrong_number_for_one_az_does_not_become_one_hsm_anywhere(count: str) 
 def test_a_restore_suggests_a_free_name_and_asks_for_no_ca() -> None:
     situation = _situation("cluster up", ORDINARY, typed={"backup": (READY.backup_id,)}, rows=(READY,))
     form, line = _filled_in(situation)
-    assert _usual(form) == ["Name", "HSMs", "Backup"]
+    assert _usual(form) == ["Name", "HSMs", "Backup", "New client host"]
     assert line == "cluster up orders-restored --hsms 2 --from-backup backup-ready"
     copy = replace(three_hsms(), cluster_id="cluster-copy", tags={"Name": "orders-restored"})
     assert _filled_in(replace(situation, clusters=(*situation.clusters, copy)))[0]["name"].preset == "orders-restored-2"
+
+
+def test_a_restore_can_bring_a_new_client_host_of_its_own() -> None:
+    context = replace(ORDINARY, clients=(ClientEntry(name="app1", host="10.0.0.7"),))
+    typed = {"backup": (READY.backup_id,)}
+    situation = _situation("cluster up", context, typed=typed)
+    form, line = _filled_in(situation, host="app3")
+    assert _usual(form)[-3:] == ["SSH to", "Instance", "Use sudo"]
+    assert "app3" not in line
+    with pytest.raises(UsageError, match="has this host"):
+        _filled_in(situation, host="app1")
+    assert "New client host" not in _usual(_filled_in(_situation("cluster up", typed=typed))[0])
+
+
+def test_a_new_cluster_says_where_its_password_goes_and_costs_no_further_hsms() -> None:
+    situation = _situation("cluster up", replace(ORDINARY, passwords={}, hardware_roots=(Path("roots"),)))
+    form, _ = _filled_in(situation, name="pay", ca="new")
+    assert "Save admin password" in _usual(form)
+    assert form.note.startswith("Cost: 2 HSMs")
+
+
+def test_subnets_are_offered_with_their_name_and_cidr() -> None:
+    row = {"SubnetId": "subnet-a", "VpcId": "vpc-a", "AvailabilityZone": "eu-central-1a", "CidrBlock": "10.0.1.0/24"}
+    named = {**row, "Tags": [{"Key": "Name", "Value": "hsm-a"}]}
+    assert subnet_pick(_subnet(named)).meaning == "eu-central-1a · hsm-a · 10.0.1.0/24 · vpc-a"
+    assert subnet_pick(_subnet(row)).meaning == "eu-central-1a · 10.0.1.0/24 · vpc-a"
 
 
 def test_a_new_cluster_passes_on_only_the_fields_of_the_chosen_ca() -> None:

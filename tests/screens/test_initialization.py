@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import timedelta
 from pathlib import Path
 
+import pytest
+from hsmctl.screens.views.initialization_steps import count_line
 from hsmctl.screens.views.plan_change import _show_result, plan_and_apply
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 from support.screens.stage import Stage, opened, staged
@@ -167,3 +170,9 @@ async def _step(stage: Stage, title: str) -> None:
     await stage.sees("esc closes")
     await stage.pilot.press("escape")
     await stage.settle()
+
+
+@pytest.mark.parametrize(("width", "shown"), [(22, "3 of 10 ~24 min left"), (40, "3 of 10 done about 24 min left")])
+def test_the_count_of_steps_is_not_cut_for_the_estimate(width: int, shown: str) -> None:
+    line = "".join(text for text, _ in count_line(3, timedelta(minutes=24), width))
+    assert " ".join(line.split()) == shown

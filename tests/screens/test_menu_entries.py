@@ -73,3 +73,11 @@ def test_a_name_means_one_shell_command_on_all_screens() -> None:
     for screen, command in commands_by_screen():
         if screen != "ceremony":  # its steps take precedence only while a cluster needs them
             assert forms_by_name.setdefault(command.name, command.form) == command.form, command.name
+
+
+def test_no_entry_is_labelled_with_a_name_that_makes_sense_only_after_a_colon() -> None:
+    unclear = {"Turn", "Hide", "Every", "Arm", "Disarm", "Last", "All", "Stop", "Up", "Run", "Submit", "Set", "Probe"}
+    unclear |= {"Selfsign", "Client", "Bundle", "Drop tokens", "What if", "Clean drill", "Preflight store", "Manifest"}
+    titles = {command.title for _, command in commands_by_screen()}
+    assert not titles & unclear
+    assert not [title for title in titles if title.startswith(("KMS ", "Detail "))]

@@ -54,7 +54,7 @@ async def test_an_hsm_is_added_through_the_plan_that_was_shown(tmp_path: Path) -
         assert len(world.plane.held[CLUSTER].hsms) == 4
         await stage.press("x")
         await stage.sees_line("Add 1 HSM to", "finished", "3/3")
-        await stage.sees("Write the addresses of all HSMs to app1, app2")
+        await stage.sees("Write the addresses of all HSMs to app1, app2", "─ Add 1 HSM to", "d Show, copy, save")
         await stage.press("d")
         await stage.sees("IAM          cloudhsm:CreateHsm")
 

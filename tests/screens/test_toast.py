@@ -1,4 +1,4 @@
-"""Notifications are readable in full and do not cover the buttons of a window."""
+"""Notifications are readable in full and cover neither the command line nor the buttons of a window."""
 
 from __future__ import annotations
 
@@ -30,3 +30,10 @@ async def test_toasts_leave_the_answers_of_the_fullest_window_free() -> None:
         assert answers
         for toast in window.query(Toast):
             assert not any(toast.region.overlaps(answer) for answer in answers)
+
+
+async def test_a_toast_leaves_the_name_of_the_file_to_save_in_sight() -> None:
+    async with opened() as stage:
+        stage.app.notify("copied a text that is longer than the beginning of the command line")
+        await stage.press("ctrl+s")
+        await stage.sees("copied a text", ":save ")

@@ -59,10 +59,13 @@ class AwsClusterPlacement(Service):
 
 
 def _subnet(raw: Mapping[str, Any]) -> ClusterSubnet:
+    tags = {tag.get("Key"): tag.get("Value", "") for tag in raw.get("Tags", ())}
     return ClusterSubnet(
         subnet_id=raw["SubnetId"],
         vpc_id=raw.get("VpcId", ""),
         zone=raw.get("AvailabilityZone", ""),
         free=raw.get("AvailableIpAddressCount"),
         ipv6=bool(raw.get("Ipv6CidrBlockAssociationSet")),
+        name=tags.get("Name", ""),
+        cidr=raw.get("CidrBlock", ""),
     )

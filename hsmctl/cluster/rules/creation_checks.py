@@ -31,6 +31,9 @@ class ClusterSubnet:
     """Number of free IP addresses."""
     ipv6: bool = False
     """Whether it has an IPv6 prefix."""
+    name: str = ""
+    """Its Name tag."""
+    cidr: str = ""
 
 
 @dataclass(frozen=True, slots=True)
