@@ -182,6 +182,12 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
             self._warned_of_discarding = False
             self._message.display = False
         self._draw()
+        self.call_after_refresh(self._keep_cursor_in_sight)
+
+    def _keep_cursor_in_sight(self) -> None:
+        """Scroll to the current field; Textual takes one that is behind the docked foot for visible."""
+        if self.focused and self._fields in self.focused.ancestors:
+            self._frame.scroll_to_widget(self.focused, animate=False)
 
     def on_descendant_focus(self) -> None:
         """Name the keys of a button, too."""

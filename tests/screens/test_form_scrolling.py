@@ -1,0 +1,19 @@
+"""A form that is higher than the terminal keeps the field with the cursor in sight."""
+
+from __future__ import annotations
+
+from hsmctl.screens.widgets.form_window import FormWindow
+from support.screens.stage import opened
+
+from hsmctl.app.form_fields import Field, FieldKind, Form, FormAnswer
+
+
+async def test_the_field_with_the_cursor_is_never_behind_the_help_and_the_buttons() -> None:
+    fields = tuple(Field(name=f"f{number}", option=f"--f{number}", kind=FieldKind.TEXT) for number in range(20))
+    form = Form(path=("key", "rename"), title="Rename key", help="", fields=fields, changes=True, plans=True)
+    async with opened() as stage:
+        stage.app.push_screen(FormWindow(form, {}, lambda _: FormAnswer()))
+        await stage.sees("Review plan")
+        await stage.press(*["down"] * 15)
+        await stage.settle()
+        assert stage.app.focused.region.bottom <= stage.app.screen.query_one(".foot").region.y
