@@ -140,7 +140,7 @@ class Backups(Service):
         return self._plan(f"copy {backup.backup_id} to {region}", backup, steps, is_ready(backup), warnings=warnings)
 
     def plan_delete(self, backup: Backup) -> Plan:
-        """Delete the backup; it can be restored for 7 days."""
+        """Delete the backup; it can be undeleted for 7 days."""
         step = _step(
             BackupAction.DELETE_BACKUP, f"delete {backup.backup_id}", backup, "cloudhsm:DeleteBackup", Effect.DESTROY
         )
@@ -160,11 +160,11 @@ class Backups(Service):
             why=f"it is {backup.state}",
             fix=fix,
         )
-        step = _step(BackupAction.RESTORE_BACKUP, f"restore {backup.backup_id}", backup, "cloudhsm:RestoreBackup")
+        step = _step(BackupAction.RESTORE_BACKUP, f"undelete {backup.backup_id}", backup, "cloudhsm:RestoreBackup")
         warnings = (
             "if the retention policy deleted it, it will be deleted again: run hsmctl backup retain afterwards",
         )
-        return self._plan(f"restore {backup.backup_id}", backup, (step,), pending, warnings=warnings)
+        return self._plan(f"undelete {backup.backup_id}", backup, (step,), pending, warnings=warnings)
 
     def plan_retain(self, backup: Backup, *, for_ever: bool) -> Plan:
         """Exempt the backup from the retention policy, or apply the policy again."""

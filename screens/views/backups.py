@@ -46,7 +46,7 @@ COPY = form_command("copy_backup", "copy a backup to another region", "backup", 
     key="plus", label="copy to region"
 )
 DELETE = form_command("delete_backup", "delete a backup; it can be undeleted for 7 days", "backup", "delete")._replace(
-    key="ctrl+d", label="delete"
+    key="ctrl+d", label="delete", at_once=True
 )
 DRILL = form_command("drill", "restore a backup into a temporary cluster and compare it", "backup", "drill")._replace(
     key="T", label="test restore"
@@ -55,7 +55,7 @@ RESTORE = UiCommand(
     name="restore", help="restore the backup to a new cluster", key="N", takes=ArgumentKind.BACKUP, changes=True
 )
 UNDELETE = form_command("restore_backup", "cancel the deletion of a backup", "backup", "restore")._replace(
-    key="U", label="undelete", aliases=("undelete",)
+    key="U", label="undelete", aliases=("undelete",), at_once=True
 )
 FORMS = (
     RESTORE,

@@ -81,7 +81,9 @@ def test_an_older_backup_is_deleted_and_restored(tmp_path: Path) -> None:
     run(connection, plan)
     deleted = connection.use(Backups).show(OLDER)
     assert deleted.state is BackupState.PENDING_DELETION
-    run(connection, connection.use(Backups).plan_restore(deleted))
+    undeletion = connection.use(Backups).plan_restore(deleted)
+    assert undeletion.title == f"undelete {OLDER}"
+    run(connection, undeletion)
     assert connection.use(Backups).show(OLDER).state is BackupState.READY
     assert connection.use(Backups).plan_restore(connection.use(Backups).show(OLDER)).unmet
 

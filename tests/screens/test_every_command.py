@@ -182,7 +182,11 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "replace": ("", "hsm replace"),
     },
     "clients": {"check_clients": ("", "not checked"), "probe": ("", "no SSH host to test from")},
-    "backups": {each.name: ("", f"$ hsmctl --lab {' '.join(each.form)}") for each in BACKUP_FORMS},
+    "backups": {
+        **{each.name: ("", f"$ hsmctl --lab {' '.join(each.form)}") for each in BACKUP_FORMS},
+        "delete_backup": ("", "1 Delete backup-"),
+        "restore_backup": ("", "Undelete backup-"),
+    },
     "hsm": {
         "check": ("", _checked),
         "since": ("3h", "last 3 h"),

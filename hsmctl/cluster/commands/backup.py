@@ -318,7 +318,7 @@ def copy_backup(session: Session, backup: str, target: str, options: ChangeOptio
 @click.argument("backup")
 @changes
 def delete_backup(session: Session, backup: str, options: ChangeOptions) -> int:
-    """Delete a backup that is no longer needed. It can be restored for 7 days."""
+    """Delete a backup that is no longer needed. It can be undeleted for 7 days."""
     service = session.connection.use(Backups)
     return run_change(session, options, lambda: service.plan_delete(service.show(backup)))
 
