@@ -185,7 +185,6 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
     "backups": {
         **{each.name: ("", f"$ hsmctl --lab {' '.join(each.form)}") for each in BACKUP_FORMS},
         "delete_backup": ("", "1 Delete backup-"),
-        "restore_backup": ("", "Undelete backup-"),
     },
     "hsm": {
         "check": ("", _checked),

@@ -48,6 +48,12 @@ class NetworkCache:
         with suppress(OSError):
             write_private(self._path, json.dumps({"format": _FORMAT, "answers": rows}).encode())
 
+    def forget(self) -> None:
+        """Drop the stored answers, so that the next run asks AWS."""
+        self._answers.clear()
+        with suppress(OSError):
+            self._path.unlink()
+
     @cached_property
     def _answers(self) -> dict[str, NetworkAnswer]:
         try:
