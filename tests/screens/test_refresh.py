@@ -17,6 +17,7 @@ from hsmctl.net.rules.aws_query import NetworkAnswer
 @pytest.mark.parametrize("afresh", [False, True])
 def test_only_a_refresh_by_hand_drops_the_cached_network(afresh: bool, tmp_path: Path) -> None:
     connection = World().hsmctl(replace(lab_context(), kind=ContextKind.AWS, name="prod"), folder=tmp_path)
+    del connection.outside[network_cache]
     connection.use(network_cache).keep({"rules": NetworkAnswer(rows=(), fetched_at=connection.clock.now())})
     _read_status(connection, afresh=afresh)
     for cache in (connection.use(network_cache), network_cache(connection)):

@@ -183,6 +183,9 @@ class NoCache:
     def keep(self, answers: Mapping[str, NetworkAnswer]) -> None:
         pass
 
+    def forget(self) -> None:
+        """There is nothing to drop."""
+
 
 class FakeAuthority:
     """Implements Authority and signs everything."""
