@@ -63,6 +63,8 @@ def ui_hint(hint: str) -> str:
 def ui_line(fix: Fix) -> str:
     """Return what to type after `:` for a suggestion that a command of the UI carries out; else nothing."""
     words = fix.command.split()[1:]
+    if any(word.startswith("--") and word != "--cluster" for word in words):  # the UI's command would drop them
+        return ""
     for path in _SUGGESTED:
         if words[: len(path.split())] == path.split():
             hsm = ""

@@ -12,6 +12,11 @@ from hsmctl.app import forms
 from hsmctl.base.fix import Fix
 
 FORMS = {
+    f"hsm add {CLUSTER} --zone eu-central-1b --allow-degraded 'replacing it'": {
+        "cluster": [CLUSTER],
+        "zones": ["eu-central-1b"],
+        "allow_degraded": ["replacing it"],
+    },
     f"cluster activate {CLUSTER}": {"cluster": [CLUSTER]},
     f"cluster scale {CLUSTER} --to 2": {"cluster": [CLUSTER], "total": ["2"]},
     f"cluster scale {CLUSTER} --per-az 1": {"cluster": [CLUSTER], "per_zone": ["1"]},

@@ -104,10 +104,30 @@ def test_an_hsm_has_the_sign_of_its_state(state):
 
 def test_an_hsm_that_was_never_created_is_removed_and_not_replaced():
     first, *others = three_hsms().hsms
-    for message, verb in (("HSM creation failed", "remove"), ("fan", "replace")):
-        hsms = (replace(first, state=HsmState.DEGRADED, message=message), *others)
-        (problem,) = problems(cluster=replace(three_hsms(), hsms=hsms))
-        assert problem.suggestion.command == f"hsmctl hsm {verb} {first.hsm_id} --cluster {CLUSTER}"
+    hsms = (replace(first, state=HsmState.DEGRADED, message="HSM creation failed"), others[0])
+    assert advice(cluster=replace(three_hsms(), hsms=hsms)) == {
+        f"hsmctl hsm remove {first.hsm_id} --cluster {CLUSTER}",
+        f"hsmctl hsm add {CLUSTER}",
+    }
+
+
+def advice(**more):
+    return {problem.suggestion.command or problem.fix.command for problem in problems(**more)}
+
+
+def test_a_failed_hsm_gets_a_replacement_first_and_only_one():
+    first, second, third = three_hsms().hsms
+    degraded = replace(first, state=HsmState.DEGRADED, message="fan")
+    neighbour = replace(third, zone=first.zone)
+    add = f"hsmctl hsm add {CLUSTER} --zone {first.zone} --allow-degraded 'replacing {first.hsm_id}'"
+    for others in ((), (second,), (neighbour,), (second, third), (second, replace(third, zone=second.zone))):
+        assert advice(cluster=replace(three_hsms(), hsms=(degraded, *others))) == {add}
+    unhealthy = Ok({first.hsm_id: [Sample(NOW, 1)]})
+    assert advice(cluster=replace(three_hsms(), hsms=(first,)), unhealthy=unhealthy) == {add}
+    joining = replace(neighbour, state=HsmState.CREATE_IN_PROGRESS)
+    assert advice(cluster=replace(three_hsms(), hsms=(degraded, second, joining))) == {f"hsmctl timeline {CLUSTER}"}
+    replaced = replace(three_hsms(), hsms=(degraded, second, neighbour))
+    assert advice(cluster=replaced) == {f"hsmctl sync check {CLUSTER} --via login"}
 
 
 def test_zones_and_types_are_judged_only_where_they_matter():

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState
-from hsmctl.base.fix import Fix
+from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age
 
 HSM1 = "hsm1.medium"
@@ -125,11 +126,44 @@ def add_hsm(cluster: Cluster) -> Fix:
 
 
 def replace_hsm(cluster: Cluster, hsm: Hsm) -> Fix:
-    """The suggestion for an HSM that has failed. AWS does not replace one that it could not create."""
+    """The next step for an HSM that has failed. AWS does not replace one that it could not create.
+
+    `hsm replace` would be refused: it checks the keys first, and they cannot be listed without two working HSMs.
+    """
     if hsm.creation_failed:
         return Fix.run("hsm", "remove", hsm.hsm_id, "--cluster", cluster.cluster_id, says="it holds no keys; remove it")
-    says = "wait for AWS, or replace it now"
-    return Fix.run("hsm", "replace", hsm.hsm_id, "--cluster", cluster.cluster_id, says=says)
+    if _has_replacement(cluster, hsm):
+        says = "its AZ has another HSM; before you remove it (see hsmctl help clusters), check the keys"
+        return Fix.run("sync", "check", cluster.cluster_id, "--via", "login", says=says)
+    return add_replacement(cluster, hsm)
+
+
+def add_replacement(cluster: Cluster, failed: Hsm) -> Fix:
+    """The first step of replacing an HSM that is degraded or unhealthy, unless somebody has taken it."""
+    if any(hsm.state is HsmState.CREATE_IN_PROGRESS for hsm in cluster.hsms):
+        return _wait(cluster)
+    options = ("--zone", failed.zone, "--allow-degraded", f"replacing {failed.hsm_id}")
+    return Fix.run("hsm", "add", cluster.cluster_id, *options, says="wait for AWS, or add a replacement now")
+
+
+def _has_replacement(cluster: Cluster, failed: Hsm) -> bool:
+    """Whether two other HSMs are ACTIVE, and its AZ has as many of them as any."""
+    counts = Counter(hsm.zone for hsm in cluster.active_hsms if hsm.hsm_id != failed.hsm_id)
+    return counts.total() >= 2 and counts[failed.zone] == max(counts.values())
+
+
+def with_replacement_first(cluster: Cluster, findings: Sequence[Problem]) -> list[Problem]:
+    """While an HSM has failed, a plain `hsm add` or `cluster scale` is refused: too few HSMs need its replacement."""
+    unhealthy_ids = {finding.about for finding in findings if finding.cause is Cause.UNHEALTHY}
+    failed_hsms = [hsm for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED or hsm.hsm_id in unhealthy_ids]
+    failed = next((hsm for hsm in failed_hsms if not hsm.creation_failed), None)
+    if failed is None:
+        return list(findings)
+    suggestion = add_replacement(cluster, failed)
+    return [
+        replace(finding, fix=NO_FIX, suggestion=suggestion) if finding.cause is Cause.TOO_FEW else finding
+        for finding in findings
+    ]
 
 
 def of_zones(cluster: Cluster) -> Iterator[Problem]:

@@ -19,7 +19,14 @@ from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.cluster.rules.parking import parking_backup
 from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS
 from hsmctl.status.rules.client_findings import of_addresses, of_probes, of_reach
-from hsmctl.status.rules.cluster_findings import of_hsms, of_parking, of_state, of_type, of_zones
+from hsmctl.status.rules.cluster_findings import (
+    of_hsms,
+    of_parking,
+    of_state,
+    of_type,
+    of_zones,
+    with_replacement_first,
+)
 from hsmctl.status.rules.fact_findings import (
     of_backup,
     of_capacity,
@@ -85,7 +92,8 @@ class ClusterStatus:
 
 def cluster_status(facts: Facts, oldest_backup: timedelta = OLDEST_BACKUP) -> ClusterStatus:
     """Evaluate the facts about a cluster; `oldest_backup` is the maximum age of its newest backup."""
-    findings = _with_comparison(list(_findings(facts, oldest_backup)), facts)
+    own_findings = with_replacement_first(facts.cluster, list(_findings(facts, oldest_backup)))
+    findings = _with_comparison(own_findings, facts)
     return ClusterStatus(
         cluster=facts.cluster,
         findings=ranked(replace(finding, cluster=facts.cluster) for finding in findings),
