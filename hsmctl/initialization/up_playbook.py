@@ -14,7 +14,7 @@ from hsmctl.access.passwords import Passwords, place_uses
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
-from hsmctl.base.errors import Conflict, Denied, ExitCode, Partial, Unreachable
+from hsmctl.base.errors import Conflict, Denied, ExitCode, LoginBlocked, Partial, PinRefused, Unreachable
 from hsmctl.base.output_files import write_output
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import shell_word
@@ -43,12 +43,15 @@ from hsmctl.initialization.rules.up_steps import Admission, ClientInputs, Ending
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, left_out_warning
 from hsmctl.initialization.up_resumption import UpResumption, switch_reason
 from hsmctl.sync.evidence_check import EvidenceChecks
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
 NOT_SET_UP = "not_set_up_"
 """The start of the name of a result that says why a host was not set up."""
 KEYS_UNCHECKED = "keys_unchecked"
 """The result that says why the last step listed no keys."""
+PASSWORDS_REFUSED = "passwords_refused"
+"""The result that says what to do about passwords that a restored cluster refused."""
 _HSM_SECONDS = 3600.0
 
 
@@ -262,6 +265,9 @@ class UpSteps(Service):
         if not lists_keys:
             levels = frozenset({EvidenceLevel.HOST})
         report = self.use(EvidenceChecks).check_and_record(cluster, levels, host)
+        if cluster.source_backup_id and (users := _only_refused_users(report)):
+            # An open operation would block `user change-password`, which is the repair.
+            return {"sync_check": report.verdict, PASSWORDS_REFUSED: _old_passwords_warning(users, cluster)}
         if report.exit_code is not ExitCode.OK:
             why = "; ".join(finding.sentence for finding in report.findings[:3])
             what = f"the sync check of {cluster.cluster_id} did not pass"
@@ -291,6 +297,29 @@ def _ca_steps(state: ClientState, pem: str) -> list[Step]:
         for path, installed_pem in state.ca_files.items()
         if installed_pem.split() != pem.split()
     ]
+
+
+def _only_refused_users(report: CoverageReport) -> list[str]:
+    """The users whose passwords were refused, if the check has found no other problem."""
+    failed_logins = report.evidence.failed_logins
+    users = [user for user, error in failed_logins.items() if isinstance(error, PinRefused | LoginBlocked)]
+    for problem in report.problems:
+        if problem.kind is not EvidenceKind.CONNECTION or problem.listed_by not in users:
+            return []
+    return users
+
+
+def _old_passwords_warning(users: Sequence[str], cluster: Cluster) -> str:
+    cluster_id = cluster.cluster_id
+    commands = [
+        f"hsmctl user change-password {shell_word(user)} --cluster {cluster_id} --sink secretsmanager:NAME"
+        for user in users
+    ]
+    return (
+        f"the keys of {', '.join(users)} were not checked, because the cluster has the passwords of the time of its "
+        f"backup. Store the old password in a new secret, or set a new one: {'; '.join(commands)}. Name that secret "
+        f"in the cluster's table (see hsmctl help recovery), then run: hsmctl sync check {cluster_id}"
+    )
 
 
 def _checks_availability(state: ClientState, cluster: Cluster) -> bool:

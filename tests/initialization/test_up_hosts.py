@@ -236,6 +236,31 @@ def test_a_restore_needs_the_old_password_and_a_free_name(original: Region) -> N
     assert len(original.plane.held) == 1
 
 
+def restore_with_a_newer_password(region: Region):
+    """The HSMs in memory are those of one cluster, so that one stands for a copy that still lacks an HSM."""
+    region.stored.secrets["hsm/app"]["AWSCURRENT"] = '{"username": "app", "password": "changed since"}'
+    (cluster,) = region.plane.held.values()
+    region.plane.held[cluster.cluster_id] = replace(cluster, source_backup_id=BACKUP)
+    return region.run("cluster", "up", "orders", "--from-backup", BACKUP, "--hsms", "4", "--confirm", "orders")
+
+
+def test_a_restore_with_a_refused_password_is_finished_and_its_advice_works(original: Region) -> None:
+    ran = restore_with_a_newer_password(original)
+    (name,) = original.plane.held
+    change = f"user change-password app --cluster {name} --sink secretsmanager:NAME"
+    assert (ran.code, f"hsmctl {change}" in ran.err) == (6, True), ran.err
+    assert ran.out.startswith("▲ orders")
+    changed = original.run(*change.split())
+    assert changed.code == 0, changed.out + changed.err
+
+
+def test_a_restore_with_another_problem_too_stays_open(original: Region) -> None:
+    hsms = original.consoles.cluster.users
+    for users in hsms.values():
+        users["admin2"] = replace(users["admin2"], failures=5)
+    assert "did not pass" in restore_with_a_newer_password(original).err
+
+
 def test_a_restore_buys_no_hsm_with_the_ca_of_another_cluster(original: Region) -> None:
     def ends(pem: str, cluster):
         if cluster.cluster_id:

@@ -32,8 +32,9 @@ from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
 from hsmctl.initialization.commands.init import authority_options, identity_options, unreachable_option
 from hsmctl.initialization.rules.up_steps import NOUN, stages
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT
-from hsmctl.initialization.up_playbook import KEYS_UNCHECKED, NOT_SET_UP
+from hsmctl.initialization.up_playbook import KEYS_UNCHECKED, NOT_SET_UP, PASSWORDS_REFUSED
 from hsmctl.initialization.up_resumption import UpResumption, asks_the_same
+from hsmctl.sync.rules.verdict import SyncVerdict
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -204,11 +205,11 @@ def _show(
         sync_check=step_results.get("sync_check"),
         csr_file=step_results.get("csr_file"),
     )
-    host_failures = [text for key, text in step_results.items() if key.startswith(NOT_SET_UP)]
-    warnings = (*warnings, *host_failures)
+    left_to_do = [text for key, text in step_results.items() if key.startswith((NOT_SET_UP, PASSWORDS_REFUSED))]
+    warnings = (*warnings, *left_to_do)
     if KEYS_UNCHECKED in step_results:
         warnings = (*warnings, step_results[KEYS_UNCHECKED])
-    code = ExitCode.PARTIAL if result.csr_file or host_failures else ExitCode.OK
+    code = ExitCode.PARTIAL if result.csr_file or left_to_do else ExitCode.OK
     return session.show(UP, result, region=cluster.region, warnings=warnings, code=code)
 
 
@@ -224,7 +225,10 @@ def _lines(result: UpResult, _: Page) -> Iterator[str]:
     outcome = "nothing to change"
     if result.operation_id:
         outcome = f"sync check: {result.sync_check}"
-    yield f"{Mark.REPORTED.glyph} {cluster} is {result.state.upper()} with {size}; {outcome}"
+    mark = Mark.REPORTED
+    if result.sync_check == SyncVerdict.INCOMPLETE:
+        mark = Mark.ATTENTION
+    yield f"{mark.glyph} {cluster} is {result.state.upper()} with {size}; {outcome}"
 
 
 UP: View[UpResult] = View(schema="cluster.up@1", document=UpResult, lines=_lines, names=lambda up: [up.cluster_id])
