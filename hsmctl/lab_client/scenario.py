@@ -51,6 +51,8 @@ class Generate:
 
     spec: KeySpec
     hsm: int
+    if_missing: bool
+    """Whether a key with this label is used instead, if the HSM has one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,8 +121,8 @@ class Scenarios(Service):
                     hsm = None if number is None else self._hsm(number)
                     injected = self._program.inject(replace(fault, hsm=hsm), heal)
                     yield " ".join(filter(None, ("injected fault", injected.fault_id, fault.name, hsm, fault.key)))
-                case Generate(spec, number):
-                    yield self._generate(spec, number)
+                case Generate():
+                    yield self._generate(step)
                 case Wait(seconds):
                     yield self._wait(seconds)
                 case Clear(name):
@@ -144,19 +146,22 @@ class Scenarios(Service):
             raise Conflict(f"no HSM {number}", f"the lab has {there}", f"hsmctl lab up --hsms {number}")
         return nodes[number - 1].hsm_id
 
-    def _generate(self, spec: KeySpec, number: int) -> str:
+    def _generate(self, step: Generate) -> str:
         """Create a key on an HSM.
 
         Raises:
             Conflict: no cluster has this HSM.
         """
-        hsm = self._hsm(number)
+        spec = step.spec
+        hsm = self._hsm(step.hsm)
         connection = self.connection
         there = (replica for cluster in self.account.clusters() for replica in connection.replicas(cluster))
         replica = next((replica for replica in there if replica.name == hsm), None)
         if replica is None:
             raise Conflict(f"cannot create a key on {hsm}", "no cluster has this HSM", "hsmctl lab status")
         with connection.tokens.open(replica, connection.login(replica), self.clock.monotonic() + _KEY_SECONDS) as token:
+            if step.if_missing and any(key.identity.label == spec.label for key in token.inventory().keys):
+                return f"{hsm} has the key {spec.label.decode()}"
             token.generate(spec)
         return f"created key {spec.label.decode()} on {hsm}"
 
@@ -210,7 +215,10 @@ def _known(table: dict[str, Any]) -> Step | None:
         fault = LabFault(name=str(table.pop("fault")), seconds=seconds, **about)
         return Inject(fault, None if hsm is None else int(hsm), heal)
     if "generate" in table:
-        return Generate(_spec(table), int(_number(table, "hsm")) if "hsm" in table else 1)
+        if_missing = table.pop("if_missing", False)
+        if not isinstance(if_missing, bool):
+            raise TypeError(f"if_missing must be true or false, not {if_missing!r}")
+        return Generate(_spec(table), int(_number(table, "hsm")) if "hsm" in table else 1, if_missing)
     if "wait" in table:
         return Wait(None if table["wait"] == "replicated" and table.pop("wait") else _number(table, "wait"))
     if "clear" in table:

@@ -9,6 +9,7 @@ from support.command_run import hsmctl
 from support.world import HSMS, World
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.lab.hsm.seed_keys import seed_specs
 from hsmctl.lab_client.values import LabFault
 
 
@@ -67,6 +68,13 @@ def test_a_shipped_script_is_played_and_leaves_its_faults() -> None:
     assert "key-different" in ran.out
 
 
+def test_the_lost_key_is_created_only_if_the_lab_lacks_it() -> None:
+    world = World()
+    assert "created key jwt-sign-002" in hsmctl(world, "lab", "scenario", "play", "lost-key").err
+    assert f"{HSMS[0]} has the key jwt-sign-002" in hsmctl(world, "lab", "scenario", "play", "lost-key").err
+    assert world.faults.known[0].key.encode() in {spec.label for spec in seed_specs(3)}
+
+
 def test_every_shipped_script_plays_and_only_injected_time_passes() -> None:
     for name in hsmctl(World(), "lab", "scenario", "list", "-o", "name").out.split():
         world = World()
@@ -115,6 +123,7 @@ def test_replication_that_never_ends_is_given_up(tmp_path: Path) -> None:
         ('title = "x"\n[[step]]\nsay = "x"\nloud = true', "unknown entry: loud"),
         ('title = "x"\n[[step]]\ngenerate = "des"\nlabel = "x"', "unknown key type 'des'"),
         ('title = "x"\n[[step]]\ngenerate = "aes"', "label is missing"),
+        ('title = "x"\n[[step]]\ngenerate = "aes"\nlabel = "x"\nif_missing = "no"', "must be true or false"),
         ('title = "x"\n[[step]]\ngenerate = "rsa"\nsize = "1024"\nlabel = "x"', "1024"),
         ('title = "x"\n[[step]]\nsay = "y"\n[[step]]\nwait = "long"', "step 2 of mine.toml: wait must be a number"),
         ('title = "x"\n[[step]]\nfault = "node-down"\nhsm = "one"', "hsm must be a number, not 'one'"),
