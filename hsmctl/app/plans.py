@@ -80,10 +80,20 @@ def next_command(session: Session, plan: Plan, found: Mapping[str, str]) -> str:
         command = "kms key list"
     elif plan.subject == "clients" and plan.noun == "client":
         command = "client check --cluster " + plan.steps[-1].inputs["cluster"]
+    elif command == _NEXT_BY_NOUN["client"] and "cluster" in plan.steps[-1].inputs and _needs_cluster(session):
+        command += " --cluster " + plan.steps[-1].inputs["cluster"]
     names = {"cluster": cluster, "subject": plan.subject, "client": plan.subject.removeprefix("client-")}
     words = shlex.join(filter(None, (word.format(**names) for word in command.split())))
     region = actions["copy-backup"].inputs["region"] if "copy-backup" in actions else None
     return f"hsmctl {words} {session.context_options(region)}".strip()
+
+
+def _needs_cluster(session: Session) -> bool:
+    """Whether a command may have to name its cluster."""
+    try:
+        return len(session.connection.account.clusters()) > 1
+    except HsmctlError:  # the change is done, and its hint must not fail
+        return True
 
 
 def playbook_of(connection: Connection, noun: str) -> Playbook:

@@ -130,6 +130,13 @@ def described(description: Mapping[str, Any]) -> HsmctlError:
     return kind(description["what"], description.get("why", ""), description.get("hint", ""))
 
 
+def reason(error: Exception) -> str:
+    """Why something failed; for an error of the system without its number and the file name, which the caller has."""
+    if isinstance(error, OSError) and error.strerror:
+        return error.strerror
+    return str(error)
+
+
 @contextmanager
 def explained(path: Path, cannot: str) -> Iterator[None]:
     """Translate the errors of reading or writing a file; `cannot` is "read" or "written".
@@ -143,4 +150,4 @@ def explained(path: Path, cannot: str) -> Iterator[None]:
     except PermissionError as error:
         raise Denied(f"{path} cannot be {cannot}", str(error.strerror), "hsmctl doctor") from error
     except OSError as error:
-        raise Unreachable(f"{path} cannot be {cannot}", error.strerror or str(error), "hsmctl doctor") from error
+        raise Unreachable(f"{path} cannot be {cannot}", reason(error), "hsmctl doctor") from error

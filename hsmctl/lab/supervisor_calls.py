@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from hsmctl.base.errors import DeviceError
+from hsmctl.base.errors import DeviceError, reason
 from hsmctl.lab.aws.cloudhsm import CloudHsm
 from hsmctl.lab.aws.gateway import ControlCall
 from hsmctl.lab.aws.metric_sampler import MetricSampler
@@ -104,7 +104,7 @@ class SupervisorCalls:
         try:
             return {"made": self._fleet.events.report_seeded(hsm.place, CRYPTO_USER, made)}
         except OSError as error:
-            raise DeviceError("cannot write the seed keys", str(error), "hsmctl lab status") from error
+            raise DeviceError("cannot write the seed keys", reason(error), "hsmctl lab status") from error
 
     def _equip(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
         """Configure HSM addresses and customer CA on the client hosts, and start the applications."""

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from hsmctl.base.errors import Unreachable, described
+from hsmctl.base.errors import Unreachable, described, reason
 from hsmctl.lab.folder import LabFolder
 
 _HEALTH_SECONDS = 10.0
@@ -36,7 +36,7 @@ class SupervisorClient:
                 self.port, "POST", name, _CALL_SECONDS, {"X-Hsmctl-Token": self.token}, json.dumps(arguments)
             )
         except (OSError, http.client.HTTPException, ValueError) as error:
-            raise Unreachable("the lab's supervisor did not answer", str(error), _HINT) from error
+            raise Unreachable("the lab's supervisor did not answer", reason(error), _HINT) from error
         if status != http.client.OK:
             raise described(answer["error"])
         return answer

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 
@@ -147,6 +148,23 @@ def test_the_ca_is_installed_only_if_it_is_one(tmp_path: Path) -> None:
     ca.write_text(CA)
     assert hsmctl(made, *words, folder=tmp_path, context=context(ca)).code == ExitCode.OK
     assert made.clients.ca == CA
+
+
+def test_the_next_command_names_the_cluster_if_there_are_several(tmp_path: Path) -> None:
+    ca = tmp_path / "ca.pem"
+    ca.write_text(CA)
+    made = world("another")
+    (cluster,) = made.plane.held.values()
+    made.plane.held["cluster-second23456"] = replace(cluster, cluster_id="cluster-second23456", hsms=())
+    option = ("--cluster", cluster.cluster_id)
+    ran = hsmctl(made, "client", "install-ca", "app1", *option, folder=tmp_path, context=context(ca))
+    assert f"next: hsmctl client check app1 {' '.join(option)}" in ran.out
+
+
+def test_a_missing_ca_file_is_named_once_and_without_an_error_number(tmp_path: Path) -> None:
+    ca = tmp_path / "ca.pem"
+    ran = hsmctl(world("another"), "client", "install-ca", "app1", folder=tmp_path, context=context(ca))
+    assert f"hsmctl: customer CA {ca}: No such file or directory\n" in ran.err
 
 
 def test_the_hosts_of_the_context_are_listed() -> None:

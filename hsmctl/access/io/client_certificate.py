@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, UsageError, reason
 from hsmctl.base.pem import read_certificates
 from hsmctl.host.rules.mtls import MAX_ANCHOR_BYTES
 
@@ -31,7 +31,7 @@ class ClientCertificates:
         try:
             text = read_certificates(Path(path))
         except OSError as error:
-            raise UsageError(path, str(error), "give a PEM file with the CA of the client certificates") from error
+            raise UsageError(path, reason(error), "give a PEM file with the CA of the client certificates") from error
         if len(text.encode()) > MAX_ANCHOR_BYTES:
             raise UsageError(
                 path, f"a trust anchor can have at most {MAX_ANCHOR_BYTES} bytes", "register the CA certificate alone"

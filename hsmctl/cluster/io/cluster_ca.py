@@ -11,7 +11,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.hashes import SHA256
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import Conflict, NoCustomerCa, OtherCa
+from hsmctl.base.errors import Conflict, NoCustomerCa, OtherCa, reason
 from hsmctl.base.pem import read_certificates
 from hsmctl.base.settings_hints import SET_CUSTOMER_CA
 from hsmctl.cluster.io.certificate_rules import in_issuing_order
@@ -60,7 +60,9 @@ class CustomerCas:
         try:
             return in_issuing_order(read_certificates(ca_file))
         except OSError as error:
-            raise Conflict(f"customer CA {ca_file}", str(error), "check --ca, or customer_ca in the context") from error
+            raise Conflict(
+                f"customer CA {ca_file}", reason(error), "check --ca, or customer_ca in the context"
+            ) from error
 
 
 def issuing_ca(certificate: str, cluster: Cluster, hint: str) -> x509.Certificate:

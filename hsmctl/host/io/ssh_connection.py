@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 import paramiko
 from paramiko.ssh_exception import IncompatiblePeer
 
-from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
+from hsmctl.base.errors import HsmctlError, Unreachable, UsageError, reason
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.text_format import shell_word
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig, SshSettings
@@ -281,7 +281,7 @@ def _as_unreachable(settings: SshSettings, proxy: ProxyCommand | None) -> Iterat
         if proxy and proxy.asked:
             raise NeedsOpenSsh(what, "its ProxyCommand asks for input at the terminal") from error
         if isinstance(error, IncompatiblePeer):
-            raise NeedsOpenSsh(what, str(error)) from error
+            raise NeedsOpenSsh(what, reason(error)) from error
         complaint = proxy.complaint() if proxy else ""
         why = complaint or getattr(error, "strerror", None) or str(error) or type(error).__name__
         raise Unreachable(what, why, _hint(settings)) from error

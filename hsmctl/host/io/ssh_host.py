@@ -14,7 +14,7 @@ from functools import partial
 
 import paramiko
 
-from hsmctl.base.errors import Unreachable
+from hsmctl.base.errors import Unreachable, reason
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.framed_shell import FramedSession, FramedShells, FramedTerminal
 from hsmctl.host.io.ssh_connection import SshConnection
@@ -56,7 +56,7 @@ class SshHost:
         try:
             channel = self._connections[-1].transport.open_tcp(address, port, deadline)
         except paramiko.SSHException as error:
-            raise self._lost(str(error)) from error
+            raise self._lost(reason(error)) from error
         if isinstance(channel, ConnectionFailure):
             return channel
         return SshStream(channel)
@@ -115,7 +115,7 @@ class SshHost:
             why = "its sshd refuses every session (MaxSessions)"
             raise Unreachable(f"no shell on {self.name}", why, "raise MaxSessions in its sshd_config") from error
         except (paramiko.SSHException, OSError, EOFError) as error:
-            raise self._lost(str(error)) from error
+            raise self._lost(reason(error)) from error
 
     def _add_connection(self, deadline: float) -> SshConnection:
         if time.monotonic() >= deadline:

@@ -25,7 +25,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from paramiko.agent import AgentKey, AgentSSH
 from paramiko.pkey import PublicBlob, UnknownKeyType
 
-from hsmctl.base.errors import Denied, Unreachable
+from hsmctl.base.errors import Denied, Unreachable, reason
 from hsmctl.base.text_format import printable, shell_word, shortened
 from hsmctl.host.io.ssh_certificate import SUFFIX, expired, parsed, plain_key, type_of
 from hsmctl.host.io.ssh_config import SshSettings
@@ -230,7 +230,7 @@ class _Offers:
         except (TypeError, paramiko.PasswordRequiredException):  # `cryptography` raises TypeError for an encrypted key
             self.left_out.append(f"{file} is encrypted and not in the agent: ssh-add {shell_word(file)}")
         except (ValueError, OSError, UnsupportedAlgorithm, UnknownKeyType, paramiko.SSHException) as error:
-            self.left_out.append(f"{file} is not usable: {error}")
+            self.left_out.append(f"{file} is not usable: {reason(error)}")
         return None
 
     def _certificates(self, file: Path | None = None) -> list[bytes]:

@@ -15,7 +15,7 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Protocol
 
-from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.errors import Conflict, Unreachable, reason
 from hsmctl.base.private_files import private_folder
 from hsmctl.state.rules.past_check import Cell, KnownProblem, PastCheck, PastProblem, PastReplica
 from hsmctl.token.rules.key import Identity, ObjectClass
@@ -147,7 +147,7 @@ class SqliteHistory:
         try:
             yield
         except (sqlite3.Error, OSError, ValueError) as error:
-            raise Unreachable(str(self._path), str(error), "hsmctl doctor") from error
+            raise Unreachable(str(self._path), reason(error), "hsmctl doctor") from error
 
 
 def _bring_forward(database: sqlite3.Connection, path: Path) -> None:

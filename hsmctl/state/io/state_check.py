@@ -15,7 +15,7 @@ from shlex import quote
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.documents import json_document, reading_fault
-from hsmctl.base.errors import HsmctlError
+from hsmctl.base.errors import HsmctlError, reason
 from hsmctl.base.text_format import numbered
 from hsmctl.state.io.journal_file import FileJournal
 
@@ -125,7 +125,7 @@ def _content(path: Path, read: Callable[[Path], object]) -> Iterator[StateProble
     except HsmctlError as error:
         yield _damaged(path, f"is damaged: {error.why.removeprefix('the file is damaged: ')}")
     except (OSError, sqlite3.Error) as error:
-        yield _damaged(path, f"is damaged: {error}")
+        yield _damaged(path, f"is damaged: {reason(error)}")
     except (ValueError, KeyError, TypeError, RecursionError) as error:
         yield _damaged(path, f"is damaged: {reading_fault(error)}")
 

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 from hsmctl import __version__
 from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PROTOCOL, Malformed, read_frame, write_frame
 from hsmctl.base.clock import Clock
-from hsmctl.base.errors import Conflict, DeviceError, PinRefused, Unreachable
+from hsmctl.base.errors import Conflict, DeviceError, PinRefused, Unreachable, reason
 from hsmctl.base.secret import Secret, redact
 from hsmctl.base.settings_hints import ADD_CLIENT
 from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, TokenAddress, parse_address
@@ -309,4 +309,4 @@ def _errors_translated(name: str) -> Iterator[None]:
         why = "the TLS handshake timed out" if str(error).startswith("_ssl.c:") else str(error)
         raise Unreachable(f"no answer from {name} in time", why, _HINT) from error
     except (OSError, Malformed) as error:
-        raise Unreachable(f"no answer from {name}", str(error), _HINT) from error
+        raise Unreachable(f"no answer from {name}", reason(error), _HINT) from error
