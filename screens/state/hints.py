@@ -63,7 +63,7 @@ def ui_hint(hint: str) -> str:
 def ui_line(fix: Fix) -> str:
     """Return what to type after `:` for a suggestion that a command of the UI carries out; else nothing."""
     words = fix.command.split()[1:]
-    if any(word.startswith("--") and word != "--cluster" for word in words):  # the UI's command would drop them
+    if _has_options(fix):
         return ""
     for path in _SUGGESTED:
         if words[: len(path.split())] == path.split():
@@ -74,10 +74,17 @@ def ui_line(fix: Fix) -> str:
     return ""
 
 
+def _has_options(fix: Fix) -> bool:
+    """Return whether the command has options that the UI's short command would drop."""
+    return any(word.startswith("--") and word != "--cluster" for word in fix.command.split())
+
+
 def next_step_text(fix: Fix) -> str:
     """Return what to do about a problem."""
     if fix.says and (line := ui_line(fix)):
         return f"{fix.says} (:{line})"
+    if fix.says and fix.command.startswith("hsmctl hsm add "):  # a plain :add would lack its options
+        return f"{fix.says} (press f)"
     return ui_hint(str(fix)) or "press r to read it again"
 
 
