@@ -7,15 +7,15 @@ from typing import ClassVar
 from hsmctl.screens.state.arming import Arming
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content
 from hsmctl.screens.widgets.theme import WINDOW_CSS
+from hsmctl.screens.widgets.window import Window
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import Horizontal, Vertical
-from textual.screen import ModalScreen
 from textual.widgets import Button, Input, Static
 
 
-class AllowWindow(ModalScreen[bool]):
+class AllowWindow(Window[bool]):
     """The window; it returns whether changes are allowed now. A protected context needs a reason."""
 
     CSS_PATH = WINDOW_CSS

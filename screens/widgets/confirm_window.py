@@ -25,14 +25,13 @@ from hsmctl.screens.widgets.field_controls import Check
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, keycap, sign
 from hsmctl.screens.widgets.password_fields import PasswordFields
 from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window import SHORT, Frame, answers
+from hsmctl.screens.widgets.window import SHORT, Frame, Window, answers
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import HorizontalGroup, VerticalGroup
 from textual.events import Key, Mount
 from textual.message import Message
-from textual.screen import ModalScreen
 from textual.widget import Widget
 from textual.widgets import Button, Collapsible, Input, Static
 
@@ -110,7 +109,7 @@ class PlanReplaced(Message):
         self.offer = offer
 
 
-class ConfirmWindow(ModalScreen[Plan | None]):
+class ConfirmWindow(Window[Plan | None]):
     """The window. It returns the plan, with the reasons for waived conditions, or None if cancelled."""
 
     CSS_PATH = WINDOW_CSS

@@ -7,10 +7,9 @@ from typing import ClassVar
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window import Frame
+from hsmctl.screens.widgets.window import Frame, Window
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
-from textual.screen import ModalScreen
 from textual.widgets import Input, Static
 
 from hsmctl.base.errors import UsageError
@@ -22,7 +21,7 @@ OPEN_SECONDS = 120.0
 """Seconds before the window closes."""
 
 
-class PasswordWindow(ModalScreen[Secret | None]):
+class PasswordWindow(Window[Secret | None]):
     """The window. It returns the password, or None if cancelled."""
 
     CSS_PATH = WINDOW_CSS
@@ -35,7 +34,6 @@ class PasswordWindow(ModalScreen[Secret | None]):
     def __init__(self, prompt: Prompt) -> None:
         super().__init__()
         self._prompt = prompt
-        self._expired = False
         self._first: Secret | None = None
         """The first entry of a new password."""
         self._typed = Input(password=True, compact=True)
@@ -59,15 +57,8 @@ class PasswordWindow(ModalScreen[Secret | None]):
         """Start the time limit."""
         self.set_timer(OPEN_SECONDS, self._expire)
 
-    def on_screen_resume(self) -> None:
-        """Close now if the time ended while another window was on top."""
-        if self._expired:
-            self._expire()
-
     def _expire(self) -> None:
-        self._expired = True
-        if self.is_active:
-            self.dismiss(None)
+        self.dismiss(None)
 
     def on_input_submitted(self) -> None:
         """Submit with enter, too."""

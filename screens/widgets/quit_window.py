@@ -9,19 +9,18 @@ from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window import Frame, answers
+from hsmctl.screens.widgets.window import Frame, Window, answers
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import VerticalGroup
-from textual.screen import ModalScreen
 from textual.widgets import Button, Static
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 
 
-class QuitWindow(ModalScreen[bool]):
+class QuitWindow(Window[bool]):
     """The window; it returns True to quit. "Stay" has the focus."""
 
     CSS_PATH = WINDOW_CSS

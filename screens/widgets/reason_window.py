@@ -7,18 +7,17 @@ from typing import ClassVar
 
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window import Frame, answers
+from hsmctl.screens.widgets.window import Frame, Window, answers
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import HorizontalGroup, VerticalGroup
-from textual.screen import ModalScreen
 from textual.widgets import Button, Input, Static
 
 from hsmctl.base.marks import Mark
 
 
-class ReasonWindow(ModalScreen[str | None]):
+class ReasonWindow(Window[str | None]):
     """The window. It returns the reason, or None if cancelled."""
 
     CSS_PATH = WINDOW_CSS

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import ClassVar
+from typing import ClassVar, TypeVar
 
 from hsmctl.screens.widgets.glyph import ROLES, Spans, content
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from textual.app import ComposeResult
+from textual.await_complete import AwaitComplete
 from textual.binding import Binding, BindingType
 from textual.containers import HorizontalGroup, VerticalScroll
 from textual.content import Content
@@ -16,6 +17,8 @@ from textual.screen import ModalScreen
 from textual.widgets import Button, Static
 
 from hsmctl.base.text_format import printable
+
+Result = TypeVar("Result")
 
 SHORT = [(0, "-short"), (36, "-tall")]
 """The CSS classes that a window gets from a height of the terminal on."""
@@ -52,7 +55,26 @@ def answers(*buttons: Button) -> HorizontalGroup:
     return HorizontalGroup(*buttons, id="answers")
 
 
-class ReadingWindow(ModalScreen[None]):
+class Window(ModalScreen[Result]):
+    """A window that closes only itself, and once. Textual's `dismiss` closes whichever screen is on top."""
+
+    _postponed: tuple[Result | None] | None = None
+    """The result to close with, as soon as no other window is above this one."""
+
+    def dismiss(self, result: Result | None = None) -> AwaitComplete:
+        """Close with this result: now, or when the windows above have closed."""
+        if self.is_active:
+            return super().dismiss(result)
+        self._postponed = (result,)
+        return AwaitComplete()
+
+    def on_screen_resume(self) -> None:
+        """Close now, if that had to wait."""
+        if self._postponed:
+            self.dismiss(*self._postponed)
+
+
+class ReadingWindow(Window[None]):
     """A window that a click on its frame or beside it closes."""
 
     CSS_PATH = WINDOW_CSS

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from hsmctl.screens.widgets.window import Window
 from support.screens.contexts import configured
 from support.screens.random_use import confine, use_at_random
 from support.screens.stage import opened
 from support.world import World, aws_context
 from textual.events import Key, MouseDown, MouseUp
-from textual.screen import ModalScreen
 from textual.widgets import Static
 
 
@@ -58,7 +58,7 @@ def test_a_configuration_that_is_broken_meanwhile_offers_no_context(tmp_path):
 
 
 async def test_a_window_that_opens_while_the_app_closes_is_no_bug():
-    class Window(ModalScreen):
+    class Late(Window):
         def compose(self):
             yield Static(id="text")
 
@@ -67,5 +67,19 @@ async def test_a_window_that_opens_while_the_app_closes_is_no_bug():
 
     async with opened() as stage:
         stage.app.exit()
-        await stage.app.push_screen(Window())
+        await stage.app.push_screen(Late())
     assert stage.app.bug is None
+
+
+async def test_a_window_closes_only_itself_and_once():
+    async with opened() as stage:
+        below, above = Window(), Window()
+        results = []
+        await stage.app.push_screen(below, results.append)
+        await stage.app.push_screen(above)
+        below.dismiss("late answer")
+        assert stage.app.screen is above
+        above.dismiss()
+        above.dismiss()
+        await stage.until(lambda: results, "the result")
+        assert (results, len(stage.app.screen_stack)) == (["late answer"], 1)
