@@ -172,7 +172,7 @@ def import_certificate(
     check_change_allowed(session, choice, break_glass)
     connection = session.connection
     in_file = KeyFormats().certificates(
-        read_all(file, "certificate", choice.seconds), passphrase_of(file, passphrase_file)
+        read_all(file, "certificate", choice.seconds), passphrase_of(session, file, passphrase_file)
     )
     name = None
     if key is not None:

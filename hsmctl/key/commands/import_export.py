@@ -14,7 +14,6 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.cli.parameters import Completed, Rare
-from hsmctl.cli.secret_prompt import ask
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
@@ -170,9 +169,8 @@ def import_key(
 
     For a wrapped key use `key unwrap`, for the certificate of an existing key `key cert import`.
     """
-    imported = KeyFormats().parse(
-        read_all(file, "key", choice.seconds), kind, passphrase_of(file, passphrase_file), encoding=encoding, kid=kid
-    )
+    passphrase = passphrase_of(session, file, passphrase_file)
+    imported = KeyFormats().parse(read_all(file, "key", choice.seconds), kind, passphrase, encoding=encoding, kid=kid)
     if imported.purpose and not wanted.purpose and not wanted.attributes:
         wanted = replace(wanted, purpose=imported.purpose)
     check_change_allowed(session, choice, break_glass)
@@ -249,12 +247,12 @@ def export_key(
     return session.show(EXPORTED, replace(written, other_keys=key[1:]))
 
 
-def passphrase_of(file: str, passphrase_file: Path | None) -> Callable[[], Secret]:
+def passphrase_of(session: Session, file: str, passphrase_file: Path | None) -> Callable[[], Secret]:
     """The function that reads or asks for the passphrase of a file."""
     source = Source(SourceKind.PROMPT)
     if passphrase_file:
         source = Source(SourceKind.FILE, (str(passphrase_file),))
-    return functools.partial(read_secret, source, lambda: ask(Prompt(PromptKind.PASSPHRASE, file)))
+    return functools.partial(read_secret, source, lambda: session.connection.ask(Prompt(PromptKind.PASSPHRASE, file)))
 
 
 def show_imported(
