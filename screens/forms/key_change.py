@@ -53,9 +53,12 @@ def delete_keys(situation: Situation) -> Layout:
     rows = chosen_rows(situation)
     if not rows:
         return generated(situation)
-    note = f"Deletes {counted(len(rows), 'key')}"
-    if pairs := sum(row.kind == "pair" for row in rows):
-        note += f", with both halves of {counted(pairs, 'pair')}"
+    certificates = sum(row.kind == "certificate" for row in rows)
+    counts = {"key": len(rows) - certificates, "certificate": certificates}
+    note = "Deletes " + " and ".join(counted(count, noun) for noun, count in counts.items() if count)
+    objects = sum(len(row.halves) for row in rows)
+    if objects > len(rows):
+        note += f" ({objects} objects in all)"
     reason_help = "Needed unless disabled for 7 days; it is logged."
     reason = replace(form["now"], label="Reason", help=reason_help, rare=False)
     fields = with_the_rest(situation, reason, replace(form["pair"], hidden=True))

@@ -160,12 +160,15 @@ def check_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans]:
     """Show conditions; one that is not met with its fix, or the reason for waiving it."""
     for check in checks:
         mark = _check_mark(check)
-        text = capital(check.what)
+        text = check.what
         text_role = TextRole.PLAIN
         if not check.holds:
             text_role = role(mark)
             if check.problem or check.unknown:
-                text = capital(check.refusal)
+                text = check.refusal
+        begins_with_label = text.startswith(f"{check.key_label} ")
+        if not begins_with_label:
+            text = capital(text)
         if check.why:
             text += f": {check.why}"
         yield from wrap_spans((sign(mark), (f" {text}", text_role)), width)

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, pkcs12
 from hsmctl.screens.forms.job import Situation
 from hsmctl.screens.forms.registry import layout_for
 from hsmctl.screens.state.key_rows import NOT_COMPARED, KeyRow
+from hsmctl.screens.widgets.plan_text import check_lines
 from support.world import World
 
 from hsmctl.app import forms
 from hsmctl.app.form_fields import command_line, settled
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
+from hsmctl.change.rules.precondition import Precondition
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 from hsmctl.token.rules.key_pairs import KeyGroup
 
@@ -21,9 +25,9 @@ def _in_an_empty_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-def _filled_in(verb, key_type="RSA", /, **entered):
-    key = Key(identity=Identity(ObjectClass.PRIVATE, b"1", b"web-09"), key_type=key_type)
-    rows = [KeyRow(KeyGroup(key), Mark.REPORTED, "", NOT_COMPARED, (), (None,))]
+def _filled_in(verb, key_type="RSA", /, *, public=(), object_class=ObjectClass.PRIVATE, **entered):
+    key = Key(identity=Identity(object_class, b"1", b"web-09"), key_type=key_type)
+    rows = [KeyRow(KeyGroup(key, public), Mark.REPORTED, "", NOT_COMPARED, (), (None,))]
     command = forms.form(["key", verb])
     filled = {name: ("web-09",) for name in ("key", "keys") if command.field(name)}
     situation = Situation(form=command, connection=World().hsmctl(), filled=filled, selected=rows, rows=rows)
@@ -65,6 +69,19 @@ def test_import_asks_for_the_type_of_plain_bytes(tmp_path):
     assert _filled_in("import", file="kek.bin")[1] == "kek.bin --kind aes --label kek"
 
 
+@pytest.mark.parametrize("verb", ["import", "cert import"])
+def test_a_passphrase_is_asked_by_the_ui_and_not_on_the_terminal_under_it(tmp_path, verb):
+    def ask(prompt):
+        raise UsageError(prompt, "asked in a window", "")
+
+    key = ec.generate_private_key(ec.SECP256R1())
+    keystore = pkcs12.serialize_key_and_certificates(b"a", key, None, None, BestAvailableEncryption(b"secret"))
+    (tmp_path / "a.p12").write_bytes(keystore)
+    form = forms.form(["key", *verb.split()])
+    with pytest.raises(UsageError, match="asked in a window"):
+        forms.fill(World().hsmctl(ask=ask), form, {"file": ("a.p12",), "label": ("a",)})
+
+
 def test_a_plain_token_has_no_users_to_share_with():
     form, _ = _filled_in("generate", kind="ec")
     assert form["share_with"].hidden
@@ -73,8 +90,16 @@ def test_a_plain_token_has_no_users_to_share_with():
 
 def test_delete_counts_what_goes():
     form, _ = _filled_in("delete")
-    assert form.note.startswith("Deletes 1 key")
+    assert form.note.startswith("Deletes 1 key.")
     assert form["pair"].hidden
+    public = Key(identity=Identity(ObjectClass.PUBLIC, b"1", b"web-09"), key_type="RSA")
+    assert _filled_in("delete", public=(public,))[0].note.startswith("Deletes 1 key (2 objects")
+    assert _filled_in("delete", object_class=ObjectClass.CERTIFICATE)[0].note.startswith("Deletes 1 certificate.")
+
+
+def test_a_plan_keeps_the_spelling_of_a_label():
+    checks = [Precondition(what=what, holds=True, key_label="old") for what in ("old is disabled", "nobody uses old")]
+    assert [line[-1][0].strip() for line in check_lines(checks, 80)] == ["old is disabled", "Nobody uses old"]
 
 
 def test_a_cipher_fits_the_key_and_decrypting_spares_the_original(tmp_path):
