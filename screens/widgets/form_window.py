@@ -91,7 +91,7 @@ class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
         verb = self._fields.form.title.split()[0]
         if form.plans:
             button_label = "Review plan"
-        elif verb.lower() == form.path[-1]:
+        elif verb.lower() in (form.path[-1], "create"):
             button_label = verb
         else:
             button_label = "Run"

@@ -46,6 +46,12 @@ def test_values_are_never_taken_for_options() -> None:
         words(form, {"label": ["x"]})
 
 
+async def test_the_button_says_what_the_form_does(tmp_path: Path) -> None:
+    async with staged(World().hsmctl(folder=tmp_path)) as stage:
+        await stage.app.push_screen(FormWindow(forms.form(("key", "csr")), {}, lambda _: FormAnswer()))
+        await stage.sees("^j create")
+
+
 def test_standard_input_is_nobodys() -> None:
     with pytest.raises(UsageError, match="standard input"):
         forms.fill(World().hsmctl(), forms.form(("key", "sign")), {"key": ["a"], "file": ["-"]})
@@ -157,7 +163,7 @@ async def test_what_is_missing_is_said_and_escape_does_nothing() -> None:
         await stage.sees("aes-data")
         await stage.pilot.press("backspace", "ctrl+j")
         await stage.sees_line("× Label: a value is required")
-        await stage.pilot.press("escape")
+        await stage.pilot.press("escape", "escape")
         await stage.misses("Generate key")
         assert all(len(held) == 5 for held in world.tokens.held.values())
 
