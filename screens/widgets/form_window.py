@@ -16,12 +16,11 @@ from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.widgets.field_list import Control, FieldList
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import COVER, WINDOW_CSS
-from hsmctl.screens.widgets.window import SHORT, Frame, answers
+from hsmctl.screens.widgets.window import SHORT, Frame, Window, answers
 from textual import on, work
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import VerticalGroup
-from textual.screen import ModalScreen
 from textual.widgets import Button, Static
 
 from hsmctl.app.form_fields import FieldValues, Form, FormAnswer, Layout, command_line
@@ -36,7 +35,7 @@ FORM_SECONDS = 300.0
 """
 
 
-class FormWindow(ModalScreen[FormAnswer | Future[FormAnswer] | None]):
+class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
     """The window. It returns the result, the future result of a command that still runs, or None."""
 
     CSS_PATH = WINDOW_CSS
