@@ -129,6 +129,7 @@ class _Parts:
             partial(metric_distortion, active),
             time.time,
             is_busy=lambda: self.workload.is_running,
+            has_history=configuration.options.history,
         )
         self.workload.on_connected = self.sampler.measure_again
         self.key_faults = KeyFaults(

@@ -63,6 +63,7 @@ class MetricSampler:
         clock: Callable[[], float],
         *,
         is_busy: Callable[[], bool] = lambda: False,
+        has_history: bool = False,
     ) -> None:
         """`distortion` gives that of an HSM or, for None, the worst of all."""
         self._clusters = clusters
@@ -70,6 +71,7 @@ class MetricSampler:
         self._distortion = distortion
         self._clock = clock
         self._is_busy = is_busy
+        self._has_history = has_history
         self._lock = threading.Lock()
         self._under_way: list[Measurement] = []
         self._last_minutes: dict[str, float] = {}
@@ -97,8 +99,11 @@ class MetricSampler:
             self._under_way += measurements
 
     def measure_again(self) -> None:
-        """Replace this minute's values of a busy lab, so that a fault shows at once, as it does in an idle one."""
-        if not self._is_busy() or self._distortion(None) != Distortion():
+        """Replace this minute's values of a busy lab, so that a fault shows at once, as it does in an idle one.
+
+        Not without a history: values that were taken while a key is being copied would then be all there are.
+        """
+        if not (self._has_history and self._is_busy()) or self._distortion(None) != Distortion():
             return
         minute = self._clock() // _MINUTE * _MINUTE
         members = self._members()

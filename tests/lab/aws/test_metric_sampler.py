@@ -15,7 +15,7 @@ HSMS = ("hsm-a", "hsm-b", "hsm-c")
 
 
 class Bench:
-    def __init__(self, faults_file):
+    def __init__(self, faults_file, *, has_history=False):
         self.now = START
         self.busy = True
         self.hsms = list(HSMS)
@@ -26,6 +26,7 @@ class Bench:
             partial(metric_distortion, self.active),
             lambda: self.now,
             is_busy=lambda: self.busy,
+            has_history=has_history,
         )
 
     def clusters(self):
@@ -51,7 +52,15 @@ def test_an_idle_lab_is_sampled_only_under_a_fault(bench):
     assert len(bench.run(60)) == 3
 
 
-def test_measuring_again_replaces_the_values_of_this_minute_unless_they_are_distorted(bench):
+def test_the_first_values_of_a_lab_without_a_history_are_not_replaced(bench):
+    bench.sampler.sample_due()
+    bench.now += 5
+    bench.sampler.measure_again()
+    assert bench.run(1) == [(hsm_id, 0) for hsm_id in HSMS]
+
+
+def test_measuring_again_replaces_the_values_of_this_minute_unless_they_are_distorted(tmp_path):
+    bench = Bench(tmp_path / "faults.json", has_history=True)
     bench.sampler.sample_due()
     bench.now += 5
     bench.sampler.measure_again()
