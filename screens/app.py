@@ -296,6 +296,8 @@ class HsmctlApp(SessionApp):
             self.push_screen(target)
         else:
             self.switch_screen(target)
+        if target.is_mounted:
+            target.come_back()
 
     def _screen_at(self, location: Location) -> BaseScreen | None:
         """Return the screen; None if it needs a cluster and there is none.

@@ -16,7 +16,7 @@ from hsmctl.screens.state.stopped_lab import LAB_STOPPED
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import counted, instant
 from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import Certainty
@@ -65,7 +65,15 @@ def cluster_verdict(cluster: Cluster, fleet: FleetState) -> Verdict:
         return Verdict(mark, "healthy", f"No problems found on {hsms}")
     if mark is Mark.PENDING:
         return Verdict(mark, "checking", f"Reading metrics, keys, users and the network of {hsms}")
+    if passed_at := fleet.passed_at(cluster):
+        return checked_earlier(passed_at)
     return Verdict(mark, "not checked", "No problems so far. Press c to check that every HSM has every key.")
+
+
+def checked_earlier(passed_at: datetime) -> Verdict:
+    """Return the verdict on keys that only a recorded check has seen; they may have changed since."""
+    says = f"The last sync check passed at {instant(passed_at)}. Press c to check again."
+    return Verdict(Mark.UNPROVEN, "checked earlier", says)
 
 
 def problem_word(worst: Problem) -> str:

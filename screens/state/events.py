@@ -56,10 +56,14 @@ def event_title(event: TimelineEvent) -> str:
 
 
 def event_mark(event: TimelineEvent) -> Mark | None:
-    """Return the symbol of a failure, an alarm or a passed check; None for all other events."""
+    """Return the symbol of a failure, an alarm or a passed check; None for all other events.
+
+    An operation that has finished is no alarm, although its steps would be by themselves.
+    """
     if event.failed:
         return Mark.ATTENTION if event.what == "CN_LOGIN" else Mark.BAD
-    if event.weight is Importance.ALARM:
+    is_finished = any(part.what == "operation-finished" for part in event.parts)
+    if event.weight is Importance.ALARM and not is_finished:
         return Mark.ATTENTION
     if event.what == _CHECK:
         return Mark.REPORTED

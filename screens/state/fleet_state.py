@@ -92,6 +92,26 @@ class FleetState(NamedTuple):
             return self.token_check or SyncCheck()
         return self.checks.get(cluster.cluster_id, SyncCheck())
 
+    def passed_at(self, cluster: Cluster) -> datetime | None:
+        """Return when the cluster's last recorded sync check ran, in whichever command; None unless it passed."""
+        from hsmctl.base.evidence import Ok
+
+        status = self.statuses.get(cluster.cluster_id)
+        if status is None or status.facts is None:
+            return None
+        recorded = status.facts.last_check
+        if isinstance(recorded, Ok) and recorded.value and recorded.value.passed:
+            return recorded.value.at
+        return None
+
+    @property
+    def oldest_pass(self) -> datetime | None:
+        """The oldest recorded check among the clusters that were not checked here; None unless all have passed."""
+        times = [self.passed_at(cluster) for cluster in self.clusters or () if not self.check(cluster).complete]
+        if None in times:
+            return None
+        return min(filter(None, times), default=None)
+
     def cluster(self, name: str) -> Cluster | None:
         """Return the only cluster with this id or Name tag."""
         matches = self.called(name)

@@ -90,6 +90,19 @@ class Reachability:
         """Count the HSMs that have a problem."""
         return sum(self.mark(pair) not in (Mark.REPORTED, Mark.PROVED) for pair in paths.pairs.values())
 
+    @property
+    def fixes(self) -> Sequence[str]:
+        """The different fixes that the paths need, those of the worst client first."""
+        pairs = [pair for paths in self.client_paths for pair in paths.pairs.values()]
+        findings = [finding for pair in pairs for finding in (pair.primary, *pair.findings) if finding]
+        return tuple(dict.fromkeys(finding.fix for finding in findings if finding.decides and finding.fix))
+
+    def more_fixes(self, fix: str) -> str:
+        """Say how many fixes are needed besides this one; empty if none."""
+        if others := set(self.fixes) - {fix}:
+            return f"Apply it, then press r: {len(others)} more to follow"
+        return ""
+
     def answer(self, pair: PairResult) -> Answer | None:
         """Return the probe's result for this path; None if it was not probed."""
         return self.answers.get((self.client_name(pair), pair.hsm))

@@ -93,16 +93,15 @@ class BaseScreen(DataScreen):
         self.set_interval(1.0, self.tick)
         if self.own:
             self.reload()
-        self._reloader.catch_up()
+        self._reloader.begin()
+
+    def come_back(self) -> None:
+        """Show nothing that is older than the problems that lead here."""
+        self._reloader.come_back()
 
     def on_screen_resume(self) -> None:
         """Catch up on what happened while another screen was shown."""
-        self.query("ToastRack").set(visible=True)
         self.tick()
-
-    def on_screen_suspend(self) -> None:
-        """Leave notifications to the window above, so that they are not shown twice."""
-        self.query("ToastRack").set(visible=False)
 
     async def on_worker_state_changed(self) -> None:
         """Do what has waited for the screen's data."""
@@ -138,6 +137,11 @@ class BaseScreen(DataScreen):
         """Read the screen's own data again, because it is old or something has changed."""
         if self.own:
             self.own.read()
+
+    def forget(self) -> None:
+        """Drop the screen's own data, because it is known to be outdated; `reload` follows."""
+        if self.own:
+            self.own.forget()
 
     def describe(self, width: int) -> Description | None:
         """Return all details of the selected item, wrapped to this width; without one, why nothing was read."""

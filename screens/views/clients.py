@@ -158,6 +158,10 @@ class ClientsScreen(BaseScreen):
         self._read([row.name for row in self._rows() if row.is_readable])
         self.show()
 
+    def forget(self) -> None:
+        """Drop what the hosts have answered."""
+        self._readings.forget()
+
     def _read(self, hosts: Sequence[str]) -> None:
         connection = self.session.connection.for_one_reading()
         for host in hosts:

@@ -220,6 +220,16 @@ class DataScreen(Screen[None]):
     def reload(self) -> None:
         """Read the screen's own data again, because it is old or something has changed."""
 
+    def forget(self) -> None:
+        """Drop the screen's own data, because it is known to be outdated; `reload` follows."""
+
+    def empty_table(self) -> None:
+        """Remove all rows; the selected one is selected again when it returns."""
+        selected = self.table.current_identity
+        self.table.expect_other_items()
+        self.table.show(())
+        self.table.select_when_listed(selected)
+
     def arguments(self, takes: ArgumentKind) -> Sequence[str]:  # noqa: ARG002 - for the screens that have some
         """Return the values that completion offers for an argument."""
         return ()

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import cast
 
 from hsmctl.screens.state.cluster_problems import cluster_mark, problems_of
-from hsmctl.screens.state.cluster_verdict import Verdict, problem_word
+from hsmctl.screens.state.cluster_verdict import Verdict, checked_earlier, problem_word
 from hsmctl.screens.state.context_session import ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.mark_rank import rank
@@ -142,6 +142,8 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> Verdict:
         return Verdict(Mark.REPORTED, "healthy", f"No problems found in {total}")
     if fleet.loading:
         return Verdict(Mark.PENDING, "checking", f"Reading metrics, keys, users and the network of {total}")
+    if passed_at := fleet.oldest_pass:
+        return checked_earlier(passed_at)
     unchecked = sum(not fleet.check(cluster).complete for cluster in clusters)
     return Verdict(Mark.UNPROVEN, "not checked", f"Keys of {unchecked} of {total} were not checked; press c")
 

@@ -198,6 +198,8 @@ class NetScreen(ClusterBaseScreen):
         self._added_clients: tuple[str, ...] = ()
         """Clients added here, besides those of the context."""
         self._reachability = Reachability()
+        self._verdicts: set[tuple[str, str, str]] = set()
+        """Those of the last reading, with which the probe results were compared."""
         self._at: datetime | None = None
         self._activity = ""
         self._probed_in = session.epoch
@@ -235,6 +237,13 @@ class NetScreen(ClusterBaseScreen):
         return None
 
     @property
+    def _fix(self) -> str:
+        """The fix of the path that is shown; empty if it needs none."""
+        if self.pair and self.pair.primary:
+            return self.pair.primary.fix
+        return ""
+
+    @property
     def selected_id(self) -> str | None:
         """The id of the HSM."""
         return self.pair.hsm if self.pair else None
@@ -245,7 +254,7 @@ class NetScreen(ClusterBaseScreen):
         if not self._reachability.pairs:
             return CLIENTS, CLIENT, _EXPOSURE
         commands = []
-        if any(pair.primary for pair in self._reachability.pairs):
+        if self._fix:
             commands.append(FIX._replace(label="copy fix"))
         commands += [PROBE, NEXT_HSM]
         if not self.has_class("-narrow"):
@@ -291,6 +300,16 @@ class NetScreen(ClusterBaseScreen):
         """Read the network again."""
         self.read()
 
+    def forget(self) -> None:
+        """Drop the paths; the next reading decides whether the probe results still hold."""
+        self._reachability = Reachability(answers=self._reachability.answers)
+        self._at = None
+        self._error = None
+        self._hsm = ""
+        self.matrix.set_empty_text(())
+        self.empty_table()
+        self._fill()
+
     def action_next_hsm(self) -> None:
         """Show the path to the next HSM."""
         hsms = self._reachability.hsms
@@ -300,10 +319,11 @@ class NetScreen(ClusterBaseScreen):
 
     async def action_fix(self) -> None:
         """Copy the command that fixes the path. It is never run automatically."""
-        command = self.pair.primary.fix if self.pair and self.pair.primary else ""
-        if command:
+        if command := self._fix:
             self.app.copy_to_clipboard(command)
-            self.notify(f"Copied: {command}", markup=False)
+            self.notify(f"Copied: {command}", title=self._reachability.more_fixes(command), markup=False)
+        elif self._at is None and self._activity:
+            self.notify("The network is still being read")
         else:
             self.notify("Nothing to fix on this path")
 
@@ -330,9 +350,9 @@ class NetScreen(ClusterBaseScreen):
         self._show_activity("reading")
         try:
             reachability = await read_paths(self.session.connection, self.cluster, self._added_clients)
-            answers_still_hold = self._probed_in == self.session.epoch and set(_verdicts(self._reachability)) <= set(
-                _verdicts(reachability)
-            )
+            verdicts = set(_verdicts(reachability))
+            answers_still_hold = self._probed_in == self.session.epoch and self._verdicts <= verdicts
+            self._verdicts = verdicts
             answers = self._reachability.answers if answers_still_hold else {}
             self._reachability = replace(reachability, answers=answers)
             self._error = None
@@ -450,11 +470,12 @@ class NetScreen(ClusterBaseScreen):
             self._targets_panel.entitle("HSMs")
             self._targets.draw(lambda _: ())
         if pair and pair.primary:
-            self._cause_panel.entitle("Cause and fix")
+            self._cause_panel.entitle(_cause_title(reachability, pair.primary.fix))
             self._cause_panel.note(pair.primary.code)
         else:
             self._cause_panel.entitle("Notes")
             self._cause_panel.note("")
+        self.update_header()
 
     def _link_lines(self, room: Size) -> list[Spans]:
         paths = self.matrix.current
@@ -469,6 +490,13 @@ class NetScreen(ClusterBaseScreen):
         if paths and pair:
             return cause_lines(self._reachability, paths, pair, room)
         return []
+
+
+def _cause_title(reachability: Reachability, fix: str) -> str:
+    fixes = reachability.fixes
+    if fix in fixes and len(fixes) > 1:
+        return f"Cause and fix {fixes.index(fix) + 1} of {len(fixes)}"
+    return "Cause and fix"
 
 
 def _verdicts(reachability: Reachability) -> Iterator[tuple[str, str, str]]:

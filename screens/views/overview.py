@@ -84,7 +84,9 @@ class OverviewScreen(ClusterBaseScreen):
     )
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        self._problems_panel = ProblemPanel(session.connection.clock.now, of_several=False, keys=self._problem_keys)
+        self._problems_panel = ProblemPanel(
+            session.connection.clock.now, of_several=False, keys=self._problem_keys, instead=self._why_unexplained
+        )
         self._zones = ZoneCards()
         self._capacity = CapacityPanel()
         self._clients: Table[ClientRow] = Table((), lambda client: client.name, id="clients", empty=READING)
@@ -328,6 +330,13 @@ class OverviewScreen(ClusterBaseScreen):
         if not self._is_of_selection(problem):
             return ()
         return problem_keys(problem, width, opens=not (self._selected_hsm or self._selected_client))
+
+    def _why_unexplained(self, problem: Problem) -> str:
+        """Say that it is not a problem of the selected HSM or client; empty if it is, or if none is selected."""
+        name = self._selected_hsm or self._selected_client
+        if name and not self._is_of_selection(problem):
+            return f"This problem does not name {name}, which is selected."
+        return ""
 
     def _show_zones(self) -> None:
         size = self.app.size

@@ -51,6 +51,14 @@ class OwnData(Generic[Data]):
         self._screen.verdict.draw(self._verdict)
         self._screen.run_worker(self._read, group="own data", exclusive=True)  # type: ignore[arg-type]
 
+    def forget(self) -> None:
+        """Drop the last result."""
+        self.value = None
+        self.at = None
+        self.error = None
+        self._screen.table.set_empty_text(())
+        self._screen.empty_table()
+
     async def _read(self) -> None:
         screen = self._screen
         try:

@@ -39,14 +39,17 @@ class ProblemPanel(Panel):
         *,
         of_several: bool,
         keys: Callable[[Problem, int], Spans] | None = None,
+        instead: Callable[[Problem], str] | None = None,
     ) -> None:
         """`of_several` means that the problems may be those of several clusters, so that each names its own.
 
-        `keys` makes the last line of the explanation, if that is not always `problem_keys`.
+        `keys` makes the last line of the explanation, if that is not always `problem_keys`. If `instead` returns a
+        sentence, that takes the place of the explanation.
         """
         self._now = now
         self._of_several = of_several
         self._keys = keys or problem_keys
+        self._instead = instead
         self.table = _ProblemTable(lambda problem: problem.identity, self._explanation, id="attention")
         super().__init__("Problems", self.table, classes="fitted")
         self.display = False
@@ -62,6 +65,8 @@ class ProblemPanel(Panel):
 
     def _explanation(self, problem: Problem, width: int) -> list[Spans]:
         """The effect, or else the cause if the row is cut, or else the next step; then the keys."""
+        if self._instead and (says := self._instead(problem)):
+            return [((f"   {says}", TextRole.MUTED),)]
         if self.is_attached and self.screen.has_class("-tall"):
             most_lines = 3
         elif self.table.counts[0] == 1:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Hashable
 from datetime import datetime, timedelta
 
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.views.data_screen import DataScreen
+from hsmctl.screens.views.data_screen import DataScreen, screen_of_problem
 
 
 class Reloader:
@@ -18,6 +19,20 @@ class Reloader:
         self._epoch = session.epoch
         self._loaded_at = session.connection.clock.now()
         self._fleet_shown: FleetState | None = None
+        self._problems_at_load: set[Hashable] = set()
+
+    def begin(self) -> None:
+        """Note that the screen makes its first reading."""
+        self._note_load()
+        self.catch_up()
+
+    def come_back(self) -> None:
+        """Drop what the screen has read and read again, if one of its problems is newer than that."""
+        screen = self._screen
+        if screen.reloads_by_itself and self._problems() - self._problems_at_load:
+            self._note_load()
+            screen.forget()
+            screen.reload()
 
     def catch_up(self, _: object = None) -> None:
         """Show the newest data once, however many results have arrived, and reload what is outdated."""
@@ -30,9 +45,23 @@ class Reloader:
         now = screen.session.connection.clock.now()
         something_changed = self._epoch != screen.session.epoch
         if (something_changed or self._is_due(now)) and not screen.busy:
-            self._epoch = screen.session.epoch
-            self._loaded_at = now
+            self._note_load()
             screen.reload()
+
+    def _note_load(self) -> None:
+        session = self._screen.session
+        self._epoch = session.epoch
+        self._loaded_at = session.connection.clock.now()
+        self._problems_at_load = self._problems()
+
+    def _problems(self) -> set[Hashable]:
+        """The problems that lead to this screen. With another sentence, one has another cause or extent."""
+        screen = self._screen
+        return {
+            (problem.identity, problem.says)
+            for problem in screen.cluster_problems()
+            if screen_of_problem(problem) == screen.noun
+        }
 
     def _is_due(self, now: datetime) -> bool:
         screen = self._screen

@@ -36,6 +36,11 @@ class RowData(Generic[Data]):
         # The worker is the app's, so that the screen is not busy: its commands need not wait for a slow row.
         self._screen.app.run_worker(partial(self._read, row, ask), group="row data")  # type: ignore[arg-type]
 
+    def forget(self) -> None:
+        """Drop all answers."""
+        self.outcomes.clear()
+        self.at = None
+
     async def _read(self, row: Hashable, ask: Callable[[], Awaitable[Data]]) -> None:
         screen = self._screen
         try:

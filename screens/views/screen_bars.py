@@ -180,6 +180,9 @@ def _problem_count(sessions: SessionGroup) -> Spans:
         return sign(Mark.REPORTED), (" no problems", TextRole.PLAIN)
     if sessions.fleet.loading:
         return sign(Mark.PENDING), (" checking", TextRole.MUTED)
+    if passed_at := sessions.fleet.oldest_pass:
+        now = sessions.members[0].connection.clock.now()
+        return sign(Mark.UNPROVEN), (f" keys checked {age(now, passed_at)} ago", TextRole.MUTED)
     return sign(Mark.UNPROVEN), (" keys not checked", TextRole.MUTED)
 
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.check_summary import AgreeingKeys
+from hsmctl.screens.state.cluster_verdict import checked_earlier
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster, form_command, report_command
 from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, FIX, HOLD, RELEASE
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
@@ -376,6 +377,8 @@ class SyncScreen(ClusterOrTokenScreen):
             mark = finding.severity.mark
             word = "unresolved"
             sentence = finding.sentence
+        elif nothing_checked and not check.running and self.cluster and (at := self.fleet.passed_at(self.cluster)):
+            mark, word, sentence = checked_earlier(at)
         if check.running:
             note = "checking…"
         elif check.at:

@@ -13,6 +13,7 @@ from textual.app import App
 from textual.css.query import NoMatches
 from textual.events import Event, Key, MouseEvent, Paste
 from textual.filter import LineFilter
+from textual.screen import Screen
 from textual.worker import WorkerFailed
 
 if TYPE_CHECKING:
@@ -47,6 +48,15 @@ class BaseApp(App[Result]):
         if isinstance(self._exception, WorkerFailed):
             return self._exception.error
         return self._exception
+
+    def on_mount(self) -> None:
+        """Show each notification once, however many windows are open."""
+        self.screen_change_signal.subscribe(self, self._hide_covered_toasts)
+
+    def _hide_covered_toasts(self, _: Screen[object]) -> None:
+        """Textual shows them again when their screen is uncovered."""
+        for screen in self.screen_stack[:-1]:
+            screen.query_children("ToastRack").set(display=False)
 
     async def on_event(self, event: Event) -> None:
         """Put keys and clicks into the queue. A key that comes back unused is dropped: another screen may be open."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from support.net.connectivity import scenario
+from support.net.connectivity import row, scenario
 from support.net.network_world import SnapshotNetwork, cluster_of
-from support.screens.stage import staged
+from support.screens.stage import NEVER, staged
 from support.world import World, lab_context
 
 from hsmctl.base.settings_entries import ClientEntry
@@ -59,6 +59,41 @@ async def test_the_worst_way_is_drawn_first_and_the_others_follow() -> None:
         await stage.sees("app1 cannot reach 2 of 3 HSMs", "Path app1 → hsm-2", "NACL_FWD_EGRESS_DENY")
         await stage.press("h", "h")
         await stage.sees("Path app1 → hsm-1", "›✓ allowed")
+
+
+async def test_a_fix_says_that_more_follow_and_an_allowed_path_offers_none() -> None:
+    _, connection, _ = prepared("closed-acl-in-one-subnet")
+    async with staged(connection) as stage:
+        await stage.press("n")
+        await stage.sees("Cause and fix 1 of 6", "Copy fix")
+        await stage.press("f")
+        await stage.sees("5 more to follow")
+        await stage.press("h", "h")
+        await stage.sees("Path app1 → hsm-1")
+        assert "Copy fix" not in stage.text
+
+
+async def test_the_fix_of_a_new_problem_is_not_taken_from_an_older_reading() -> None:
+    world, connection, document = prepared("closed-acl-in-one-subnet")
+    async with staged(connection, start_on="overview", every=NEVER) as stage:
+        await stage.sees("network blocked")
+        assert stage.app.current_screen.table.select(stage.app.sessions.problems[0].identity)
+        await stage.press("f")
+        await stage.sees("NACL_FWD_EGRESS_DENY")
+        await stage.press("1")
+        calls = world.network.calls
+        await stage.press("f", "f")
+        assert "--egress" in stage.app.clipboard
+        assert world.network.calls == calls
+        outbound = {"RuleNumber": 1, "Egress": True, "RuleAction": "allow", "Protocol": "-1", "CidrBlock": "0.0.0.0/0"}
+        row(document, "NetworkAcls", "acl-h")["Entries"].append(outbound)
+        await stage.press("1", "r")
+        await stage.settle()
+        stage.app.go("net", stage.app.last_cluster)
+        assert stage.app.current_screen.pair is None
+        await stage.sees("NACL_FWD_INGRESS_DENY")
+        await stage.press("f")
+        assert "--ingress" in stage.app.clipboard
 
 
 async def test_a_small_screen_keeps_the_failed_hop_and_the_fix() -> None:

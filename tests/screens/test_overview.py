@@ -13,6 +13,7 @@ from support.world_faults import FAULTS, healthy
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings import ContextKind
+from hsmctl.state.rules.past_check import PastCheck
 
 
 def started(world, size=(120, 40), *, context=None, folder=None, **options):
@@ -51,6 +52,28 @@ async def test_keys_that_were_not_checked_are_not_healthy():
     async with started(world, context=replace(world.context, kind=ContextKind.AWS)) as stage:
         await stage.sees("? NOT CHECKED", "? Key sync", "Press c")
         await stage.sees_line("keys not checked", "read-only")
+
+
+async def test_a_recorded_check_that_passed_is_not_called_not_checked():
+    world = healthy()
+    at = world.clock.now() - timedelta(minutes=5)
+    passed = PastCheck(at=at, scope=CLUSTER, verdict="in sync", says="in sync", exit=0, keys=1, replicas=())
+    world.history.record(passed, frozenset())
+    async with started(world, context=replace(world.context, kind=ContextKind.AWS)) as stage:
+        await stage.sees("Sync check passed", "checked 5 min ago")
+        for key in ("1", "4", "exclamation_mark"):
+            await stage.press(key)
+            await stage.sees("? CHECKED EARLIER", "The last sync check passed at")
+
+
+async def test_a_healthy_hsm_is_told_apart_from_the_problem_below_it():
+    world = healthy()
+    FAULTS["hsm-degraded"](world)
+    async with started(world, context=replace(world.context, kind=ContextKind.AWS)) as stage:
+        await stage.sees("Next: wait for AWS")
+        await stage.press("left", "left")
+        await stage.sees(f"does not name {HSMS[0]}")
+        assert "Next: wait for AWS" not in stage.text
 
 
 async def test_when_aws_stops_answering_the_verdict_is_unknown():

@@ -7,11 +7,14 @@ from pathlib import Path
 
 import pytest
 from hsmctl.screens.state.context_session import _read_status
-from support.world import World, lab_context
+from support.screens.stage import NEVER, staged
+from support.world import CLUSTER, World, lab_context
+from support.world_faults import FAULTS, Fault, healthy
 
 from hsmctl.base.settings import ContextKind
 from hsmctl.net.io.answer_cache import network_cache
 from hsmctl.net.rules.aws_query import NetworkAnswer
+from hsmctl.state.rules.past_check import KnownProblem, addresses_of
 
 
 @pytest.mark.parametrize("afresh", [False, True])
@@ -22,3 +25,29 @@ def test_only_a_refresh_by_hand_drops_the_cached_network(afresh: bool, tmp_path:
     _read_status(connection, afresh=afresh)
     for cache in (connection.use(network_cache), network_cache(connection)):
         assert (cache.answer("rules") is None) == afresh
+
+
+def _old_address(world) -> None:
+    outdated = KnownProblem(addresses_of("app1"), world.clock.now(), "app1 has an old address")
+    world.history.replace_problems(CLUSTER, (outdated.subject,), (outdated,))
+
+
+@pytest.mark.parametrize(
+    ("fault", "key", "noun"), [(FAULTS["user-locked"], "c", "user"), (_old_address, "r", "clients")]
+)
+async def test_a_view_drops_what_it_read_before_its_problem(fault: Fault, key: str, noun: str, tmp_path: Path) -> None:
+    world = healthy()
+    connection = world.hsmctl(replace(world.context, kind=ContextKind.AWS), folder=tmp_path)
+    async with staged(connection, start_on="overview", every=NEVER) as stage:
+        cluster = stage.app.last_cluster
+        stage.app.go(noun, cluster)
+        view = stage.app.current_screen
+        await stage.until(lambda: view.data_time, "the first reading")
+        await stage.press("1")
+        fault(world)
+        await stage.press(key)
+        await stage.settle()
+        stage.app.go(noun, cluster)
+        assert view.data_time is None
+        await stage.until(lambda: view.data_time, "the second reading")
+        assert view.table.current

@@ -7,7 +7,7 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.state.events import event_title, read_events
+from hsmctl.screens.state.events import event_mark, event_title, read_events
 from hsmctl.screens.views.recent_events import event_lines, read_recent_actions
 from hsmctl.screens.views.timeline import parse_time
 from support.screens.stage import opened, staged
@@ -16,8 +16,9 @@ from support.world import CLUSTER, HSMS, NOW, World, three_hsms
 from textual.geometry import Size
 
 from hsmctl.base.errors import Unreachable, UsageError
+from hsmctl.base.marks import Mark
 from hsmctl.change.rules.operation import OperationState, new_operation
-from hsmctl.status.rules.event_actions import actions
+from hsmctl.status.rules.event_actions import actions, with_parts
 from hsmctl.status.rules.timeline import EventSource, Importance, of_stream, of_trail
 
 
@@ -168,6 +169,13 @@ def test_an_operation_takes_in_only_the_calls_of_its_own_caller() -> None:
     joined = actions([record, own_call, call, later_call], [operation])
     assert [event_title(each) for each in joined] == ["HSM deleted", "Delete an HSM (finished)", "HSM deleted"]
     assert (joined[1].weight, joined[1].parts) == (Importance.ALARM, (record, own_call))
+
+
+@pytest.mark.parametrize(("last_record", "mark"), [("operation-finished", None), ("step-done", Mark.ATTENTION)])
+def test_a_finished_operation_has_no_warning_sign(last_record: str, mark: Mark | None) -> None:
+    call = of_trail(event("DeleteHsm", CLUSTER, HSMS[1]), CLUSTER, EventSource.CLOUDTRAIL)
+    record = replace(call, source=EventSource.JOURNAL, what=last_record, weight=Importance.CHANGE)
+    assert event_mark(with_parts(record, (call, record))) is mark
 
 
 def test_the_overview_tells_the_keys_that_applications_make_all_day_once() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
+from hsmctl.screens.widgets.window import TextWindow
 from support.screens.stage import opened
 from support.world import CLUSTER, World
 from textual.widgets import Button
@@ -37,3 +38,15 @@ async def test_a_toast_leaves_the_name_of_the_file_to_save_in_sight() -> None:
         stage.app.notify("copied a text that is longer than the beginning of the command line")
         await stage.press("ctrl+s")
         await stage.sees("copied a text", ":save ")
+
+
+async def test_a_toast_is_shown_once_while_a_window_opens_and_closes() -> None:
+    async with opened(size=(200, 60)) as stage:
+        stage.app.notify("only once", timeout=60)
+        await stage.sees("only once")
+        stage.app.push_screen(TextWindow("A window", []))
+        await stage.until(lambda: stage.messages and "A window" in stage.text, "the window with the toast")
+        assert stage.text.count("only once") == 1
+        await stage.press("escape")
+        await stage.misses("A window")
+        await stage.sees("only once")
