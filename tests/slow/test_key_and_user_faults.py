@@ -21,6 +21,7 @@ USER_FAULTS = {
     "user-quorum": "alice",
 }
 """The user of each fault; ops_cu is the one that lists the keys."""
+NOT_COMPARED = "the keys were not compared, and equal counts do not prove that they are the same"
 
 
 @pytest.fixture(scope="module")
@@ -56,7 +57,10 @@ def others() -> dict[str, list[str]]:
 
 def the_problem() -> dict[str, Any]:
     (found,) = data("--lab sync check", "findings", (1, 6))
-    assert others() == {"status": [found["headline"]], "posture": [found["headline"]]}
+    shown = others()
+    if "was refused" in found["headline"]:
+        shown["posture"].remove(NOT_COMPARED)  # nobody could list them, so an auditor must not read "the same"
+    assert shown == {"status": [found["headline"]], "posture": [found["headline"]]}
     assert found["headline"] in hsmctl("--lab status -o nagios", (1, 2, 3)).out
     assert found["headline"] in hsmctl("--lab sync watch --via login --count 1 --timeout 60s", (1, 6)).out
     assert (bool(found["since"]), bool(found["effect"])) == (True, True)

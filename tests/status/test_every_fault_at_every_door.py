@@ -14,7 +14,8 @@ import pytest
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.session_group import SessionGroup
 from support.command_run import Ran, hsmctl
-from support.world_faults import FAULTS, FaultyWorld, healthy
+from support.world import HSMS
+from support.world_faults import FAULTS, SICK, FaultyWorld, healthy
 
 from hsmctl.base.marks import Mark
 from hsmctl.lab.faults.fault import KINDS
@@ -200,6 +201,16 @@ def test_an_incomplete_check_adds_no_second_problem_for_one_cause(faults: list[s
     found = [each for each in cluster["findings"] if each["severity"] not in QUIET]
     assert sorted(f"{each['topic']} {each['severity']}" for each in found) == problems
     assert sum("db-kek" in each["says"] for each in found) == ("key-missing" in faults)
+
+
+@pytest.mark.parametrize("free_slots", [(1021.0,), (1020.0, 1020.0, 1021.0)], ids=["lasting", "new"])
+def test_the_count_of_users_is_no_second_problem_beside_a_missing_user(free_slots: tuple[float, ...]) -> None:
+    world = healthy()
+    FAULTS["user-missing"](world)
+    world.estate.free_users = dict.fromkeys(HSMS, (1020.0,) * len(free_slots)) | {SICK: free_slots}
+    ask(world, "sync", "check")
+    (cluster,) = ask(world, "status", "-o", "json").document["data"]["clusters"]
+    assert [each["about"] for each in cluster["findings"] if each["severity"] != "ok"] == ["crypto_user"]
 
 
 def test_a_check_that_a_blocked_path_cut_short_is_unknown_once_the_path_is_open() -> None:

@@ -52,7 +52,8 @@ def of_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageReport)
 
 def _counts_are_explained(finding: CoverageFinding, report: CoverageReport, stored: Sequence[Problem]) -> bool:
     """Whether counts differ by no more than the keys or users that are known to be missing."""
-    if finding.kind is not EvidenceKind.COUNT or not finding.hsms:
+    is_new_gap_of_users = finding.name == USER_METRIC and finding.severity is EvidenceSeverity.NOTE
+    if finding.kind is not EvidenceKind.COUNT or not (finding.hsms or is_new_gap_of_users):
         return False
     counts = report.evidence.counts.get(finding.name, {}).values()
     gap = max(counts, default=0) - min(counts, default=0)

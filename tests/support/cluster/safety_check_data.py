@@ -28,6 +28,7 @@ class FakeEstate:
     sick: set[str] = field(default_factory=set)
     """HSMs that CloudWatch reports as unhealthy."""
     sick_error: HsmctlError | None = None
+    free_users: Mapping[str, Sequence[float]] = field(default_factory=dict)
     others: dict[str, float] = field(default_factory=lambda: {"HsmUsersAvailable": 1_020.0, "HsmSessionCount": 3.0})
     """The value of every other metric."""
     held: dict[str, Hold] = field(default_factory=dict)
@@ -69,6 +70,8 @@ class FakeMetrics:
             KEY_COUNT_METRIC: self.estate.keys.get(name, (5.0,)),
             UNHEALTHY: (float(name in self.estate.sick),),
         }
+        if name in self.estate.free_users:
+            known = {**known, "HsmUsersAvailable": self.estate.free_users[name]}
         values = known.get(metric, (self.estate.others[metric],) if metric in self.estate.others else ())
         count = len(values)
         return [

@@ -76,7 +76,6 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             change = f"hsmctl user change-password {name} --cluster {cluster}"
             steps = (
                 NextStep(StepAction.REPAIR, "Set the password on every HSM", says, change),
-                NextStep(StepAction.REPAIR, "Clear the failed-login guard", "", f"hsmctl login reset {name}"),
                 NextStep(StepAction.CHECK, "Check again", "", f"hsmctl sync check {cluster}"),
             )
             headline = f"The password of {user} was refused; hsmctl will not retry it"

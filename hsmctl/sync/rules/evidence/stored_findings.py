@@ -12,6 +12,7 @@ from typing import Any
 
 from hsmctl.base.evidence import Grade
 from hsmctl.base.json_encoding import encoded
+from hsmctl.host.rules.user import Trouble
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     Certainty,
     Clue,
@@ -22,6 +23,9 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     NextStep,
     StepAction,
 )
+
+_TROUBLES = {trouble.lower(): trouble for trouble in Trouble}
+"""They are stored in small letters, like every word of an enumeration."""
 
 
 def to_details(finding: CoverageFinding) -> object:
@@ -87,7 +91,7 @@ def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
 
 def _troubles(details: Mapping[str, Any]) -> tuple[str, ...]:
     if "troubles" in details:
-        return tuple(details["troubles"])
+        return tuple(_TROUBLES.get(words, words) for words in details["troubles"])
     if details["kind"] == EvidenceKind.USER:  # 3b44661d stored the words only as `says`
         return tuple(str(details["says"]).split(", "))
     return ()
