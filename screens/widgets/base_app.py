@@ -104,6 +104,8 @@ class BaseApp(App[Result]):
             self.app_focus = True
             if await self._run_binding(event):
                 return
+        elif isinstance(event, Paste):
+            event.text = event.text.replace("\0", "")  # no file name or argument of a command can hold it
         await super().on_event(event)
 
     async def _run_binding(self, key: Key) -> bool:

@@ -8,7 +8,7 @@ from support.screens.contexts import configured
 from support.screens.random_use import confine, use_at_random
 from support.screens.stage import opened
 from support.world import World, aws_context
-from textual.events import Key, MouseDown, MouseUp
+from textual.events import Key, MouseDown, MouseUp, Paste
 from textual.widgets import Static
 
 
@@ -83,3 +83,10 @@ async def test_a_window_closes_only_itself_and_once():
         above.dismiss()
         await stage.until(lambda: results, "the result")
         assert (results, len(stage.app.screen_stack)) == (["late answer"], 1)
+
+
+async def test_a_pasted_null_byte_is_left_out():
+    async with opened() as stage:
+        await stage.press("slash")
+        await stage.app.on_event(Paste("l\0ab"))
+        await stage.until(lambda: stage.app.current_screen.table.rows.query == "lab", "the filter")

@@ -72,4 +72,5 @@ def test_first_screen(snap_compare: Compare, world: Callable[[], World], size: t
 
 @pytest.mark.parametrize("key", ["0", "1", "2", "3", "4", "5", "6", "7"])
 def test_tabs(snap_compare: Compare, key: str) -> None:
-    assert snap_compare(HsmctlApp(degraded().hsmctl(), every=NEVER), terminal_size=(120, 40), run_before=after(key))
+    keys = after(key, "home")  # the cursor stays on whichever row arrived first
+    assert snap_compare(HsmctlApp(degraded().hsmctl(), every=NEVER), terminal_size=(120, 40), run_before=keys)
