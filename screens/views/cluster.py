@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import ClassVar
 
-from hsmctl.screens.state.cluster_problems import hsm_problem, problems_of, problems_of_hsm, worst_hsms_first
+from hsmctl.screens.state.cluster_problems import hsm_problem, problems_of, worst_hsms_first
 from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict, problem_word
 from hsmctl.screens.state.command import UiCommand, form_command, needs_initialization, report_command
 from hsmctl.screens.state.command_list import (
@@ -233,7 +233,8 @@ class ClusterScreen(ClusterBaseScreen):
         def why(hsm: Hsm) -> str:
             if own_problem := hsm_problem(self.cluster, hsm.hsm_id, self.fleet):
                 return own_problem
-            return next((problem.says for problem in problems_of_hsm(self.cluster, hsm.hsm_id, self.fleet)), "")
+            figures = self._figures[hsm.hsm_id]
+            return figures.state if figures.is_troubled else ""
 
         def drawn_why(hsm: Hsm) -> Spans:
             return ((why(hsm), role(self._figures[hsm.hsm_id].mark)),)

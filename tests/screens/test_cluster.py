@@ -7,6 +7,7 @@ from dataclasses import replace
 from support.screens.stage import opened
 from support.status.timeline_world import event
 from support.world import CLUSTER, HSMS, NOW, World, three_hsms
+from support.world_faults import FAULTS, healthy
 
 from hsmctl.aws.cluster import Certificates, ClusterState
 from hsmctl.base.errors import Unreachable
@@ -64,3 +65,11 @@ async def test_a_backup_that_failed_its_restore_test_is_marked() -> None:
         await stage.press("7")
         await stage.sees_line("× backup-q2w3e4r5t6y", "failed")
         await stage.sees("× Restore test failed", "1 key is missing")
+
+
+async def test_an_hsm_that_a_client_cannot_reach_says_so_beside_its_sign() -> None:
+    world = healthy()
+    FAULTS["net-zone-detached"](world)
+    async with opened(world, world.context, (200, 40)) as stage:
+        await stage.press("2")
+        await stage.sees_line(f"× {HSMS[2]}", "blocked: app1")
