@@ -236,26 +236,25 @@ class HsmctlApp(SessionApp):
         except HsmctlError as error:
             self.notify(f"{error}: {error.hint}", severity="error", markup=False)
             return
-        await self._show_contexts(opened)
+        self._show_contexts(opened)
 
     def on_context_completed(self, event: ContextCompleted) -> None:
         """Switch to the context, and open the wizard for a new cluster there."""
+        self._show_contexts(OpenedContexts((event.connection,)))
+        self.action_new()
 
-        async def switch_and_begin() -> None:
-            await self._show_contexts(OpenedContexts((event.connection,)))
-            self.action_new()
-
-        self.run_worker(switch_and_begin(), group="move", exclusive=True)
-
-    async def _show_contexts(self, opened: OpenedContexts) -> None:
+    def _show_contexts(self, opened: OpenedContexts) -> None:
+        """Switch in one step: a key in between would open a screen of the old contexts again."""
         for connection in opened.connections:
             connection.ask = self.session.connection.ask
+        open_screens = self.screen_stack
         while len(self.screen_stack) > 1:
-            await self.pop_screen()
+            self.pop_screen()
         while self._screens_by_key:
             screen = self._screens_by_key.popitem()[1]
             self.uninstall_screen(screen)
-            await screen.remove()
+            if screen not in open_screens:  # Textual removes those that were closed
+                screen.remove()
         self._cluster_id = ""
         self.last_token = None
         self._start_on = OVERVIEW.name
