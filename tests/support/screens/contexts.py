@@ -8,6 +8,8 @@ from pathlib import Path
 from hsmctl.screens.state.other_contexts import OtherContexts
 
 from hsmctl.app.plans import playbook_of, with_key_check, with_warnings
+from hsmctl.base.errors import Unreachable
+from hsmctl.base.settings import Settings
 from hsmctl.cli.output import Output
 from hsmctl.cli.session import Session
 from hsmctl.connection import Connection
@@ -20,12 +22,19 @@ def configured(folder: Path, *connections: Connection) -> OtherContexts:
     file = folder / "config.toml"
     file.write_text("".join(f'[context.{name}]\nregion = "{region}"\n' for name, region in regions.items()))
     file.chmod(0o600)
+
+    def connect(settings: Settings, _: object) -> Connection:
+        context = settings.context
+        if (context.name, context.region) not in known:
+            raise Unreachable(context.region, "no such region")
+        return known[context.name, context.region]
+
     command = Session(
         out=Output(stdout=io.StringIO(), stderr=io.StringIO(), environ={}),
         environ={"HSMCTL_CONFIG": str(file), "HSMCTL_STATE_HOME": str(folder), "HSMCTL_LAB_HOME": str(folder / "lab")},
         playbook=playbook_of,
         with_warnings=with_warnings,
         with_key_check=with_key_check,
-        connect=lambda settings, _: known[settings.context.name, settings.context.region],
+        connect=connect,
     )
     return OtherContexts(command)
