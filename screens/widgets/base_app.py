@@ -102,11 +102,17 @@ class BaseApp(App[Result]):
             return
         if isinstance(event, Key):
             self.app_focus = True
-            if await self._run_binding(event):
+            if self._pages_a_hidden_list(event) or await self._run_binding(event):
                 return
         elif isinstance(event, Paste):
             event.text = event.text.replace("\0", "")  # no file name or argument of a command can hold it
         await super().on_event(event)
+
+    def _pages_a_hidden_list(self, key: Key) -> bool:
+        """Whether the key would turn a page of a list that has no room yet, which fails in Textual's palette."""
+        if key.key not in ("pageup", "pagedown"):
+            return False
+        return any(not choices.scrollable_content_region for choices in self.screen.query("CommandList"))
 
     async def _run_binding(self, key: Key) -> bool:
         if self.focused and self.focused.check_consume_key(key.key, key.character):

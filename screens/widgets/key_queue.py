@@ -107,5 +107,6 @@ def _way_up(widget: DOMNode) -> Sequence[DOMNode]:
 async def _wait_until_handled(node: DOMNode) -> None:
     """Wait until a widget has handled the messages it has now, or is gone."""
     done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-    if node.post_message(Callback(partial(done.set_result, None))):
-        await asyncio.wait((done, node.task), timeout=LONGEST_WAIT, return_when=asyncio.FIRST_COMPLETED)
+    task = node._task  # `node.task` fails for a widget that has been removed
+    if task and node.post_message(Callback(partial(done.set_result, None))):
+        await asyncio.wait((done, task), timeout=LONGEST_WAIT, return_when=asyncio.FIRST_COMPLETED)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from hsmctl.screens.widgets.key_queue import _wait_until_handled
 from hsmctl.screens.widgets.window import Window
 from support.screens.contexts import configured
 from support.screens.random_use import confine, use_at_random
@@ -90,3 +91,22 @@ async def test_a_pasted_null_byte_is_left_out():
         await stage.press("slash")
         await stage.app.on_event(Paste("l\0ab"))
         await stage.until(lambda: stage.app.current_screen.table.rows.query == "lab", "the filter")
+
+
+async def test_the_palette_takes_a_page_key_without_room_for_its_list():
+    async with opened(size=(1, 1)) as stage:
+        await stage.press("ctrl+p")
+        await stage.until(lambda: stage.app.screen.query_one("CommandList").option_count, "the commands")
+        await stage.press("pageup", "pagedown")
+        assert stage.app.bug is None
+
+
+async def test_a_key_that_removes_its_widget_holds_up_no_other():
+    async with opened() as stage:
+        await stage.press("colon")
+        line = stage.app.screen.query_one("CommandLine")
+        await line.remove()
+        await _wait_until_handled(Static())
+        await _wait_until_handled(line)
+        await stage.press("2")
+        await stage.shows("cluster")
