@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import threading
 import time
+from functools import partial
 from types import SimpleNamespace
 
 from hsmctl.base.errors import Denied, Unreachable
@@ -64,7 +65,7 @@ class _Late:
         self._answers = answers
 
     def __getattr__(self, name: str):
-        method = getattr(self._adapter, name)
+        method = getattr(self._adapter, name, partial(_denied, name))  # not every request is known in memory
         if not callable(method):
             return method
 
@@ -78,5 +79,5 @@ class _Late:
         return late
 
 
-def _denied(service: str, *_: object) -> None:
+def _denied(service: str, *_: object, **__: object) -> None:
     raise Denied(service, "the role has no permission")
