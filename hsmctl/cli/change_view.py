@@ -13,6 +13,9 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.plan_summary import is_summarized, summarized
 from hsmctl.cli.view import Page, View
 
+_FOR_LATER_STEPS = ("known_backups",)
+"""Results that only the next steps of an operation need; the text of its result leaves them out."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PreconditionRow:
@@ -218,7 +221,8 @@ def _precondition_lines(precondition: PreconditionRow, *, wide: bool) -> Iterato
 def _change_lines(change: CompletedChange, _: Page) -> Iterator[str]:
     yield f"{Mark.REPORTED.glyph} Done: {change.title}"
     for name, value in change.found.items():
-        if value and not (name == "cluster_id" and value in change.title):
+        is_in_title = name == "cluster_id" and value in change.title
+        if value and not is_in_title and name not in _FOR_LATER_STEPS:
             words = [word for word in name.split("_") if not word.isdecimal()]
             yield f"  {' '.join(words)}  {value}"
     if change.next:

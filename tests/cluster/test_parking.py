@@ -7,6 +7,7 @@ from datetime import timedelta
 from pathlib import Path
 
 from support.cluster.plan_world import run
+from support.command_run import hsmctl
 from support.world import CLUSTER, NOW, FakePlane, World, three_hsms
 
 from hsmctl.aws.cluster import Backup, BackupState, Hsm
@@ -58,6 +59,15 @@ def test_the_old_addresses_come_back_also_in_two_steps(tmp_path: Path) -> None:
     assert scale(connection, 1)["client app1"].startswith("has one valid address, but also stale ones")
     scale(connection, 3)
     assert sorted(hsm.address for hsm in world.plane.held[CLUSTER].hsms) == OLD
+
+
+def test_the_result_names_the_new_backup_and_not_the_older_ones(tmp_path: Path) -> None:
+    world = World(plane=ParkingPlane(three_hsms()))
+    park = f"cluster scale --to 0 --allow-outage night --allow-single-az night --confirm {CLUSTER[-6:]}"
+    ran = hsmctl(world, *park.split(), folder=tmp_path)
+    *older, last = world.plane.backup_list
+    assert last.backup_id in ran.out, ran.err
+    assert not any(backup.backup_id in ran.out for backup in older)
 
 
 def test_clients_are_named_if_aws_gives_other_addresses(tmp_path: Path) -> None:
