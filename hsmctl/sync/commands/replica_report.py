@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -25,6 +26,13 @@ from hsmctl.token.rules.replica import Reading
 
 _MOST_NAMED = 3
 """How many keys a warning names."""
+_WRONG_KEY_WORDS = {
+    Cell.MISSING: "missing",
+    Cell.DIFFERENT: "different",
+    Cell.ATTRIBUTES: "with different attributes",
+    Cell.CHANGING: "changing",
+    Cell.HEALING: "not copied yet",
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -335,7 +343,7 @@ def _comparison_lines(report: SyncReport, page: Page) -> Iterator[str]:
         yield f"  {_scope(report)}"
     yield from (f"  {count:,} not verified: {reason}" for reason, count in report.reasons.items())
     yield ""
-    yield from _replica_table(report.replicas, page)
+    yield from _replica_table(report, page)
     if page.wide:
         yield f"  {_cost(report)}"
     if wrong_keys := (*report.differences, *report.unsettled):
@@ -375,16 +383,32 @@ def _cost(report: SyncReport) -> str:
     return ", ".join(parts)
 
 
-def _replica_table(replicas: Sequence[ReplicaRow], page: Page) -> list[str]:
+def _replica_table(report: SyncReport, page: Page) -> list[str]:
+    wrong_keys = {row.name: _wrong_keys(report, row.name) for row in report.replicas}
+
+    def mark(row: ReplicaRow) -> Mark:
+        """The sign of its worst key."""
+        return next((cell.mark for cell in wrong_keys[row.name]), _replica_mark(row))
+
+    def details(row: ReplicaRow) -> str:
+        phrases = [f"{counted(count, 'key')} {_WRONG_KEY_WORDS[cell]}" for cell, count in wrong_keys[row.name].items()]
+        return row.error or ", ".join(phrases)
+
     columns: tuple[Column[ReplicaRow], ...] = (
-        Column(title="", cell=lambda row: _replica_mark(row).glyph),
+        Column(title="", cell=lambda row: mark(row).glyph),
         Column(title="HSM/TOKEN", cell=lambda row: row.name, shrinks=True),
         Column(title="AZ", cell=lambda row: row.group or "–"),
         Column(title="KEYS", cell=lambda row: count_cell(row.keys), right=True),
         Column(title="ADDRESS", cell=lambda row: row.address or "–", wide=True),
-        Column(title="DETAILS", cell=lambda row: row.error or ""),
+        Column(title="DETAILS", cell=details),
     )
-    return table(columns, replicas, wide=page.wide, width=page.width)
+    return table(columns, report.replicas, wide=page.wide, width=page.width)
+
+
+def _wrong_keys(report: SyncReport, replica: str) -> dict[Cell, int]:
+    """How many keys are wrong on one replica in each way, worst first."""
+    counts = Counter(row.cells[replica] for row in (*report.differences, *report.unsettled))
+    return {cell: counts[cell] for cell in _WRONG_KEY_WORDS if counts[cell]}
 
 
 def _replica_mark(row: ReplicaRow) -> Mark:

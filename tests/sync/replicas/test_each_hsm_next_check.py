@@ -40,3 +40,13 @@ def test_a_difference_leads_to_its_steps_and_a_new_key_to_another_check(report, 
     assert ran.code == report.exit_code
     next_lines = [line for line in ran.err.splitlines() if line.startswith("next: ")]
     assert next_lines == [f"next: hsmctl sync check {CLUSTER} {words}" for words in suggested]
+
+
+@pytest.mark.parametrize(("report", "sign", "details"), [(MISSING, "×", "missing"), (HEALING, "▲", "not copied yet")])
+def test_an_hsm_that_lacks_a_key_does_not_look_healthy(report, sign, details):
+    world = ComparedWorld()
+    world.report = report
+    lines = hsmctl(world, "sync", "check", "--via", "each-hsm").out.splitlines()
+    rows = {words[1]: words for words in map(str.split, lines) if len(words) > 1}
+    assert rows[HSMS[0]][0] == "✓"
+    assert (rows[HSMS[1]][0], " ".join(rows[HSMS[1]][4:])) == (sign, f"1 key {details}")
