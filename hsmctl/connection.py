@@ -6,7 +6,7 @@ is first used, because boto3, paramiko and SQLite take long to load. Tests put f
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from copy import copy
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -16,7 +16,7 @@ from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.loopback import check_endpoint
 from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind
-from hsmctl.base.settings import Context, Settings, check_may_write
+from hsmctl.base.settings import Context, ContextKind, Settings, check_may_write
 from hsmctl.base.settings_clusters import (
     ID_PREFIX,
     PLACEHOLDER,
@@ -28,6 +28,7 @@ from hsmctl.base.settings_clusters import (
 from hsmctl.base.settings_hints import SET_TOKEN_CLUSTER, toml_hint
 from hsmctl.base.settings_loader import config_path, load_lab_context
 from hsmctl.base.settings_tokens import has_only_tokens
+from hsmctl.base.stopped_lab import check_lab_runs
 
 if TYPE_CHECKING:
     from hsmctl.aws.account import Account
@@ -204,7 +205,12 @@ class Connection:
             role_folder=self.settings.state_folder / "roles" if context.emulator else None,
             time_limit=self.time_limit,
             ask=lambda prompt: self.ask(prompt),
+            explain_refusal=self._check_lab_runs,
         )
+
+    def _check_lab_runs(self) -> None:
+        if self.context.kind is ContextKind.LAB:
+            check_lab_runs(self.settings.lab_home)
 
     @property
     def aws_requests(self) -> int:
@@ -541,16 +547,23 @@ class Connection:
         cluster_id = _id_of(cluster)
         return next((token for token in context.tokens if token.cluster == cluster_id and token.user), context)
 
-    def further_logins(self, cluster: Cluster | str | None) -> tuple[Login, ...]:
-        """The other crypto users whose keys a sync check lists."""
+    def further_logins(self, cluster: Cluster | str | None, without: Collection[str] = ()) -> tuple[Login, ...]:
+        """The other crypto users whose keys a sync check lists, apart from those in `without`."""
         context = self.context_of(cluster)
         users = dict.fromkeys(user.lower() for user in context.crypto_users)
         sources = {user: context.passwords.get(user, Source(SourceKind.PROMPT)) for user in users}
         return tuple(
             _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user), cluster))
             for user, source in sources.items()
-            if user != context.user.lower()
+            if user not in (context.user.lower(), *without)
         )
+
+    def checking_source(self, cluster_id: str, user: str) -> Source | None:
+        """Where a sync check reads the password of one of its crypto users."""
+        entry = self._checking_entry(cluster_id)
+        if user.lower() == entry.user.lower():
+            return entry.password
+        return self.context_of(cluster_id).passwords.get(user.lower())
 
     def secret(self, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
         """The secret from its source, read once in a run; a typed one is asked for once for each cluster."""

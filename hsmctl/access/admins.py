@@ -115,6 +115,10 @@ class Admins(Service):
             return self.use(Passwords).saved(access.admin_sink, access.admin, access.cluster_id)
         return self.connection.asked(Prompt(PromptKind.PASSWORD, access.admin), access.cluster_id)
 
+    def read_credentials(self, access: AdminAccess) -> None:
+        """Read or ask for what the admin logs in with; a change that lacks it must not save a new password first."""
+        self._credentials(access)
+
     def _credentials(self, access: AdminAccess, password: Secret | None = None) -> tuple[Login, SigningKey | None]:
         login = Login(access.admin, password or self.password(access))
         if not access.admin_key:

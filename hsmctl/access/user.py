@@ -96,7 +96,14 @@ class UserAccounts(AdminPlans):
             ),
             AccessAction.CHECK_USER: Runner(self._check, uses=host_uses),
         }
-        return Playbook(runners, self._preconditions.readers, self._preconditions.looking)
+        return Playbook(runners, self._preconditions.readers, self._preconditions.looking, starting=self._starting)
+
+    def _starting(self, plan: Plan) -> Plan:
+        """A plan that can save a password starts only if its admin's password is at hand."""
+        saving_steps = [step for step in plan.steps if step.inputs.get("sink")]
+        if saving_steps:
+            self.use(Admins).read_credentials(AdminAccess.of(saving_steps[0].inputs))
+        return plan
 
     def list(self, cluster: Cluster, host: str | None = None) -> Users:
         """List the users, with the number of HSMs that the answer covers.

@@ -127,12 +127,14 @@ class Aws:
         tries: int = _TRIES,
         time_limit: float | None = None,
         ask: Callable[[Prompt], Secret] = _nobody_to_ask,
+        explain_refusal: Callable[[], None] = lambda: None,
     ) -> None:
         """Nothing is read or imported yet. A read request is sent at most `tries` times.
 
         All reads of clusters, backups and the caller must end `time_limit` seconds from now. With `emulator`, the
         endpoint of every service must be on this machine, wherever it is configured. The credentials of roles are
-        saved in `role_folder`, by default where the AWS CLI has them.
+        saved in `role_folder`, by default where the AWS CLI has them. `explain_refusal` is called when no
+        connection can be made; it raises an error if it knows why, which ends the tries.
 
         Raises:
             UsageError: the endpoint is not a URL.
@@ -148,6 +150,7 @@ class Aws:
         self._time_limit = time_limit
         self._began = time.monotonic()
         self._ask = ask
+        self._explain_refusal = explain_refusal
         self._sign_in: SignIn | None = None
         self._role: AssumedRole | None = None
         self._local = emulator or (endpoint_url is not None and is_loopback(endpoint_url))
@@ -175,6 +178,7 @@ class Aws:
             tries=self._tries,
             time_limit=self._left(),
             ask=self._ask,
+            explain_refusal=self._explain_refusal,
         )
 
     def with_role(self, arn: str, external_id: str = "") -> Aws:
@@ -275,6 +279,7 @@ class Aws:
         """The client, if its endpoint fits the context; it refuses what does not come from AWS."""
         self._check_endpoint(service, client.meta.endpoint_url)
         client.meta.events.register_first("needs-retry.*.*", self._refuse_bad_tls)
+        client.meta.events.register_first("needs-retry.*.*", self._explain_no_connection)
         client.meta.events.register_first("after-call.*.*", refuse_foreign)
         return client
 
@@ -287,6 +292,13 @@ class Aws:
         ca_bundle = ca_bundle_in_use(self._session.get_config_variable("ca_bundle"), os.environ)
         if error := tls_error(iam_action(operation), caught_exception, ca_bundle):
             raise error from caught_exception
+
+    def _explain_no_connection(self, caught_exception: Exception | None, **_: object) -> None:
+        """Botocore's event `needs-retry`."""
+        from botocore.exceptions import EndpointConnectionError
+
+        if isinstance(caught_exception, EndpointConnectionError):
+            self._explain_refusal()
 
     def _credential_client(self, create: Callable[..., BaseClient], service: str, **options: Any) -> BaseClient:  # noqa: ANN401 - botocore's
         """A client that gets credentials from STS or IAM Identity Center, by the same rules as all others."""

@@ -90,8 +90,8 @@ def toml_hint(says: str, *settings: str, table: str = "context", context: str = 
 
     Without settings it shows a new entry of a list of tables.
     """
-    name = _key(context)
-    heads = {"context": f"[context.{name}]", "cluster": f"[context.{name}.cluster.{_key(cluster)}]", "ui": "[ui]"}
+    name = toml_key(context)
+    heads = {"context": f"[context.{name}]", "cluster": f"[context.{name}.cluster.{toml_key(cluster)}]", "ui": "[ui]"}
     head = heads.get(table, f"[[context.{name}.{table}]]")
     examples = EXAMPLES[table]
     lines = (f"{each} = {examples[each]}" if each in examples else each for each in settings or ENTRIES[table])
@@ -109,11 +109,12 @@ def hint_lines(hint: str, context: str = "") -> list[str]:
     found = _HINT.fullmatch(hint)
     if found is None:
         return [hint]
-    head = found[2].replace(f"context.{_ANY}", f"context.{_key(context or _ANY)}")
+    head = found[2].replace(f"context.{_ANY}", f"context.{toml_key(context or _ANY)}")
     return [found[1].rstrip(), *(f"  {line}" for line in (head, *_NEXT_SETTING.split(found[3])))]
 
 
-def _key(name: str) -> str:
+def toml_key(name: str) -> str:
+    """The name as a key in TOML, quoted if necessary."""
     if re.fullmatch(r"[\w-]+", name, re.ASCII):
         return name
     return json.dumps(name, ensure_ascii=False)

@@ -73,7 +73,10 @@ class Playbook:
     surroundings: Surroundings = field(default_factory=Surroundings)
     """What names mean in this process; `app/plans.py` sets it."""
     starting: Callable[[Plan], Plan] = lambda plan: plan
-    """Gives the steps what was typed when the plan was confirmed, such as the reason for waiving a check."""
+    """Gives the steps what was typed when the plan was confirmed, such as the reason for waiving a check.
+
+    It is called before anything is recorded, and raises an error to refuse the start.
+    """
     resuming: Callable[[Operation], None] = lambda _: None
     """Checks again what the plan found out once, before an operation is resumed; raises an error to refuse that."""
     risk: Callable[[Operation], str] = lambda _: ""

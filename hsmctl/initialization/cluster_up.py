@@ -35,6 +35,7 @@ from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role, check_name
+from hsmctl.initialization.absent_users import absent_users, absent_users_warning, cluster_table, further_users
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, Proofs
 from hsmctl.initialization.initialization import ANCHOR, NEW_CA, Initializations
 from hsmctl.initialization.io.activation import CliActivation
@@ -263,23 +264,28 @@ class ClusterUp(Service):
         return proofs
 
     def _password_proofs(self, cluster: Cluster, request: UpRequest) -> Proofs:
-        """A restored cluster has the users of its backup, so the password for its check cannot be made here."""
+        """A restored cluster has the users of its backup, so the passwords for its check cannot be made here."""
+        if not request.new.backup:
+            return Proofs()
         context = self.connection.context_of(cluster)
-        if not request.new.backup or context.password is None:
-            return Proofs()
+        table = cluster_table(context, cluster)
+        checks = [*self._stored_password_checks(context.user, context.password, f"set password under {table}")]
+        for user in further_users(context):
+            alternative = f"set passwords.{user}, or crypto_users without it, under {table}"
+            checks += self._stored_password_checks(user, context.passwords.get(user), alternative)
+        return Proofs(tuple(checks))
+
+    def _stored_password_checks(self, user: str, source: Source | None, alternative: str) -> Iterator[Precondition]:
         passwords = self.use(Passwords)
-        place = passwords.place_of(context.password, context.user)
-        if place in ("", FROM_CONTEXT):
-            return Proofs()
-        table = f"[context.{context.name}.cluster.{request.name}]"
-        check = Precondition(
-            what=f"a password of {context.user} is stored",
-            problem=f"no password of {context.user} is stored",
-            holds=passwords.storage(place, context.user).read() is not None,
-            why=passwords.says(place, context.user),
-            fix=f"store the password that it had when the backup was made there, or set password under {table}",
-        )
-        return Proofs((check,))
+        place = passwords.place_of(source, user)
+        if place not in ("", FROM_CONTEXT):
+            yield Precondition(
+                what=f"a password of {user} is stored",
+                problem=f"no password of {user} is stored",
+                holds=passwords.storage(place, user).read() is not None,
+                why=passwords.says(place, user),
+                fix=f"store the password that it had when the backup was made there, or {alternative}",
+            )
 
     def _quota_proofs(self, added_hsms: int, total: int) -> Proofs:
         """The documented default only warns, because the account can have a higher quota."""
@@ -502,6 +508,9 @@ class ClusterUp(Service):
         users = target.users
         if needs_activation(cluster):
             users = (target.admin, *users)
+            context = self.connection.context_of(cluster)
+            if absent := absent_users(context, [user.name for user in users]):
+                yield absent_users_warning(context, cluster, absent)
         for user in users:
             yield from self.use(PasswordSharing).reuse_warnings(cluster, user.name, user.sink)
         hsm_count = len(existing_hsms(cluster))

@@ -34,6 +34,7 @@ from hsmctl.connection import Service, is_stored
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.user import FULL
+from hsmctl.initialization.absent_users import absent_users, absent_users_warning, further_users
 from hsmctl.initialization.cluster_up import ClusterUp
 from hsmctl.initialization.initialization import ANCHOR
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
@@ -52,6 +53,8 @@ KEYS_UNCHECKED = "keys_unchecked"
 """The result that says why the last step listed no keys."""
 PASSWORDS_REFUSED = "passwords_refused"
 """The result that says what to do about passwords that a restored cluster refused."""
+USERS_ABSENT = "users_absent"
+"""The result that says what to do about users in `crypto_users` that the cluster does not have."""
 _HSM_SECONDS = 3600.0
 
 
@@ -228,6 +231,8 @@ class UpSteps(Service):
             )
             plan = accounts.plan_create(cluster, access, user.name, user.role)
             check_preconditions(plan)
+            if user.sink:
+                self.use(Admins).read_credentials(access)
             steps = [
                 replace(planned_step, inputs={**planned_step.inputs, "sink": user.sink}) for planned_step in plan.steps
             ]
@@ -264,17 +269,28 @@ class UpSteps(Service):
         )
         if not lists_keys:
             levels = frozenset({EvidenceLevel.HOST})
-        report = self.use(EvidenceChecks).check_and_record(cluster, levels, host)
+        absent = self._absent_users(cluster, host)
+        report = self.use(EvidenceChecks).check_and_record(cluster, levels, host, absent_users=absent)
+        findings: dict[str, str] = {"sync_check": report.verdict}
+        if absent:
+            findings[USERS_ABSENT] = absent_users_warning(self.connection.context_of(cluster), cluster, absent)
         if cluster.source_backup_id and (users := _only_refused_users(report)):
             # An open operation would block `user change-password`, which is the repair.
-            return {"sync_check": report.verdict, PASSWORDS_REFUSED: _old_passwords_warning(users, cluster)}
+            return {**findings, PASSWORDS_REFUSED: _old_passwords_warning(users, cluster)}
         if report.exit_code is not ExitCode.OK:
             why = "; ".join(finding.sentence for finding in report.findings[:3])
             what = f"the sync check of {cluster.cluster_id} did not pass"
             raise Partial(what, why, f"hsmctl sync check {cluster.cluster_id}")
         if not lists_keys:
-            return {"sync_check": report.verdict, KEYS_UNCHECKED: _one_hsm_warning(host, cluster)}
-        return {"sync_check": report.verdict}
+            return {**findings, KEYS_UNCHECKED: _one_hsm_warning(host, cluster)}
+        return findings
+
+    def _absent_users(self, cluster: Cluster, host: str) -> list[str]:
+        """The users in `crypto_users` that the cluster does not have; they own no key that the check could miss."""
+        context = self.connection.context_of(cluster)
+        if not further_users(context):
+            return []
+        return absent_users(context, [user.name for user in self.use(UserAccounts).list(cluster, host).users])
 
     def _cluster(self, results: StepResults) -> Cluster:
         return self.account.cluster(results["cluster_id"])

@@ -383,6 +383,7 @@ class KeyStores(Service):
         with self.connection.console.open(cluster_id, host) as console:
             user = next((user for user in console.users() if user.name == KMS_USER), None)
         renewed = self._stored_password(cluster_id) if KmsUserInputs.of(step.inputs).renew else None
+        self.use(Admins).read_credentials(AdminAccess.of(step.inputs))
         new = yield from self._next_password(cluster_id, renewed)
         check_kms_password(new.reveal())
         if user is None or user.coverage != FULL:

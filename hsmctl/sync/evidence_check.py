@@ -7,7 +7,7 @@ no key is used.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
@@ -17,6 +17,7 @@ from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.replaced_passwords import source_text
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
@@ -53,6 +54,7 @@ from hsmctl.sync.rules.known_problems import (
     seen_in,
 )
 from hsmctl.sync.second_listing import listed_again
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 if TYPE_CHECKING:
@@ -73,6 +75,9 @@ _LAST_PART = 0.15
 """The largest part of the time limit that those seconds take."""
 _MOVING = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS)
 
+_Logins = Callable[[], Sequence[Login]]
+"""Reads the passwords of crypto users, once the client host has answered."""
+
 
 class EvidenceChecks(Service):
     """Checks clusters whose HSMs cannot be read one by one."""
@@ -83,10 +88,12 @@ class EvidenceChecks(Service):
         levels: frozenset[EvidenceLevel],
         host: str | None = None,
         deadline: float | None = None,
+        *,
+        absent_users: Collection[str] = (),
     ) -> CoverageReport:
         """Check a cluster as `check` does, and record the verdict for `status` and `sync history`."""
         began = self.clock.now()
-        report = self.check(cluster, levels, host, deadline, every_user=True)
+        report = self.check(cluster, levels, host, deadline, every_user=True, absent_users=absent_users)
         now = self.clock.now()
         problems_by_subject = dict(seen_in(report))
         # This check replaces the notes of the last one.
@@ -116,12 +123,13 @@ class EvidenceChecks(Service):
         metrics: RecentMetrics | None = None,
         *,
         every_user: bool = False,
+        absent_users: Collection[str] = (),
     ) -> CoverageReport:
         """Check a cluster with these levels of evidence.
 
         With a `deadline`, a monotonic time, AWS and the client host are read at the same time. If one of them is late,
         the report uses the other. Checks of several clusters can share their `metrics`. With `every_user`, the keys of
-        the context's further crypto users are listed too.
+        the context's further crypto users are listed too, unless they are known to be `absent_users`.
 
         Raises:
             Unreachable: nothing answered by the deadline.
@@ -140,9 +148,15 @@ class EvidenceChecks(Service):
         parts: dict[EvidenceLevel, Callable[[], ClusterEvidence]] = {}
         if EvidenceLevel.CONTROL in levels:
             parts[EvidenceLevel.CONTROL] = lambda: _with_counts(description, metrics, self.clock.now())
+
+        def further_logins() -> Sequence[Login]:
+            if not every_user:
+                return ()
+            return self.connection.further_logins(cluster.cluster_id, without=absent_users)
+
         if levels & {EvidenceLevel.HOST, EvidenceLevel.LOGIN}:
             parts[EvidenceLevel.HOST] = lambda: self._host(
-                description, levels, host, has_anchors=has_anchors, every_user=every_user
+                description, levels, host, has_anchors=has_anchors, further_logins=further_logins
             )
         host_deadline = self._host_deadline(deadline) if deadline else deadline
         evidence = _joined(description, self._read(parts, host_deadline))
@@ -256,7 +270,7 @@ class EvidenceChecks(Service):
             with console.login(login, Role.CRYPTO_USER) as session:
                 return replace(evidence, as_user=login.user, enforcement=session.enforcement())
         except Denied as error:
-            return _denied(evidence, self.connection.context_of(evidence.cluster_id).user, error)
+            return self._denied(evidence, self.connection.context_of(evidence.cluster_id).user, error)
         except HsmctlError as error:
             return _failed(evidence, EvidenceLevel.LOGIN, error)
 
@@ -267,7 +281,7 @@ class EvidenceChecks(Service):
         host: str | None,
         *,
         has_anchors: bool,
-        every_user: bool,
+        further_logins: _Logins,
     ) -> ClusterEvidence:
         """Add the report of a client host, and the keys if the level `login` is wanted."""
         try:
@@ -275,20 +289,17 @@ class EvidenceChecks(Service):
                 evidence = _reported(evidence, console, anchors=has_anchors)
                 if EvidenceLevel.LOGIN not in levels:
                     return evidence
-                return self._keys(evidence, console, anchors=has_anchors, every_user=every_user)
+                return self._keys(evidence, console, anchors=has_anchors, further_logins=further_logins)
         except HsmctlError as error:
             return _failed(evidence, EvidenceLevel.HOST, error)
 
     def _keys(
-        self, evidence: ClusterEvidence, console: CliConsole, *, anchors: bool, every_user: bool
+        self, evidence: ClusterEvidence, console: CliConsole, *, anchors: bool, further_logins: _Logins
     ) -> ClusterEvidence:
         """Add the keys that the context's crypto users can see, and whether mTLS is enforced."""
         try:
             first = self.connection.checking_login(evidence.cluster_id)
-            logins = [first]
-            if every_user:
-                logins += self.connection.further_logins(evidence.cluster_id)
-            for login in filter(None, logins):
+            for login in filter(None, (first, *further_logins())):
                 try:
                     with console.login(login, Role.CRYPTO_USER) as session:
                         keys, total = listed_again(session, *session.keys(), self.connection)
@@ -296,10 +307,19 @@ class EvidenceChecks(Service):
                         if anchors and not evidence.enforcement:
                             evidence = replace(evidence, enforcement=session.enforcement())
                 except Denied as error:
-                    evidence = _denied(evidence, login.user, error)
+                    evidence = self._denied(evidence, login.user, error)
         except HsmctlError as error:
             return _failed(evidence, EvidenceLevel.LOGIN, error)
         return evidence
+
+    def _denied(self, evidence: ClusterEvidence, user: str, error: Denied) -> ClusterEvidence:
+        """Add the reason why a crypto user could not log in, and where its password is stored."""
+        location = source_text(self.connection.checking_source(evidence.cluster_id, user))
+        return replace(
+            _failed(evidence, EvidenceLevel.LOGIN, error),
+            failed_logins={**evidence.failed_logins, user.lower(): error},
+            password_locations={**evidence.password_locations, user.lower(): location},
+        )
 
 
 def _with_counts(evidence: ClusterEvidence, metrics: RecentMetrics, now: datetime) -> ClusterEvidence:
@@ -387,12 +407,6 @@ def _reported(evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) 
         return replace(evidence, values=values, tokens=tokens or (), anchors=trust_anchors)
     except HsmctlError as error:
         return _failed(evidence, EvidenceLevel.HOST, error)
-
-
-def _denied(evidence: ClusterEvidence, user: str, error: Denied) -> ClusterEvidence:
-    """Add the reason why a crypto user could not log in."""
-    failed = _failed(evidence, EvidenceLevel.LOGIN, error)
-    return replace(failed, failed_logins={**evidence.failed_logins, user.lower(): error})
 
 
 def _with_keys(evidence: ClusterEvidence, user: str, keys: Sequence[ReportedKey], total: int | None) -> ClusterEvidence:

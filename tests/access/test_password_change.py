@@ -534,3 +534,38 @@ def test_a_typed_password_that_was_only_stored_so_far_is_set(tmp_path: Path) -> 
     vault.storage("crypto_user").replace(Secret("put there by Ann"))
     typed_change(vault, "crypto_user", "put there by Ann")
     assert vault.password("crypto_user") == Secret("put there by Ann")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "user create bob --role crypto-user --sink file:{folder}/bob",
+        "user change-password crypto_user --sink file:{folder}/bob",
+        "user change-password crypto_user",
+    ],
+)
+def test_nothing_is_written_without_the_password_of_the_admin(tmp_path: Path, line: str) -> None:
+    vault = Vault(tmp_path, "file")
+    (tmp_path / "admin").unlink()
+    ran = hsmctl(vault, *line.format(folder=tmp_path).split(), context=vault.context, folder=tmp_path)
+    assert (ran.code != 0, str(tmp_path / "admin") in ran.err) == (True, True)
+    assert not vault.connect().operations.all()
+    assert [path.name for pattern in ("bob*", "crypto_user*") for path in tmp_path.glob(pattern)] == ["crypto_user"]
+
+
+@pytest.mark.parametrize("kind", ["file", "secretsmanager"])
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_the_advice_after_a_refused_password_works_and_keeps_the_stored_one(tmp_path: Path, kind, is_shared) -> None:
+    vault = Vault(tmp_path, kind)
+    clients = (ClientEntry(name="app1", host="app1"),)
+    passwords = {"admin": vault.source("admin")}
+    vault.context = replace(vault.context, password=vault.source("crypto_user"), passwords=passwords, clients=clients)
+    if is_shared:
+        vault.add_cluster()
+    for users in vault.hsms.users.values():
+        users["crypto_user"] = replace(users["crypto_user"], password=LEAKED)
+    check = f"sync check {world.CLUSTER} --via login -o json"
+    (finding,) = vault.run(check, 6).document["data"]["findings"]
+    vault.run(finding["next_steps"][0]["command"].removeprefix("hsmctl "))
+    assert vault.storage("crypto_user").read() == vault.password("crypto_user") == Secret(ADMIN_PASSWORD)
+    vault.run(check)

@@ -236,6 +236,21 @@ def test_a_restore_needs_the_old_password_and_a_free_name(original: Region) -> N
     assert len(original.plane.held) == 1
 
 
+def test_a_restore_needs_the_passwords_of_further_crypto_users_too(original: Region) -> None:
+    passwords = {**CONTEXT.passwords, "billing": Source(SourceKind.SECRETS_MANAGER, ("hsm/{cluster}/billing",))}
+    context = replace(CONTEXT, crypto_users=("billing",), passwords=passwords)
+    assert "no password of billing is stored" in original.run(*RESTORE, "--confirm", "copy", context=context).err
+    assert len(original.plane.held) == 1
+
+
+def test_a_restore_without_a_further_crypto_user_is_finished_but_not_called_complete(original: Region) -> None:
+    (cluster,) = original.plane.held.values()
+    original.plane.held[cluster.cluster_id] = replace(cluster, source_backup_id=BACKUP)
+    words = ("cluster", "up", "orders", "--from-backup", BACKUP, "--hsms", "4", "--confirm", "orders")
+    ran = original.run(*words, context=replace(CONTEXT, crypto_users=("billing",)))
+    assert (ran.code, "crypto_users names billing" in ran.err, "not finished" in ran.err) == (6, True, False)
+
+
 def restore_with_a_newer_password(region: Region):
     """The HSMs in memory are those of one cluster, so that one stands for a copy that still lacks an HSM."""
     region.stored.secrets["hsm/app"]["AWSCURRENT"] = '{"username": "app", "password": "changed since"}'

@@ -32,7 +32,7 @@ from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
 from hsmctl.initialization.commands.init import authority_options, identity_options, unreachable_option
 from hsmctl.initialization.rules.up_steps import NOUN, stages
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT
-from hsmctl.initialization.up_playbook import KEYS_UNCHECKED, NOT_SET_UP, PASSWORDS_REFUSED
+from hsmctl.initialization.up_playbook import KEYS_UNCHECKED, NOT_SET_UP, PASSWORDS_REFUSED, USERS_ABSENT
 from hsmctl.initialization.up_resumption import UpResumption, asks_the_same
 from hsmctl.sync.rules.verdict import SyncVerdict
 
@@ -207,9 +207,9 @@ def _show(
     )
     left_to_do = [text for key, text in step_results.items() if key.startswith((NOT_SET_UP, PASSWORDS_REFUSED))]
     warnings = (*warnings, *left_to_do)
-    if KEYS_UNCHECKED in step_results:
-        warnings = (*warnings, step_results[KEYS_UNCHECKED])
-    code = ExitCode.PARTIAL if result.csr_file or left_to_do else ExitCode.OK
+    warnings += tuple(step_results[key] for key in (KEYS_UNCHECKED, USERS_ABSENT) if key in step_results)
+    backup_lacks_users = USERS_ABSENT in step_results and cluster.source_backup_id
+    code = ExitCode.PARTIAL if result.csr_file or left_to_do or backup_lacks_users else ExitCode.OK
     return session.show(UP, result, region=cluster.region, warnings=warnings, code=code)
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from hsmctl.base.errors import ExitCode, HsmctlError, described
+from hsmctl.base.stopped_lab import is_stopped
 from hsmctl.connection import Connection
 from hsmctl.lab_client.values import (
     CloneUser,
@@ -69,11 +70,7 @@ class LabProgram:
 
     def is_stopped(self) -> bool:
         """Whether there is a lab whose supervisor has ended; no program is run."""
-        try:
-            supervisor = json.loads((self._folder / "supervisor.json").read_text())
-        except OSError:
-            return (self._folder / "context.toml").exists()
-        return not Path(f"/proc/{supervisor['pid']}").exists()
+        return is_stopped(self._folder)
 
     def context(self, name: str) -> LabContext:
         """An ordinary context for the lab and its AWS profile, both with this name.

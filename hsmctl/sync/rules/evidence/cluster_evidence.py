@@ -285,6 +285,8 @@ class ClusterEvidence:
     """Which of these listed a key that the first does not see, by its reference."""
     failed_logins: Mapping[str, HsmctlError] = field(default_factory=dict)
     """Why the login of a crypto user was denied."""
+    password_locations: Mapping[str, str] = field(default_factory=dict)
+    """Where the passwords of those users are stored, in the form of --sink; empty for a prompt or a command."""
     enforcement: str = ""
     """none, cluster, or another word of the service; empty without a login."""
     keys: tuple[ReportedKey, ...] | None = None

@@ -74,12 +74,16 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
         if isinstance(error, PinRefused | LoginBlocked):
             says = "If the configured password is correct, it differs on at least one HSM."
             change = f"hsmctl user change-password {name} --cluster {cluster}"
+            if location := evidence.password_locations.get(user):
+                # Without --sink a new password would replace the stored one, which other clusters may read.
+                change += f" --sink {shell_word(location)}"
             steps = (
-                NextStep(StepAction.REPAIR, "Set the password on every HSM", says, change),
+                NextStep(StepAction.REPAIR, "Set the configured password on every HSM", says, change),
                 NextStep(StepAction.CHECK, "Check again", "", f"hsmctl sync check {cluster}"),
             )
             headline = f"The password of {user} was refused; hsmctl will not retry it"
-            finding = replace(finding, headline=headline, steps=steps, listed_by=user)
+            effect = f"{finding.effect} If the configured password is wrong, correct it and check again."
+            finding = replace(finding, headline=headline, effect=effect, steps=steps, listed_by=user)
         elif error.hint:
             finding = replace(finding, effect=f"{finding.effect} Next: {error.hint}")
         yield finding

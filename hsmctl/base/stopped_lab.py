@@ -1,0 +1,23 @@
+"""Tells from its folder whether a lab is stopped; no program is run and no request is made."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from hsmctl.base.errors import Unreachable
+
+
+def is_stopped(folder: Path) -> bool:
+    """Whether the folder has a lab whose supervisor has ended."""
+    try:
+        supervisor = json.loads((folder / "supervisor.json").read_text())
+    except OSError:
+        return (folder / "context.toml").exists()
+    return not Path(f"/proc/{supervisor['pid']}").exists()
+
+
+def check_lab_runs(folder: Path) -> None:
+    """Raise Unreachable if the lab in this folder is stopped."""
+    if is_stopped(folder):
+        raise Unreachable("the lab is stopped", "its keys and faults are kept", "hsmctl lab up")

@@ -1,0 +1,42 @@
+"""Crypto users that a context names for sync checks and that a cluster does not have."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Sequence
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.settings import Context
+from hsmctl.base.settings_hints import toml_key
+from hsmctl.base.text_format import shell_word
+
+
+def further_users(context: Context) -> list[str]:
+    """The names in `crypto_users` as CloudHSM stores them, without the context's own user."""
+    names = dict.fromkeys(user.lower() for user in context.crypto_users)
+    return [name for name in names if name != context.user.lower()]
+
+
+def absent_users(context: Context, cluster_users: Collection[str]) -> list[str]:
+    """Those of them that are not among the users of the cluster."""
+    return [name for name in further_users(context) if name not in cluster_users]
+
+
+def cluster_table(context: Context, cluster: Cluster) -> str:
+    """The head of the cluster's table in the configuration."""
+    key = cluster.name
+    if not key or cluster.cluster_id in context.cluster:
+        key = cluster.cluster_id
+    return f"[context.{toml_key(context.name)}.cluster.{toml_key(key)}]"
+
+
+def absent_users_warning(context: Context, cluster: Cluster, absent: Sequence[str]) -> str:
+    """What that means, and both ways to a sync check that passes."""
+    cluster_word = shell_word(cluster.cluster_id or cluster.name)
+    remaining = [name for name in further_users(context) if name not in absent]
+    commands = [f"hsmctl user create {shell_word(name)} --role crypto-user --cluster {cluster_word}" for name in absent]
+    return (
+        f"crypto_users names {', '.join(absent)}, which cluster up does not create, so later sync checks of this "
+        f"cluster will be incomplete. Set crypto_users = {json.dumps(remaining)} under "
+        f"{cluster_table(context, cluster)}, or run afterwards: {'; '.join(commands)}"
+    )
