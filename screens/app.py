@@ -128,6 +128,11 @@ class HsmctlApp(SessionApp):
         """Show the keys of a token, or the comparison of its context's tokens."""
         self._visit(Location(noun, token.cluster, None, token))
 
+    def show_client(self, name: str) -> None:
+        """Select a client on the current screen, if that lists clients; nothing without a name."""
+        if name:
+            self.current_screen.select_client(name)
+
     def update_header(self) -> None:
         """Redraw the header and the key line of the current screen."""
         if isinstance(self.screen, BaseScreen):

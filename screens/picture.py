@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import Sequence
 
 from hsmctl.screens.app import HsmctlApp
@@ -11,6 +12,7 @@ from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.export import svg
 from hsmctl.screens.views.unavailable_command import find_command
 from hsmctl.screens.widgets.theme import COVER
+from textual.keys import REPLACED_KEYS, Keys, key_to_character
 from textual.pilot import Pilot
 
 from hsmctl.base.errors import UsageError
@@ -20,14 +22,21 @@ _log = logging.getLogger(__name__)
 WAIT_SECONDS = 60.0
 """Seconds before the picture is taken although some answers are missing."""
 _POLL_SECONDS = 0.02
+_MODIFIERS = re.compile(r"^(?:(?:ctrl|shift|alt|super)\+)+")
+_PAUSE = re.compile(r"wait:[0-9]+(?:\.[0-9]+)?")
+"""Textual takes this as a pause in milliseconds."""
 
 
 async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Sequence[str]) -> str:
     """Open the screen, press these keys, and return the picture.
 
     Raises:
-        UsageError: there is no such screen.
+        UsageError: there is no such screen or key.
     """
+    for key in keys:
+        if not _is_key(key):
+            hint = "give single characters, or names such as enter, escape, down, tab, space, comma and ctrl+j"
+            raise UsageError(f"--press {key}", "there is no such key", hint)
     async with app.run_test(size=size) as pilot:
         await _wait_for_data(app, pilot)
         await _open(app, line)
@@ -36,6 +45,15 @@ async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Se
             await pilot.press(key)
             await _wait_for_data(app, pilot)
         return svg(app, f"hsmctl {line}")
+
+
+def _is_key(key: str) -> bool:
+    """Whether Textual knows the name; it would press any other without an effect."""
+    name = _MODIFIERS.sub("", key)
+    if len(name) == 1 or {key, name} & {known.value for known in Keys} or _PAUSE.fullmatch(key):
+        return True
+    character = key_to_character(REPLACED_KEYS.get(name, name))
+    return name.islower() and character is not None and character.isprintable()
 
 
 async def _open(app: HsmctlApp, line: str) -> None:

@@ -105,7 +105,10 @@ class ClientAdmissions(Service):
         warnings = [f"{host} can still connect: {reason}" for reason in kept_reasons]
         if not kept_reasons:
             warnings.append(f"applications on {host} can no longer connect to the HSMs")
-        warnings.append(f"the files on {host} stay; remove its entry from the context yourself")
+        warnings.append(
+            f"the files on {host} stay, with the HSMs' addresses; remove its entry from the context yourself"
+        )
+        warnings.append(f"to use it for another cluster: hsmctl client configure {shell_word(host)} --cluster CLUSTER")
         title = f"remove client {host} from {cluster.cluster_id}"
         return self.connection.plan("client", title, None, (step,), subject=f"client-{host}", warnings=tuple(warnings))
 

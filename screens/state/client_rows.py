@@ -57,6 +57,7 @@ class HostReading(NamedTuple):
     checks: Sequence[ClusterCheck]
     is_set_up: bool
     """Whether it is configured for any cluster of the region."""
+    at: datetime
 
 
 class ClientRow(NamedTuple):
@@ -173,6 +174,19 @@ class ClientRow(NamedTuple):
         return mark, f"{len(reached)}/{len(hsms)}", min(probe.at for probe in self.probes)
 
     @property
+    def last_connection(self) -> tuple[Mark, str, datetime] | None:
+        """Whether cloudhsm-cli connected during its check, and when. `client add` makes this test, and stores none."""
+        if self.reading is None:
+            return None
+        findings = (finding for check in self.reading.checks for finding in check.findings)
+        levels = {finding.level for finding in findings if finding.what == "connection"}
+        if not levels:
+            return None
+        if levels == {FindingLevel.OK}:
+            return Mark.REPORTED, "connected", self.reading.at
+        return min((level.mark for level in levels), key=rank), "failed", self.reading.at
+
+    @property
     def mark(self) -> Mark:
         """The worse of its check and its last test."""
         marks = [self.configuration[0]]
@@ -191,7 +205,8 @@ class ClientRow(NamedTuple):
             if finding.what in _FIXED_BY_HSMCTL and finding.what != OTHER_CLUSTER:
                 return self._command("fix", "Fix its configuration", cluster)
         if self.failed_probes or self.path_problems:
-            return Fix(command="hsmctl net explain", title="Show the blocked hop")
+            explain = Fix.run("net", "explain", "--client", self.name)
+            return Fix(command=explain.command, title="Show the blocked hop")
         if problems := self.problems:
             return Fix(says=problems[0][1].fix)
         return NO_FIX
@@ -271,7 +286,7 @@ def read_host(connection: Connection, host: str) -> HostReading:
         own_findings = [finding for finding in findings if finding.what != OTHER_CLUSTER]
         remember(connection.history, cluster.cluster_id, of_client(host, own_findings), connection.clock.now())
         checks.append(ClusterCheck(cluster, findings))
-    return HostReading(state, checks, is_set_up=bool(served_ids))
+    return HostReading(state, checks, is_set_up=bool(served_ids), at=connection.clock.now())
 
 
 def _names(connection: Connection, cluster: Cluster, host: str) -> bool:

@@ -55,15 +55,17 @@ def event_title(event: TimelineEvent) -> str:
     return capital(event.title or event.says)
 
 
-def event_mark(event: TimelineEvent) -> Mark | None:
-    """Return the symbol of a failure, an alarm or a passed check; None for all other events.
+def is_alarm(event: TimelineEvent) -> bool:
+    """An operation that has finished is no alarm, although its steps would be by themselves."""
+    is_finished = any(part.what == "operation-finished" for part in event.parts)
+    return event.weight is Importance.ALARM and not is_finished
 
-    An operation that has finished is no alarm, although its steps would be by themselves.
-    """
+
+def event_mark(event: TimelineEvent) -> Mark | None:
+    """Return the symbol of a failure, an alarm or a passed check; None for all other events."""
     if event.failed:
         return Mark.ATTENTION if event.what == "CN_LOGIN" else Mark.BAD
-    is_finished = any(part.what == "operation-finished" for part in event.parts)
-    if event.weight is Importance.ALARM and not is_finished:
+    if is_alarm(event):
         return Mark.ATTENTION
     if event.what == _CHECK:
         return Mark.REPORTED

@@ -80,6 +80,13 @@ class KeySync(NamedTuple):
 
 
 _UNCHECKED = KeySync(Mark.UNPROVEN, "sync not checked", "No sync check has seen it yet")
+_NOT_LISTED = KeySync(
+    Mark.UNPROVEN,
+    "not compared",
+    "Unknown whether every HSM has it",
+    "The check uses cloudhsm-cli, which lists only keys",
+)
+_NO_KEYS = (ObjectClass.CERTIFICATE, ObjectClass.DATA)
 NOT_COMPARED = KeySync(Mark.REPORTED, "no findings", "")
 """A token outside a cluster need not have the keys of any other, so its keys lack nothing until they are compared."""
 
@@ -134,6 +141,8 @@ class KeyRows(NamedTuple):
     marks: Counter[Mark] = Counter()  # noqa: RUF012 - never changed
     kinds: Counter[str] = Counter()  # noqa: RUF012 - never changed
     differing: int = 0
+    left_out: int = 0
+    """The certificates and data objects, if the check cannot see them."""
 
 
 def list_keys(connection: Connection, cluster: Cluster, check: SyncCheck) -> Listing:
@@ -220,6 +229,8 @@ def key_rows(
             # Tokens that agree say nothing about the HSMs behind them.
             if compared_hsms or unchecked is NOT_COMPARED or sync_by_cells[row.cells].differs:
                 return sync_by_cells[row.cells]
+        if key.identity.object_class in _NO_KEYS and (evidence or check.through_host):
+            return _NOT_LISTED
         checked_report = _only_report(key, checked_reports)
         if evidence and checked_report:
             return _of_report(checked_report) or _of_coverage(checked_report, evidence)
@@ -241,7 +252,8 @@ def key_rows(
     rows = sorted(map(row_of, group_pairs(keys)), key=_order)
     marks = Counter(row.mark for row in rows)
     kinds = Counter(row.kind for row in rows)
-    return KeyRows(rows, marks, kinds, sum(row.sync.differs for row in rows))
+    left_out = sum(row.sync is _NOT_LISTED for row in rows)
+    return KeyRows(rows, marks, kinds, sum(row.sync.differs for row in rows), left_out)
 
 
 def _only_report(key: Key, reports: Reports) -> ReportedKey | None:

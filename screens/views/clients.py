@@ -162,6 +162,10 @@ class ClientsScreen(BaseScreen):
         """Drop what the hosts have answered."""
         self._readings.forget()
 
+    def select_client(self, name: str) -> None:
+        """Select a host."""
+        self.hosts.select_when_listed(name)
+
     def _read(self, hosts: Sequence[str]) -> None:
         connection = self.session.connection.for_one_reading()
         for host in hosts:
@@ -294,9 +298,10 @@ class ClientsScreen(BaseScreen):
     def _test_cell(self, row: ClientRow) -> Spans:
         if row.name in self._testing:
             return sign(Mark.PENDING), (" testing", TextRole.MUTED)
-        if row.last_test is None:
-            return (("never", TextRole.MUTED),)
-        mark, reached, at = row.last_test
+        test = row.last_test or row.last_connection
+        if test is None:
+            return (("no result", TextRole.MUTED),)
+        mark, reached, at = test
         return sign(mark), (f" {reached}", TextRole.PLAIN), (f" {self._age(at)}", TextRole.MUTED)
 
     def _age(self, moment: datetime) -> str:

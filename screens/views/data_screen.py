@@ -223,6 +223,9 @@ class DataScreen(Screen[None]):
     def forget(self) -> None:
         """Drop the screen's own data, because it is known to be outdated; `reload` follows."""
 
+    def select_client(self, name: str) -> None:
+        """Select a client as soon as it is listed, if the screen lists clients."""
+
     def empty_table(self) -> None:
         """Remove all rows; the selected one is selected again when it returns."""
         selected = self.table.current_identity

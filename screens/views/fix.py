@@ -48,6 +48,8 @@ class FixAction(NamedTuple):
     """What to run, as typed after `:`; empty if there is nothing to run here."""
     copied: str = ""
     """The command for a shell, where the UI cannot run it."""
+    client: str = ""
+    """The client to select on the screen that it opens."""
 
 
 def fix_action(fix: Fix) -> FixAction | None:
@@ -63,7 +65,8 @@ def fix_action(fix: Fix) -> FixAction | None:
             title = _TITLES[path]
             if fix.title and command is commands.CHECK:
                 title = fix.title
-            return FixAction(title, f"{command.name} {_argument(command, line.removeprefix(path))}".strip())
+            own_line = f"{command.name} {_argument(command, line.removeprefix(path))}".strip()
+            return FixAction(title, own_line, client=_client_of(line))
     return FixAction(fix.title or command_title(line), line, fix.command or fix.says)
 
 
@@ -87,6 +90,13 @@ def command_title(line: str) -> str:
     if " ".join(words[:2]) in _DEEPER:
         return form_title(words[:3])
     return form_title(words[:2])
+
+
+def _client_of(line: str) -> str:
+    """Return the client that a shell command names; empty if none."""
+    if match := re.search(r"--client ('[^']*'|\S+)", line):
+        return match[1].strip("'")
+    return ""
 
 
 def _argument(command: UiCommand, rest: str) -> str:
@@ -120,6 +130,7 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
         if command.takes is ArgumentKind.REASON:  # with one it would act at once
             arguments = ""
         await runner.perform(command, arguments, suggested=True)
+        screen.hsmctl_app.show_client(action.client)
     elif action.copied:
         screen.app.copy_to_clipboard(action.copied)
         screen.notify(f"Copied: {action.copied}", title=refusal, markup=False)

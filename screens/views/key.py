@@ -538,6 +538,11 @@ class KeyScreen(ClusterOrTokenScreen):
             verdict = lint_mark, "lint", says
         elif rows.rows and self.cluster is None:
             verdict = Mark.REPORTED, "passed", self._passed_on_token()
+        elif rows.left_out and rows.left_out == len(rows.rows):
+            verdict = Mark.UNPROVEN, "not compared", "A sync check compares only keys, and there are none"
+        elif rows.left_out and rows.left_out == unchecked:
+            says = f"Every HSM has these keys; {counted(rows.left_out, 'other object')} not compared"
+            verdict = Mark.REPORTED, "passed", says
         elif unchecked and self.check.running:
             verdict = Mark.PENDING, "checking", "Checking that every HSM has every key"
         elif unchecked:

@@ -90,6 +90,7 @@ class Navigation:
             app.go(noun, problem.cluster, problem.hsms[0])
         else:
             app.go(noun, problem.cluster)
+            app.show_client(problem.client)
 
     @property
     def _clusters_pending(self) -> bool:

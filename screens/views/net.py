@@ -310,6 +310,13 @@ class NetScreen(ClusterBaseScreen):
         self.empty_table()
         self._fill()
 
+    def select_client(self, name: str) -> None:
+        """Show the worst path of a client, as soon as it is listed."""
+        self.matrix.select_when_listed(name)
+        if self._hsm:
+            self._hsm = ""
+            self._fill()
+
     def action_next_hsm(self) -> None:
         """Show the path to the next HSM."""
         hsms = self._reachability.hsms

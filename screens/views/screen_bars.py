@@ -121,7 +121,8 @@ def _path(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
     """Yield the left side of the header: context, account, region, cluster and screen."""
     session = screen.session
     lab_chip = " LAB " if session.connection.context.environment is ContextKind.LAB else ""
-    yield Part(((" hsmctl ", TextRole.PRIMARY_CHIP), (lab_chip, TextRole.ACCENT_CHIP), SPACE))
+    yield Part(((" hsmctl ", TextRole.PRIMARY_CHIP),), is_optional=True)
+    yield Part(((lab_chip, TextRole.ACCENT_CHIP), SPACE))
     crumbs = []
     if not session.lab:
         crumbs.append((session.connection.context.name, FLEET))
@@ -164,9 +165,9 @@ def _state(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
     if not app.every:
         yield Part(((f"paused {data_age}".strip(), TextRole.WARN),), PAUSE)
     elif data_age and roomy:
-        yield Part(((f"updated {data_age}", TextRole.MUTED),), REFRESH)
+        yield Part(((f"updated {data_age}", TextRole.MUTED),), REFRESH, is_optional=True)
     elif data_age:
-        yield Part(((data_age, TextRole.MUTED),), REFRESH)
+        yield Part(((data_age, TextRole.MUTED),), REFRESH, is_optional=True)
 
 
 def _problem_count(sessions: SessionGroup) -> Spans:

@@ -88,6 +88,10 @@ class SessionApp(BaseApp[None]):
         """Show the keys of a token, or the comparison of its context's tokens."""
 
     @abstractmethod
+    def show_client(self, name: str) -> None:
+        """Select a client on the current screen, if that lists clients; nothing without a name."""
+
+    @abstractmethod
     def update_header(self) -> None:
         """Redraw the header and the key line of the current screen."""
 

@@ -15,7 +15,7 @@ from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import ALARMS, FILTER, OPEN, SESSIONS, SINCE, UNTIL
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
+from hsmctl.screens.state.events import SOURCES, event_mark, event_title, is_alarm, read_events
 from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.own_data import OwnData
@@ -200,6 +200,7 @@ class TimelineScreen(ClusterBaseScreen):
         self._shows_logins = False
         self._only_alarms = False
         self._counts = Counter[Importance]()
+        self._alarms = 0
         self._opened: frozenset[Hashable] = frozenset()
         """The groups that are open."""
         self.events: Table[TimelineRow] = Table(EVENT_COLUMNS, lambda line: line.identity, id="timeline")
@@ -296,6 +297,7 @@ class TimelineScreen(ClusterBaseScreen):
     def _fill(self, timeline: Timeline | None) -> None:
         if timeline:
             self._counts = Counter(event.weight for event in timeline.happenings)
+            self._alarms = sum(map(is_alarm, timeline.happenings))
             self.events.show(list(event_rows([*filter(self._wanted, timeline.happenings)], self._opened)))
             if self._until:
                 until = f"{timeline.until:%m-%d %H:%M}"
@@ -316,13 +318,14 @@ class TimelineScreen(ClusterBaseScreen):
 
     def _wanted(self, event: TimelineEvent) -> bool:
         if self._only_alarms:
-            return event.weight is Importance.ALARM
+            return is_alarm(event)
         return self._shows_logins or event.weight is not Importance.SESSION
 
     def _verdict(self, timeline: Timeline, width: int) -> Iterator[Spans]:
         """Count alarms and changes, and name the sources that could not be read."""
-        alarms = self._counts[Importance.ALARM]
-        changes = self._counts[Importance.CHANGE]
+        alarms = self._alarms
+        finished_operations = self._counts[Importance.ALARM] - alarms
+        changes = self._counts[Importance.CHANGE] + finished_operations
         says = f"{counted(alarms, 'alarm')} and {counted(changes, 'other event')}"
         if alarms:
             yield from verdict_lines(Mark.ATTENTION, "alarms", says, width, "Alarms: deletions, wider access, failures")
@@ -332,6 +335,8 @@ class TimelineScreen(ClusterBaseScreen):
             )
         else:
             says = f"{counted(changes, 'event')}; nothing was deleted, opened or refused"
+            if finished_operations:
+                says += " except by finished operations"
             yield from verdict_lines(Mark.REPORTED, "no alarms", says, width, "CloudTrail is up to 15 min late")
         for why, sources in _reasons(timeline.unread).items():
             yield from note_lines(sign(Mark.UNREADABLE), f"Could not read {listed(sources, _NAMED)}: {why}", width)

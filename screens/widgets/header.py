@@ -25,6 +25,8 @@ class Part(NamedTuple):
 
     spans: Spans
     command: UiCommand | None = None
+    is_optional: bool = False
+    """Whether it is left out before a name is shortened."""
 
 
 class Header(Widget):
@@ -50,11 +52,14 @@ class Header(Widget):
         self._resized()
 
     def render(self) -> Content:
-        """Draw the line. Names are shortened where there is no room."""
+        """Draw the line. Where there is no room, optional parts are left out, and then names are shortened."""
         left = list(self._left)
         right: list[Part] = []
         for part in self._right:
-            right += [_gap(3), part]
+            right += [_gap(3)._replace(is_optional=part.is_optional), part]
+        for side in (left, right):
+            if _width((*left, *right)) >= self.size.width:
+                side[:] = [part for part in side if not part.is_optional]
         for index, part in enumerate(left):
             name, name_role = part.spans[0]
             excess = _width((*left, *right)) + 1 - self.size.width

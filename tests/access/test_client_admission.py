@@ -97,3 +97,4 @@ def test_of_two_rules_that_another_client_shares_one_stays() -> None:
     plan = groups.use(ClientAdmissions).plan_remove(CLUSTER, "app1")
     assert plan.steps[0].inputs["peers"] == "10.0.0.0/24"
     assert plan.warnings[0] == "app1 can still connect: app2 may need the rule for 10.0.0.0/16"
+    assert "hsmctl client configure app1 --cluster" in plan.warnings[-1]

@@ -116,7 +116,7 @@ def test_a_failed_test_counts_until_its_hsm_is_gone() -> None:
     probes = read_probes(world.hsmctl(CONTEXT), [three_hsms()])[CLUSTER]
     row = row_of(world, APP1)._replace(probes=probes)
     assert probes == [blocked]
-    assert (row.mark, row.fix.command) == (Mark.BAD, "hsmctl net explain")
+    assert (row.mark, row.fix.command) == (Mark.BAD, "hsmctl net explain --client app1")
 
 
 def test_a_blocked_path_shows_in_the_row_of_a_client_that_cannot_be_checked() -> None:
@@ -127,7 +127,8 @@ def test_a_blocked_path_shows_in_the_row_of_a_client_that_cannot_be_checked() ->
     problems = path_problems([*others, blocked], "pods")
     row = ClientRow(ClientEntry(name="pods", source="10.0.0.0/24"), (), path_problems=problems)
     assert problems == [blocked]
-    assert (row.configuration, row.fix.command) == ((Mark.BAD, "network: blocked"), "hsmctl net explain")
+    assert row.configuration == (Mark.BAD, "network: blocked")
+    assert row.fix.command == "hsmctl net explain --client pods"
 
 
 async def test_a_slow_host_delays_only_its_own_row_and_then_says_why_it_is_unknown() -> None:
@@ -138,8 +139,8 @@ async def test_a_slow_host_delays_only_its_own_row_and_then_says_why_it_is_unkno
         world.clients.errors["app2"] = DOWN
         world.clients.look = lambda host: (host == "app1" or answered.wait(30), look(host))[1]
         await stage.pilot.press("at")
-        await stage.sees_line("app1", "passed and connected")
-        await stage.sees_line("app2", "checking")
+        await stage.sees_line("app1", "passed and connected", "✓ connected")
+        await stage.sees_line("app2", "checking", "no result")
         screen = stage.app.current_screen
         assert screen.form_values(forms.form(("client", "remove"))) == {"host": ("app1",), "cluster": (CLUSTER,)}
         assert "host" not in screen.form_values(forms.form(("client", "add")))

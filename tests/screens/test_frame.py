@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from hsmctl.screens.widgets.theme import THEMES, mixed_colours
 from support.screens.stage import opened
+from support.world import CLUSTER, World, aws_context, three_hsms
 from textual.color import Color
 
 
@@ -30,6 +33,14 @@ async def test_tabs_that_do_not_fit_move_to_more():
         await stage.press("escape")
         await stage.pilot.resize_terminal(120, 40)
         await stage.sees_line("7 Backups", "8 Events", "9 More")
+
+
+async def test_the_header_leaves_out_other_parts_before_it_shortens_a_name():
+    world = World()
+    world.plane.held = {CLUSTER: replace(three_hsms(), tags={"Name": "payments-restored"})}
+    async with opened(world, replace(aws_context(), name="rehearsal-frankfurt")) as stage:
+        await stage.press("1")
+        await stage.sees_line("rehearsal-frankfurt › payments-restored", "read-only")
 
 
 async def test_a_tab_keeps_its_cursor():

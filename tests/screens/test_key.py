@@ -22,7 +22,7 @@ from hsmctl.key.rules.sharing import reports_of
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.verdict import SyncVerdict
-from hsmctl.token.rules.key import KeyKind, KeySpec
+from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
 
 NASTY = "[/x] [red]no[/red]"
 
@@ -171,3 +171,18 @@ def test_a_real_cluster_has_a_key_everywhere_only_by_a_check_that_saw_every_hsm(
     assert (listing.replica.name, row.status) == ("own", status)
     words = " ".join(text for line in key_lines(row, 50, checked="", no_report="") for text, _ in line).split()
     assert {"ops", "pay", "0x1c"} <= set(words)
+
+
+async def test_a_certificate_that_cloudhsm_cli_cannot_list_is_not_compared_and_the_keys_pass() -> None:
+    key = aes("kek")
+    certificate = Key(identity=key.identity._replace(object_class=ObjectClass.CERTIFICATE), key_type="")
+    reported = ReportedKey(
+        reference="0x1", label="kek", object_class="secret-key", coverage="full", attributes={"id": b"kek".hex()}
+    )
+    evidence = ClusterEvidence(cluster_id=CLUSTER, active=tuple(HSMS), connected=3, keys=(reported,))
+    report = CoverageReport(evidence=evidence, findings=(), verdict=SyncVerdict.UNKNOWN, scope="", full_scope=False)
+    async with opened(World([key, certificate])) as stage:
+        stage.app.session._set_check(three_hsms(), SyncCheck(coverage=report))
+        await stage.press("K")
+        await stage.sees_line("PASSED", "1 other object not compared")
+        await stage.sees_line("? kek", "not compared")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+import pytest
 from support.net.connectivity import row, scenario
 from support.net.network_world import SnapshotNetwork, cluster_of
 from support.screens.stage import NEVER, staged
@@ -102,6 +103,25 @@ async def test_a_small_screen_keeps_the_failed_hop_and_the_fix() -> None:
         await stage.press("n")
         await stage.sees_line("Transit gateway", "×")
         await stage.sees("other hops", "TGW_AZ_NOT_ATTACHED", " Fix ")
+
+
+@pytest.mark.parametrize("key", ["f", "enter"])
+async def test_a_problem_leads_to_the_worst_path_of_its_own_client(key: str) -> None:
+    world, connection, _ = prepared("closed-acl-in-one-subnet")
+    (app1,) = connection.context.clients
+    app2 = ClientEntry(name="app2", source="192.0.2.7")
+    connection = world.hsmctl(replace(connection.context, clients=(app1, app2)))
+    async with staged(connection, (120, 40)) as stage:
+        await stage.press("n")
+        await stage.sees("Path app")
+        net = stage.app.current_screen
+        await stage.press("h", "h")
+        net.matrix.select_when_listed("app2")
+        await stage.press("exclamation_mark")
+        problem = next(problem for problem in stage.app.sessions.problems if problem.client == "app1")
+        assert stage.app.current_screen.table.select(problem.identity)
+        await stage.press(key)
+        await stage.sees("Path app1 → hsm-2")
 
 
 async def test_a_client_is_asked_about_by_hand_and_nonsense_is_refused() -> None:

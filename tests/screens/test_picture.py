@@ -31,6 +31,14 @@ async def test_nothing_is_called_so() -> None:
         await draw_screen(HsmctlApp(World().hsmctl()), "nonsense", (80, 24), [])
 
 
+@pytest.mark.parametrize("unknown", ["esc", "Enter", "ctrl-j", "ctrl+", "jj", "wait:long"])
+async def test_a_key_that_does_not_exist_is_named(unknown: str) -> None:
+    known = ["j", "+", "plus", "at", "exclamation_mark", "comma", "space", "f5", "ctrl+j", "alt+x", "wait:10"]
+    with pytest.raises(UsageError) as refusal:
+        await draw_screen(HsmctlApp(World().hsmctl()), "sync", (80, 24), [*known, unknown])
+    assert str(refusal.value) == f"--press {unknown}: there is no such key"
+
+
 @pytest.mark.parametrize(
     ("arguments", "code", "says"),
     [

@@ -7,7 +7,7 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.state.events import event_mark, event_title, read_events
+from hsmctl.screens.state.events import event_mark, event_title, is_alarm, read_events
 from hsmctl.screens.views.recent_events import event_lines, read_recent_actions
 from hsmctl.screens.views.timeline import parse_time
 from support.screens.stage import opened, staged
@@ -175,7 +175,21 @@ def test_an_operation_takes_in_only_the_calls_of_its_own_caller() -> None:
 def test_a_finished_operation_has_no_warning_sign(last_record: str, mark: Mark | None) -> None:
     call = of_trail(event("DeleteHsm", CLUSTER, HSMS[1]), CLUSTER, EventSource.CLOUDTRAIL)
     record = replace(call, source=EventSource.JOURNAL, what=last_record, weight=Importance.CHANGE)
-    assert event_mark(with_parts(record, (call, record))) is mark
+    action = with_parts(record, (call, record))
+    assert (event_mark(action), is_alarm(action)) == (mark, mark is not None)
+
+
+async def test_a_finished_deletion_is_not_counted_as_an_alarm_and_not_denied() -> None:
+    async with opened(_world(), size=(120, 40)) as stage:
+        await stage.press("t")
+        await stage.sees("1 alarm")
+        screen = stage.app.current_screen
+        *others, deletion = sorted(screen.own.value.happenings, key=is_alarm)
+        finished = with_parts(deletion, (deletion, replace(deletion, what="operation-finished")))
+        screen.own.value = replace(screen.own.value, happenings=(*others, finished))
+        await stage.press("w")
+        await stage.sees("NO ALARMS", "3 events;", "except by finished operations")
+        assert not screen.events.rows.items
 
 
 def test_the_overview_tells_the_keys_that_applications_make_all_day_once() -> None:
