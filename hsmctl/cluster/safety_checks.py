@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
 from typing import TypeVar
 
-from hsmctl.aws.cluster import Backup, Cluster
+from hsmctl.aws.cluster import Backup, Cluster, Hsm, HsmState
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
@@ -87,6 +87,13 @@ class SafetyChecks(Service):
         if isinstance(samples, Failed):
             return {}
         return {hsm_id: values[-1].value for hsm_id, values in samples.value.items() if values}
+
+    def has_failed(self, cluster: Cluster, hsm: Hsm) -> bool:
+        """Whether AWS reports the HSM as DEGRADED or unhealthy."""
+        if hsm.state is HsmState.DEGRADED:
+            return True
+        unhealthy = self._unhealthy(cluster)
+        return isinstance(unhealthy, Ok) and hsm.hsm_id in unhealthy.value
 
     def _recheck(self, precondition: Precondition, results: StepResults) -> Precondition:
         """Check the precondition again."""

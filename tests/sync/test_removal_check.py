@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import replace
 from datetime import timedelta
 
@@ -240,3 +241,23 @@ def test_a_plan_is_refused_if_its_first_deletion_leaves_no_host_for_the_next_key
     advice = refused.out.partition("first run hsmctl ")[2].partition("\n")[0]
     assert hsmctl(world, *advice.split(), context=stored).code == 0
     assert planned(world, stored, line).code == 0
+
+
+def test_the_refusal_to_replace_a_failed_hsm_says_why_and_prints_a_command_that_works(world, stored):
+    world.estate.keys[SICK] = ()
+    line = f"hsm replace {SICK} --no-update-clients --allow-outage test"
+    assert "has failed" not in planned(world, stored, line).out
+    world.estate.sick = {SICK}
+    refused = planned(world, stored, line)
+    (fix,) = [text for text in refused.out.splitlines() if "fix: " in text]
+    assert (refused.code, f"{SICK} has failed" in fix) == (ExitCode.CONFLICT, True)
+    words = shlex.split(fix.partition(": hsmctl ")[2])
+    assert {"--no-update-clients", "--allow-outage", "--dry-run"} <= {*words}
+    assert hsmctl(world, *words, context=stored).code == ExitCode.OK
+
+
+def test_no_override_is_advised_for_a_failed_hsm_that_may_hold_a_last_copy(world, stored):
+    world.estate.keys[SICK] = ()
+    world.estate.sick = {SICK}
+    list_keys(world, "sole")
+    assert "it has failed" not in planned(world, stored, f"hsm replace {SICK}").out

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import click
 
-from hsmctl.aws.cluster import Cluster, HsmState
+from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.base.errors import UsageError
-from hsmctl.change.rules.plan import Plan
-from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, updates_clients, waited
+from hsmctl.base.fix import Fix
+from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
+from hsmctl.change.rules.plan import Plan, Precondition
+from hsmctl.cli.change import OPTIONS, ChangeOptions, changes, override_options, run_change, updates_clients, waited
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
@@ -15,8 +19,11 @@ from hsmctl.cli.view import list_view
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.commands.hsm_output import HSM_COLUMNS, HsmRow, hsm_rows
 from hsmctl.cluster.hsms import Hsms
+from hsmctl.cluster.rules.hsm_steps import find_hsm
 from hsmctl.cluster.rules.scale import emptiest_zones
-from hsmctl.cluster.safety_checks import Waivers
+from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
+
+_ALLOW_UNEQUAL = "--allow-unequal"
 
 
 @verb("list", "hsmctl hsm list", "hsmctl hsm list cluster-a2b3c4d5e6f -o wide", "hsmctl hsm list -o name")
@@ -125,9 +132,61 @@ def replace_hsm(
     def plan() -> Plan:
         selected = session.connection.account.only(cluster)
         replacement = session.connection.use(Hsms).plan_replace(selected, hsm, waivers, keep_ip=keep_ip)
-        return session.with_key_check(session.connection, replacement, waivers)
+        replacement = session.with_key_check(session.connection, replacement, waivers)
+        old_hsm = find_hsm(selected, hsm)
+        if not _only_lacks_counts(replacement) or not session.connection.use(SafetyChecks).has_failed(
+            selected, old_hsm
+        ):
+            return replacement
+        words = _replacement_words(selected, old_hsm, waivers, options, keep_ip=keep_ip)
+        says = (
+            f"{old_hsm.hsm_id} has failed, so its keys can be neither counted nor listed. "
+            "To replace it and accept the loss of any key that only it had"
+        )
+        return _with_one_fix(replacement, Fix.run(*words, says=says).in_context(session.context_options()))
 
     return run_change(session, options, plan, reads_ahead=True)
+
+
+def _only_lacks_counts(plan: Plan) -> bool:
+    """Whether the plan is refused, and only because keys could not be counted or listed."""
+    return bool(plan.unmet) and all(check.unknown and check.waiver == _ALLOW_UNEQUAL for check in plan.unmet)
+
+
+def _replacement_words(
+    cluster: Cluster, hsm: Hsm, waivers: Waivers, options: ChangeOptions, *, keep_ip: bool
+) -> list[str]:
+    """The command as it was typed, with the override for a failed HSM."""
+    words = ["hsm", "replace", hsm.hsm_id, "--cluster", cluster.cluster_id, _ALLOW_UNEQUAL, "it has failed"]
+    for option, checks in OPTIONS.items():
+        if reason := waivers.get(checks[0]):
+            words += [option, reason]
+    clients = options.clients or ClientOptions()
+    flags = {
+        "--keep-ip": keep_ip,
+        "--update-clients": clients.update is True,
+        "--no-update-clients": clients.update is False,
+        "--dry-run": options.dry_run,
+    }
+    words += [flag for flag, is_given in flags.items() if is_given]
+    for option, reason in {ALLOW_STALE: clients.allow_stale, "--break-glass": options.break_glass}.items():
+        if reason:
+            words += [option, reason]
+    return words
+
+
+def _with_one_fix(plan: Plan, fix: Fix) -> Plan:
+    """The plan with this fix for its first failed check; those of the others advise waiting, which does not help."""
+
+    def advised(check: Precondition) -> Precondition:
+        if check.met:
+            return check
+        if check == plan.unmet[0]:
+            return replace(check, fix=str(fix))
+        return replace(check, fix="")
+
+    steps = tuple(replace(step, preconditions=tuple(map(advised, step.preconditions))) for step in plan.steps)
+    return replace(plan, steps=steps)
 
 
 @verb("wait", "hsmctl hsm wait", "hsmctl hsm wait cluster-a2b3c4d5e6f --timeout 20m", rare=True)
