@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, first
@@ -58,13 +58,19 @@ def choice_words(field: Field, value: str) -> tuple[str, str]:
     return (value, "")
 
 
-def narrowed(form: Form, values: FieldValues, cluster: Cluster | None, *, lab: bool) -> Form:
-    """The form with only the choices that these values and this cluster allow; None stands for any token."""
+def narrowed(
+    form: Form, values: FieldValues, cluster: Cluster | None, *, lab: bool, token_kinds: Sequence[KeyKind] = ()
+) -> Form:
+    """The form with only the choices that these values and this cluster allow; None stands for any token.
+
+    `token_kinds` are the types of keys that the token can create, if that is known.
+    """
     fields = {field.name: field for field in form.fields}
     if "via" in fields and not lab:
         fields["via"] = _only(fields["via"], (each for each in fields["via"].choices if each != "lab-node"))
     if form.path == ("key", "generate"):
         kinds = [kind for kind in KeyKind if any(values.get("replica", ())) or _generates(cluster, kind, lab=lab)]
+        kinds = [kind for kind in kinds if kind in token_kinds] or kinds
         kind = KeyKind(first(values, "kind") or kinds[0])
         sizes = _USUAL_SIZES.get(kind, SIZES[kind])
         purposes = purposes_of(kind)

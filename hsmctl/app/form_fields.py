@@ -118,6 +118,8 @@ class Form:
     """What the values lead to, such as a cost; always in sight."""
     fixed: FieldValues = attribute(default_factory=dict)
     """Values for the command that follow from the fields and are not asked for."""
+    shown_as: FieldValues = attribute(default_factory=dict)
+    """Shorter values that mean the same, for the command line that the form shows."""
 
     def __getitem__(self, name: str) -> Field:
         """Return the field with this name, which must exist."""

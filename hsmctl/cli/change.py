@@ -24,7 +24,7 @@ from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationState
-from hsmctl.change.rules.plan import Plan
+from hsmctl.change.rules.plan import Effect, Plan, finality
 from hsmctl.change.rules.plan_summary import is_summarized, summarized
 from hsmctl.cli.change_view import CHANGE, CompletedChange, change_document, plan_document, plan_lines, plan_view
 from hsmctl.cli.output import Format
@@ -137,7 +137,8 @@ def run_change(
 
     check_preconditions(shown)
     if plan.destructive:
-        confirm(clipped(plan.title), plan.confirmation, options.confirm)
+        undo_days = min(step.undo_days for step in plan.steps if step.effect is Effect.DESTROY)
+        confirm(clipped(plan.title), plan.confirmation, options.confirm, f"it {finality(undo_days)}")
     elif plan.confirmed_by:
         confirm(clipped(plan.title), plan.confirmation, options.confirm, "it changes the cluster")
     events = connection.operations.apply(plan, session.playbook(connection, plan.noun))

@@ -144,8 +144,8 @@ class Backups(Service):
         step = _step(
             BackupAction.DELETE_BACKUP, f"delete {backup.backup_id}", backup, "cloudhsm:DeleteBackup", Effect.DESTROY
         )
-        step = replace(step, preconditions=(self._deletable(backup),))
-        warning = f"the deletion is permanent after 7 days; until then: hsmctl backup restore {backup.backup_id}"
+        step = replace(step, preconditions=(self._deletable(backup),), undo_days=7)
+        warning = f"to cancel the deletion: hsmctl backup undelete {backup.backup_id}"
         return self._plan(f"delete {backup.backup_id}", backup, (step,), is_ready(backup), warnings=(warning,))
 
     def plan_restore(self, backup: Backup) -> Plan:

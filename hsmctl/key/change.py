@@ -30,6 +30,7 @@ from hsmctl.key.cluster_keys import ClusterKeys
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import (
+    DISABLE_INSTEAD,
     QUARANTINE,
     ChangedToken,
     ChangeInputs,
@@ -55,6 +56,7 @@ from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.cloudhsm import CloudHsm
 from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key_name import label_naming
 from hsmctl.token.rules.key_pairs import group_pairs, other_halves
 from hsmctl.token.rules.key_purpose import HALVES, USES
 from hsmctl.token.rules.pkcs11_uri import exact_uris, fingerprints_for_uris
@@ -127,9 +129,9 @@ class KeyChange(Service):
         records = list(self.journal.records())
         disabled = disabled_keys(records, token.identity)
         for key in chosen:
-            disable = "run the same command with disable instead of delete"
+            disable = DISABLE_INSTEAD
             if len(chosen) == 1:
-                disable = f"hsmctl key disable {shell_word(uri(key))}"
+                disable = f"hsmctl key disable {shell_word(label_naming(key, keys) or uri(key))}"
             preconditions.append(self._disabled_long_enough(key, name(key), disabled(key), disable, waiver_reason))
         warnings = (
             *self._backup_warnings(scope, keys, chosen),

@@ -52,7 +52,7 @@ from hsmctl.key.rules.share_checks import ShareInputs, user_check
 from hsmctl.key.share import KeyShare, only_report
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import LONGEST_LABEL, PAIRED, SIZES, Identity, Key, KeyKind, KeySpec, ObjectClass, text
-from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_name import KeyName, label_naming
 from hsmctl.token.rules.key_pairs import group_of
 from hsmctl.token.rules.key_purpose import USES
 from hsmctl.token.rules.pkcs11_uri import uri_of, uri_to_type
@@ -92,13 +92,17 @@ class KeyRotation(Service):
             Conflict: No key matches, hsmctl cannot create a key of its type or size, or it has no uses.
         """
 
-        def look(replica: Replica, token: Token) -> tuple[Replica, Mapping[str, str], Key, KeySpec, tuple[Key, ...]]:
+        def look(
+            replica: Replica, token: Token
+        ) -> tuple[Replica, Mapping[str, str], Key, KeySpec, tuple[Key, ...], str]:
             key = find_one(token, name, _ROTATABLE, replica.name)
             spec = replacement_spec(token, key, label)
             with_label = token.objects.find({"label": spec.label})
-            return replica, self.use(PlannedTokens).inputs(replica, token), key, spec, with_label
+            inputs = self.use(PlannedTokens).inputs(replica, token)
+            return replica, inputs, key, spec, with_label, _name_to_type(token, key, name)
 
-        replica, token_inputs, old, spec, with_label = self.connection.token_opener.look(scope.replicas, seconds, look)
+        opener = self.connection.token_opener
+        replica, token_inputs, old, spec, with_label, old_name = opener.look(scope.replicas, seconds, look)
         identities = new_identities(spec)
         access = self._access(replica, old, seconds)
         if access.wanted.has_quorum:
@@ -129,8 +133,7 @@ class KeyRotation(Service):
                 disabling, steps=(*steps, *last_steps), preconditions=(*preconditions, *disabling.preconditions)
             )
         else:
-            old_uri = shlex.quote(uri_to_type(old.identity, name.uri.fingerprint))
-            warning = f"the old key is not changed. When all programs use {label}: hsmctl key disable {old_uri}"
+            warning = f"the old key is not changed. When all programs use {label}: hsmctl key disable {old_name}"
             if access.wanted.has_quorum:
                 warning += " --bundle approve.json"
             plan = self.use(KeyChange).make_plan("", scope, replica, steps, preconditions, (warning,))
@@ -299,6 +302,14 @@ class KeyRotation(Service):
         if renamed.object_class is ObjectClass.PUBLIC:
             return {}
         return {"made": uri_of(renamed)}
+
+
+def _name_to_type(token: Token, key: Key, name: KeyName) -> str:
+    """The key as a word for a shell: its label, or its URI if the label does not tell it from others."""
+    label = ""
+    if key.identity.label:
+        label = label_naming(key, token.objects.find({"label": key.identity.label}))
+    return shlex.quote(label or uri_to_type(key.identity, name.uri.fingerprint))
 
 
 def _rename_step(create: Step, identity: Identity, label: bytes, bundle: str) -> Step:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -11,6 +12,7 @@ from hsmctl.screens.forms.access import new_host_fields, takes_new_hosts
 from hsmctl.screens.forms.generated import generated
 from hsmctl.screens.forms.job import Situation
 from hsmctl.screens.forms.picks import subnet_pick, zone_picks
+from hsmctl.screens.state.file_lookups import FILES
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Layout, Pick, first
 from hsmctl.aws.cluster import Cluster, ClusterState
@@ -266,7 +268,7 @@ def _ca_fields(situation: Situation, authorities: Sequence[Pick], values: FieldV
     usual = next((kind for name, kind in typed_kinds.items() if name in situation.typed), authorities[0].value)
     chosen = first(values, "ca") or usual
     certificate = ""
-    if context.customer_ca and context.customer_ca.exists():
+    if context.customer_ca and FILES.ask(str(context.customer_ca), os.path.exists, unknown=False):
         certificate = str(context.customer_ca)
     name = first(values, "name") or "cluster"
     ca_help = "The CA that signs the cluster's certificate. It can never be changed."

@@ -9,13 +9,18 @@ from dataclasses import replace
 from itertools import count
 
 from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.state.file_lookups import FILES
 from hsmctl.screens.state.key_rows import KeyRow
 
-from hsmctl.app.form_fields import Field, FieldValues, first
+from hsmctl.app.form_fields import Field, FieldValues, Layout, first
 from hsmctl.base.marks import Mark
 from hsmctl.token.rules.key import Key, text
+from hsmctl.token.rules.key_name import label_naming
+from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris
 
 _ONLY_IN_A_CLUSTER = ("cluster", "share_with", "use_quorum", "manage_quorum", "bundle")
+_MOST_SHORTENED = 20
+"""Of more keys, the command line that a form shows is cut anyway."""
 
 
 def chosen_rows(situation: Situation) -> list[KeyRow]:
@@ -28,6 +33,27 @@ def chosen_rows(situation: Situation) -> list[KeyRow]:
 def chosen_key(situation: Situation) -> Key | None:
     """Return the selected key; of a pair, the private one."""
     return next((row.key for row in chosen_rows(situation)), None)
+
+
+def with_short_names(layout: Layout, situation: Situation) -> Layout:
+    """Show the chosen keys by label where that is exact. A change still gets their URIs, in case the label moves."""
+    field = situation.form.field("keys") or situation.form.field("key")
+    rows = chosen_rows(situation)
+    if field is None or not 0 < len(rows) <= _MOST_SHORTENED:
+        return layout
+    keys = [half for row in situation.rows if isinstance(row, KeyRow) for half in row.halves]
+    uri = exact_uris(keys)
+    short_names = {}
+    for row in rows:
+        if label := label_naming(row.key, keys):
+            for half in row.halves:
+                if half.identity.label == row.key.identity.label:
+                    short_names[uri(half)] = str(
+                        Uri(label=half.identity.label, object_class=half.identity.object_class)
+                    )
+            short_names[uri(row.key)] = label
+    shown_as = {field.name: [short_names.get(name, name) for name in situation.filled[field.name]]}
+    return lambda values: replace(layout(values), shown_as=shown_as)
 
 
 def listed_labels(situation: Situation) -> frozenset[str]:
@@ -80,6 +106,11 @@ def output_file(situation: Situation, values: FieldValues, stem: str, suffix: st
 
 
 def _exists(name: str) -> bool:
+    """Return whether a file is known to exist; the command itself overwrites none."""
+    return FILES.ask(name, _is_taken, unknown=False)
+
+
+def _is_taken(name: str) -> bool:
     return os.path.lexists(os.path.expanduser(name))  # noqa: PTH111 - Path.expanduser raises for an unknown user
 
 

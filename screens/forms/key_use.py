@@ -80,7 +80,7 @@ def _signature_form(situation: Situation, key: Key, values: FieldValues, *files:
         situation,
         *files,
         replace(form["algorithm"], help="", required=True).choosing([Pick(n, _ALGORITHMS[n]) for n in algorithms]),
-        replace(form["digest"], hidden=not takes_hash),
+        replace(form["digest"], hidden=not takes_hash, choices=_hashes(situation, key)),
         Field(name="ecdsa_format", label="Format", hidden=not asks_format).choosing(_ECDSA_FORMATS),
         replace(form["der"], hidden=True),
         replace(form["prehashed"], hidden=algorithm not in _OF_A_DIGEST),
@@ -88,6 +88,15 @@ def _signature_form(situation: Situation, key: Key, values: FieldValues, *files:
         replace(form["mgf"], hidden=algorithm != "rsa-pss" or situation.cluster is not None),
     )
     return replace(form, fields=fields, fixed=fixed)
+
+
+def _hashes(situation: Situation, key: Key) -> tuple[str, ...]:
+    """Return the hashes to offer. In FIPS mode, CloudHSM does not sign SHA-1 with P-256 and stronger curves."""
+    hashes = situation.form["digest"].choices
+    is_fips = situation.cluster is not None and situation.cluster.mode == "FIPS"
+    if is_fips and situation.form.path[-1] == "sign" and key.key_type == "EC" and key.curve != "P-224":
+        return tuple(name for name in hashes if name != "sha1")
+    return hashes
 
 
 def request_certificate(situation: Situation) -> Layout:

@@ -7,13 +7,17 @@ from pathlib import Path
 
 from hsmctl.screens.forms.job import Situation
 from hsmctl.screens.forms.key_fields import listed_labels, new_label, with_the_rest
+from hsmctl.screens.state.file_lookups import FILES
 
 from hsmctl.app.form_choices import narrowed
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.key.io.file_formats import Content, file_parts
+from hsmctl.token.rules.key import KeyKind
+from hsmctl.token.rules.mechanism import MAKES
 
+_TOKEN_SECONDS = 5.0
 _LARGEST_KEY_FILE = 64 * 1024
 """In bytes. The form does not look into a larger file, because it does so after every key."""
 _CONTENTS: dict[str, str] = {
@@ -40,13 +44,14 @@ _OBJECTS = (
 def generate_key(situation: Situation) -> Layout:
     """Ask for the type, then for what a key of that type can have."""
     taken = listed_labels(situation)
+    token_kinds = _token_kinds(situation)
     lab = situation.connection.context.conveniences.hsms_are_tokens
     about = "Creates a key for one purpose."
     if situation.cluster:
         about = "Creates a key for one purpose, and checks that every HSM has it."
 
     def layout(values: FieldValues) -> Form:
-        form = narrowed(situation.form, values, situation.cluster, lab=lab)
+        form = narrowed(situation.form, values, situation.cluster, lab=lab, token_kinds=token_kinds)
         kind = first(values, "kind") or form["kind"].default
         purpose = first(values, "purpose")
         if purpose not in form["purpose"].choices:
@@ -65,6 +70,20 @@ def generate_key(situation: Situation) -> Layout:
     return layout
 
 
+def _token_kinds(situation: Situation) -> list[KeyKind]:
+    """Return the types for which the screen's token lists a mechanism; none if that is not known."""
+    name = first(situation.filled, "replica")
+    if not name:
+        return []
+    connection = situation.connection
+    try:
+        replicas = [connection.token(name)]
+        facts = connection.token_opener.look(replicas, _TOKEN_SECONDS, lambda _, token: token.objects.describe())
+    except HsmctlError:  # the command names the cause
+        return []
+    return [kind for kind, mechanisms in MAKES.items() if any(map(facts.offers, mechanisms))]
+
+
 def import_key(situation: Situation) -> Layout:
     """Ask for a file, say what it holds, and ask for a type only if the file does not tell it."""
     form = situation.form
@@ -72,7 +91,7 @@ def import_key(situation: Situation) -> Layout:
 
     def layout(values: FieldValues) -> Form:
         name = first(values, "file")
-        contents = _contents(name)
+        contents = FILES.ask(name, _contents, unknown=None)
         is_raw = contents == []
         file = replace(form["file"], help="PEM, DER, PKCS#12, JWK, OpenSSH or plain bytes.", remark=_holds(contents))
         fields = with_the_rest(

@@ -11,6 +11,7 @@ from hsmctl.screens.forms.compare import compare
 from hsmctl.screens.forms.generated import generated
 from hsmctl.screens.forms.job import Job, Situation, with_typed_fields
 from hsmctl.screens.forms.key_change import delete_keys, rotate_key
+from hsmctl.screens.forms.key_fields import with_short_names
 from hsmctl.screens.forms.key_output import cipher, with_suggested_file
 from hsmctl.screens.forms.key_use import request_certificate, sign, verify
 from hsmctl.screens.forms.new_key import generate_key, import_key
@@ -48,5 +49,5 @@ def layout_for(situation: Situation, *, at_once: bool = False) -> Layout:
     situation = replace(situation, form=with_picks(situation))
     job = JOBS.get(situation.form.path)
     if job is None or at_once:
-        return generated(situation)
-    return with_typed_fields(job(situation), situation)
+        return with_short_names(generated(situation), situation)
+    return with_short_names(with_typed_fields(job(situation), situation), situation)

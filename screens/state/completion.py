@@ -6,6 +6,8 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from pathlib import Path
 
+from hsmctl.screens.state.file_lookups import FILES
+
 from hsmctl.base.home_paths import at_home
 
 MOST = 500
@@ -45,6 +47,10 @@ class Completion:
 
 def paths(typed: str) -> Sequence[str]:
     """Return files and folders that begin with this text. Folders end with a slash; hidden files need a leading dot."""
+    return FILES.ask(typed, _listed, unknown=())
+
+
+def _listed(typed: str) -> Sequence[str]:
     folder, slash, beginning = typed.rpartition("/")
     folder_path = Path()
     if slash:

@@ -34,3 +34,5 @@ class PlanOffer:
     """By the text of a failed check's fix."""
     cluster: Cluster | None = None
     """The cluster whose HSMs it changes, as it was when the plan was made."""
+    cluster_name: str = ""
+    """The name of the plan's cluster, unless another cluster has it too."""

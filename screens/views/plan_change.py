@@ -114,8 +114,26 @@ async def confirm_and_apply(
         screen.notify(CANCELLED)
         return False
     screen.table.select_next_new()
-    _start(screen.hsmctl_app, session.apply(confirmed, review.secrets.playbook))
+    change = session.apply(confirmed, review.secrets.playbook)
+    is_a_fix = any(isinstance(below, ConfirmWindow) for below in screen.app.screen_stack)
+    if confirmed.noun == "key" and not is_a_fix:
+        await _wait_for_result(screen.hsmctl_app, window, change)
+    else:
+        _start(screen.hsmctl_app, change)
     return True
+
+
+async def _wait_for_result(app: SessionApp, window: WaitWindow, change: Coroutine[None, None, RunningChange]) -> None:
+    """End a change of keys in a window, like the jobs for keys that have no plan. Escape leaves it running."""
+    from hsmctl.screens.widgets.plan_result import result_lines
+    from hsmctl.screens.widgets.result_window import ResultWindow
+
+    awaited: asyncio.Future[RunningChange] = asyncio.get_running_loop().create_future()
+    _start(app, change, awaited)
+    window.say("Applying the plan", "esc leaves it running")
+    if run := await window.wait(awaited):
+        window.leave()
+        app.push_screen(ResultWindow(capital(run.title), list(result_lines(run))))
 
 
 async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation: Operation) -> None:
@@ -168,12 +186,21 @@ class _Review:
         without_clients = plans[1] if len(plans) > 1 else None
         secrets = PlanSecrets(connection, new_operation("", plans[0]))
         fixes = plan_fixes(plans, self._screen)
-        return PlanOffer(plans[0], without_clients, secrets.questions(), fixes, cluster), secrets
+        name = self._cluster_name(plans[0])
+        return PlanOffer(plans[0], without_clients, secrets.questions(), fixes, cluster, name), secrets
+
+    def _cluster_name(self, plan: Plan) -> str:
+        names = {cluster.cluster_id: cluster.name for cluster in self._session.fleet.clusters or ()}
+        name = names.pop(plan.cluster_id or "", "")
+        if name in names.values():
+            return ""
+        return name
 
     async def offer_to_resume(self, operation: Operation) -> PlanOffer:
         """Find out what the unfinished steps need."""
         self.secrets = await call(partial(PlanSecrets, self._session.connection, operation))
-        return PlanOffer(operation.plan, questions=await call(self.secrets.questions, seconds=PLAN_SECONDS))
+        questions = await call(self.secrets.questions, seconds=PLAN_SECONDS)
+        return PlanOffer(operation.plan, questions=questions, cluster_name=self._cluster_name(operation.plan))
 
     async def accept(self, answers: Mapping[Question, Secret]) -> Refusal | None:
         """Test the typed passwords."""
@@ -219,13 +246,23 @@ async def changes_allowed(session: ContextSession, window: WaitWindow) -> bool:
     return session.arming.armed
 
 
-def _start(app: SessionApp, change: Coroutine[None, None, RunningChange]) -> None:
-    """Apply a change in the background, whatever screen is shown."""
-    app.run_worker(_show_result(app, change), group=_OPERATIONS)
+def _start(
+    app: SessionApp, change: Coroutine[None, None, RunningChange], awaited: asyncio.Future[RunningChange] | None = None
+) -> None:
+    """Apply a change in the background, whatever screen is shown. Its result is a toast, unless it is `awaited`."""
+
+    async def finish() -> None:
+        run = await change
+        if awaited is None or awaited.cancelled():
+            _notify(app, run)
+        else:
+            awaited.set_result(run)
+        app.look_anew()
+
+    app.run_worker(finish(), group=_OPERATIONS)
 
 
-async def _show_result(app: SessionApp, change: Coroutine[None, None, RunningChange]) -> None:
-    run = await change
+def _notify(app: SessionApp, run: RunningChange) -> None:
     result = "Done; x shows the result"
     if run.error is not None:
         result = capital(error_text(run.error))
@@ -235,4 +272,3 @@ async def _show_result(app: SessionApp, change: Coroutine[None, None, RunningCha
         app.notify(result, title=capital(run.title), severity="error", markup=False, timeout=15)
     else:
         app.notify(result, title=capital(run.title), markup=False)
-    app.look_anew()

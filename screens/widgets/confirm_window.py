@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, ClassVar
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.plan_offer import PlanFix, PlanOffer
+from hsmctl.screens.state.plan_wording import CLIENTS_BOX, PlanWording, waiver_words
 from hsmctl.screens.widgets import plan_text
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
@@ -164,6 +165,7 @@ class ConfirmWindow(Window[Plan | None]):
         if self._offer.without_clients and not self._updates_clients:
             plan = self._offer.without_clients
         self._plan = plan
+        self._wording = PlanWording(plan.cluster_id or "", self._offer.cluster_name)
         self._deleted_name = deleted_name(plan, self._done, self._target)
         self._name_end = self._deleted_name[-CONFIRMED_BY:].lstrip()
         self._asked_text = self._deleted_name
@@ -176,7 +178,7 @@ class ConfirmWindow(Window[Plan | None]):
         self._typed = self._field(f"confirm {self._deleted_name}")
         self._typed.id = "typed"
         self._passwords = PasswordFields(self._offer.questions, self._texts)
-        title = capital(plan.title)
+        title = capital(self._wording.named(plan.title))
         frame_class = ""
         if self._deleted_name:
             self._apply = Button(_verb_of(title), "error", id="apply", compact=True)
@@ -209,6 +211,7 @@ class ConfirmWindow(Window[Plan | None]):
         plan = self._plan
         if not self._done:  # a resumed plan keeps its steps, which say what is done
             plan = summarized(plan)
+        plan = self._wording.plan(plan)
         final_steps = [numbered for numbered in enumerate(plan.steps, 1) if plan_text.is_final(numbered, self._done)]
         with self._frame:
             if self._failed:
@@ -247,7 +250,7 @@ class ConfirmWindow(Window[Plan | None]):
         passed = [check for check in plan_text.checks_of(plan) if check.holds and not plan_text.to_compare(check)]
         if passed:
             title = f"✓ {len(passed)} of {counted(len(passed) + len(self._failed), 'check')} passed"
-            yield _fold(title, partial(plan_text.check_lines, passed))
+            yield _fold(title, partial(plan_text.check_lines, [self._wording.check(check) for check in passed]))
         command = self._command
         if command and self._offer.without_clients:
             command += " --update-clients" if self._updates_clients else " --no-update-clients"
@@ -262,9 +265,9 @@ class ConfirmWindow(Window[Plan | None]):
     def _foot(self) -> ComposeResult:
         yield _part(partial(plan_text.compared_lines, plan_text.checks_of(self._plan)))
         if self._offer.without_clients:
-            yield Check("Update the client hosts", self._updates_clients, id="clients", compact=True)
+            yield Check(CLIENTS_BOX, self._updates_clients, id="clients", compact=True)
         for name, reason in self._reasons.items():
-            asks = sign(Mark.ATTENTION), (" Reason for ", TextRole.PLAIN), (f"{name}  ", TextRole.WARN)
+            asks = sign(Mark.ATTENTION), (" Reason to ", TextRole.PLAIN), (f"{waiver_words(name)}  ", TextRole.WARN)
             yield HorizontalGroup(Static(content([asks])), reason, classes="waiver")
         cancel = Button("Cancel", id="cancel", compact=True)
         if not self._can_apply:
@@ -287,7 +290,7 @@ class ConfirmWindow(Window[Plan | None]):
 
     def _failed_lines(self, index: int, width: int) -> Iterator[Spans]:
         check = _failed(self.plan)[index]
-        yield from plan_text.check_lines([check], width)
+        yield from plan_text.check_lines([self._wording.check(check)], width)
         part = self._failed[index]
         if part.fix and not check.waived:
             is_chosen = self._chosen_check is not None and self._chosen_check.fix == part.fix

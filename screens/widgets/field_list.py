@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import ClassVar
 
+from hsmctl.screens.state.file_lookups import FILES
 from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, Option
 from hsmctl.screens.widgets.glyph import Spans, TextRole, content, sign
 from hsmctl.screens.widgets.picker import Picker
@@ -251,7 +252,7 @@ class FieldList(VerticalGroup):
         if isinstance(control, Picker) and not (field.secret or field.several):
             is_picking = control.has_focus and control.has_list
             value = "".join(_values(field, control))
-            if value and not is_picking and (complaint := field.check(value)):
+            if value and not is_picking and (complaint := _complaint(field, value)):
                 return sign(Mark.BAD), (f" {complaint}", TextRole.PLAIN)
         if field.remark is None:
             return ()
@@ -271,6 +272,12 @@ class FieldList(VerticalGroup):
     def _current_field(self) -> Field | None:
         """The field with the cursor."""
         return next((field for field in self.form.fields if self.controls[field.name] is self.screen.focused), None)
+
+
+def _complaint(field: Field, value: str) -> str:
+    if field.kind is FieldKind.FILE:
+        return FILES.ask(value, field.check, unknown="")
+    return field.check(value)
 
 
 def _with_list(control: Control) -> Iterator[Control | Static]:

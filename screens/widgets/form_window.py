@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, ClassVar, cast
 
 from hsmctl.screens.state.background_threads import start, wait_for
 from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.widgets.column import wrap_spans
+from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_list import Control, FieldList
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import COVER, WINDOW_CSS
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
 FORM_SECONDS = 300.0
 """Time limit for the window, including the time to type a password. After it, the command continues in the background.
 """
+_COMMAND_LINES = 3
 
 
 class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
@@ -85,7 +88,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
         self._frame = Frame(self._fields.form.title, ())
         self._outcome = Static(classes="outcome")
         self._help = Static(classes="help")
-        self._line = Static(classes="line")
+        self._line = Detail(classes="line")
         self._message = Static(classes="wrong")
         verb = self._fields.form.title.split()[0]
         if form.plans:
@@ -218,12 +221,16 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
             self._outcome.set_class(bool(outcome), "-said")
         self._help.update(content([((self._fields.help, TextRole.MUTED),)]), layout=False)
         if self._note:
-            self._line.update(content([((self._note, TextRole.MUTED),)]))
+            self._show_line(((self._note, TextRole.MUTED),))
             return
         secret = {field.name for field in self._form.fields if field.secret}
         try:
             public_values = {name: values for name, values in self.filled.items() if name not in secret}
+            public_values |= self._fields.form.shown_as
             line = command_line(self._form, public_values, self._context_options)
         except UsageError as error:
             line = str(error)
-        self._line.update(content([(("$ ", TextRole.MUTED), (line, TextRole.ACCENT))]))
+        self._show_line((("$ ", TextRole.MUTED), (line, TextRole.ACCENT)))
+
+    def _show_line(self, spans: Spans) -> None:
+        self._line.draw(lambda room: wrap_spans(spans, room.width, _COMMAND_LINES))

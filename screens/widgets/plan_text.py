@@ -16,7 +16,7 @@ from hsmctl.access.actions import AccessAction
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, lasting, some
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.key.rules.change_steps import KeyAction
 
@@ -49,7 +49,7 @@ def step_lines(steps: Iterable[Numbered], width: int, done: Collection[int] = ()
             note = "✓ done"
             spans = (f"{number:>2} ", TextRole.MUTED), (text, TextRole.MUTED)
         elif is_final((number, step), done):
-            spans = (f"{number:>2} ", TextRole.BAD), (f"{text}. This cannot be undone.", TextRole.BAD)
+            spans = (f"{number:>2} ", TextRole.BAD), (f"{text}. This {finality(step.undo_days)}.", TextRole.BAD)
         else:
             spans = (f"{number:>2} ", TextRole.HEADING), (text, TextRole.PLAIN)
         if note:

@@ -39,6 +39,8 @@ class WaitWindow(ModalScreen[None]):
 
     def __init__(self, what: str = "Checking what the change needs") -> None:
         super().__init__(classes=f"{COVER} -unseen")
+        self._line = Static(markup=False)
+        self._frame = Vertical(self._line)
         self._what = what
         self._escaped: Future[None] | None = None
         self.left = asyncio.Event()
@@ -57,9 +59,13 @@ class WaitWindow(ModalScreen[None]):
 
     def compose(self) -> ComposeResult:
         """One line."""
-        with Vertical() as window:
-            window.border_subtitle = "esc cancel"
-            yield Static(content([(sign(Mark.PENDING), (f" {self._what}", TextRole.PLAIN))]), markup=False)
+        self.say(self._what, "esc cancel")
+        yield self._frame
+
+    def say(self, what: str, keys: str) -> None:
+        """Say what is awaited, and what escape does."""
+        self._line.update(content([(sign(Mark.PENDING), (f" {what}", TextRole.PLAIN))]))
+        self._frame.border_subtitle = keys
 
     def action_cancel(self) -> None:
         """Cancel what is awaited."""

@@ -37,7 +37,7 @@ async def test_what_does_not_hold_is_waived_with_a_reason_that_the_journal_keeps
     async with staged(connection, (100, 34)) as stage:
         await _adding(stage)
         await stage.sees_line("× An HSM is degraded")
-        await stage.sees_line("Fix: wait", "or --allow-degraded REASON")
+        await stage.sees_line("Fix: wait", "or waive it with a reason")
         assert stage.app.focused is stage.app.screen.query(Input).first()
         assert _apply(stage).disabled
         await stage.pilot.press(*"maintenance", "space", *"4711")
@@ -58,7 +58,7 @@ async def test_without_a_reason_or_with_blanks_nothing_starts(tmp_path: Path) ->
     world, connection = _degraded(tmp_path)
     async with staged(connection, (80, 24)) as stage:
         await _adding(stage)
-        await stage.sees("--allow-degraded")
+        await stage.sees("Reason to allow a degraded HSM")
         await stage.pilot.press("space", "space", "enter")
         assert _apply(stage).disabled
         await stage.press("escape")
@@ -104,7 +104,7 @@ async def test_a_possible_last_copy_asks_for_a_reason_of_its_own(tmp_path: Path)
         await stage.press("2")
         await stage.enter("arm")
         await stage.enter("remove")
-        await stage.sees("may hold the last copy", "Reason for --allow-last-copy")
+        await stage.sees("may hold the last copy", "Reason to risk the last copy")
         assert _apply(stage).disabled
 
 

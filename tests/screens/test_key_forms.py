@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, pkcs12
@@ -9,15 +11,20 @@ from hsmctl.screens.forms.job import Situation
 from hsmctl.screens.forms.registry import layout_for
 from hsmctl.screens.state.key_rows import NOT_COMPARED, KeyRow
 from hsmctl.screens.widgets.plan_text import check_lines
-from support.world import World
+from support.token import token_fake
+from support.world import World, three_hsms
 
 from hsmctl.app import forms
 from hsmctl.app.form_fields import command_line, settled
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings import Context
+from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.change.rules.precondition import Precondition
-from hsmctl.token.rules.key import Identity, Key, ObjectClass
+from hsmctl.token.rules.key import Identity, Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_pairs import KeyGroup
+from hsmctl.token.rules.pkcs11_uri import uri_of
 
 
 @pytest.fixture(autouse=True)
@@ -25,12 +32,13 @@ def _in_an_empty_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-def _filled_in(verb, key_type="RSA", /, *, public=(), object_class=ObjectClass.PRIVATE, **entered):
+def _filled_in(verb, key_type="RSA", /, *, public=(), object_class=ObjectClass.PRIVATE, cluster=None, **entered):
     key = Key(identity=Identity(object_class, b"1", b"web-09"), key_type=key_type)
     rows = [KeyRow(KeyGroup(key, public), Mark.REPORTED, "", NOT_COMPARED, (), (None,))]
     command = forms.form(["key", verb])
     filled = {name: ("web-09",) for name in ("key", "keys") if command.field(name)}
-    situation = Situation(form=command, connection=World().hsmctl(), filled=filled, selected=rows, rows=rows)
+    connection = World().hsmctl()
+    situation = Situation(form=command, connection=connection, cluster=cluster, filled=filled, selected=rows, rows=rows)
     given = {**filled, **{name: (text,) for name, text in entered.items()}}
     form = settled(layout_for(situation), given)
     values = {**{field.name: (field.preset,) for field in form.shown}, **given}
@@ -42,6 +50,45 @@ def test_sign_offers_only_the_algorithms_of_the_key():
     assert _filled_in("sign", file="a")[0]["algorithm"].choices == ("rsa-pkcs", "rsa-pss")
     assert _filled_in("sign", "EC", file="a")[1] == "web-09 a --out a.sig --algorithm ecdsa --der"
     assert "--der" not in _filled_in("sign", "EC", file="a", ecdsa_format="raw")[1]
+
+
+@pytest.mark.parametrize(
+    ("verb", "key_type", "mode", "offered"),
+    [("sign", "EC", "FIPS", False), ("sign", "EC", "NON_FIPS", True), ("sign", "RSA", "FIPS", True)],
+)
+def test_sha1_is_not_offered_for_ecdsa_in_fips_mode(verb, key_type, mode, offered):
+    form, _ = _filled_in(verb, key_type, cluster=replace(three_hsms(), mode=mode), file="a")
+    assert ("sha1" in form["digest"].choices) == offered
+
+
+@pytest.mark.parametrize(
+    ("mechanisms", "kinds"), [(("AES_KEY_GEN", "EC_KEY_PAIR_GEN"), {"aes", "ec"}), ((), set(KeyKind))]
+)
+def test_generate_offers_the_types_that_the_token_lists(monkeypatch, mechanisms, kinds):
+    monkeypatch.setattr(token_fake, "OFFERED", mechanisms)
+    world = World()
+    world.tokens.held["dev"] = []
+    token = TokenEntry(name="dev", module="/p")
+    connection = world.hsmctl(Context(name="soft", tokens=(token,), user="u", password=Source(SourceKind.PROMPT)))
+    situation = Situation(form=forms.form(["key", "generate"]), connection=connection, filled={"replica": ("dev",)})
+    assert set(settled(layout_for(situation), {})["kind"].choices) == kinds
+
+
+def test_a_change_gets_the_uris_of_its_keys_and_shows_their_labels():
+    def row(key_id, label, *public):
+        key, *halves = (
+            Key(identity=Identity(kind, key_id, label), key_type="EC") for kind in (ObjectClass.PRIVATE, *public)
+        )
+        return KeyRow(KeyGroup(key, tuple(halves)), Mark.REPORTED, "", NOT_COMPARED, (), (None,))
+
+    rows = [row(b"1", b"tls", ObjectClass.PUBLIC), row(b"2", b"twin"), row(b"3", b"twin")]
+    uris = [uri_of(half.identity) for chosen in rows[:2] for half in chosen.halves]
+    command = forms.form(["key", "delete"])
+    filled = {"keys": uris}
+    situation = Situation(form=command, connection=World().hsmctl(), filled=filled, selected=rows[:2], rows=rows)
+    form = settled(layout_for(situation), filled)
+    assert form.shown_as == {"keys": ["tls", "pkcs11:object=tls;type=public", uris[2]]}
+    assert list(form.arguments(filled)["keys"]) == uris
 
 
 def test_no_file_is_overwritten(tmp_path):

@@ -70,6 +70,8 @@ class Step:
     group: str = ""
     """For a step about one of many keys: what it does, without the key's name. A summary lists each group once."""
     key_label: str = ""
+    undo_days: int = 0
+    """For a step that destroys: the days after which it cannot be undone, if that is not at once."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,6 +138,13 @@ class Plan:
         return tuple(sorted({action for step in self.steps for action in step.permissions}))
 
 
+def finality(undo_days: int) -> str:
+    """What is said of a step that destroys."""
+    if undo_days:
+        return f"cannot be undone after {undo_days} days"
+    return "cannot be undone"
+
+
 def plan_from_record(record: Mapping[str, Any]) -> Plan:
     """The plan stored in a journal record.
 
@@ -174,6 +183,7 @@ def _step_of(record: Mapping[str, Any]) -> Step:
         preconditions=tuple(map(_precondition_of, record.get("preconditions", ()))),
         group=str(record.get("group", "")),
         key_label=str(record.get("key_label", "")),
+        undo_days=int(record.get("undo_days", 0)),
     )
 
 

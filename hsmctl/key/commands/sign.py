@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import functools
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -202,16 +202,17 @@ def _sign(
         encoding="der" if options.der else "raw",
         written_to=str(out) if out else None,
     )
-    code = session.show(SIGNED, document)
+    code = session.show(replace(SIGNED, lines=functools.partial(_signed_lines, typed=key)), document)
     if signed.algorithm == "ecdsa" and not options.der:
         session.out.say("note: the signature is raw (r and s), as in JWT; for OpenSSL, Java and Go, sign with --der")
     return code
 
 
-def _signed_lines(signed: SignatureMade, _: Page) -> Iterator[str]:
+def _signed_lines(signed: SignatureMade, _: Page, typed: str = "") -> Iterator[str]:
     method = f"{signed.algorithm} {signed.hash}".strip()
     if signed.written_to:
-        yield f"{Mark.REPORTED.glyph} {method} by {clipped(signed.key)} on {signed.replica}: {signed.written_to}"
+        key = clipped(typed or signed.key)
+        yield f"{Mark.REPORTED.glyph} {method} by {key} on {signed.replica}: {signed.written_to}"
     else:
         yield base64.b64encode(signed.signature).decode()
 

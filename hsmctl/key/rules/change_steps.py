@@ -39,6 +39,8 @@ class KeyAction(StrEnum):
 
 QUARANTINE = timedelta(days=7)
 """How long a key must be disabled before it is deleted; after a week, remaining users should have noticed."""
+DISABLE_INSTEAD = "run the same command with disable instead of delete"
+"""The advice of a plan that deletes several keys which were not disabled."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
-from hsmctl.token.rules.key import CLASS_NUMBERS, Key, ObjectClass
+from hsmctl.token.rules.key import CLASS_NUMBERS, LONGEST_LABEL, Key, ObjectClass
 from hsmctl.token.rules.key_pairs import group_of
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri, exact_uris
 
@@ -121,6 +121,25 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
             f"{len(serving)} objects match {name.text}", _candidates(serving), "specify one of them by its URI"
         )
     return serving[0]
+
+
+def label_naming(key: Key, keys: Sequence[Key]) -> str:
+    """The key's label, if every command would take it for this one of the keys; else empty.
+
+    A private key may share it with a public key and a certificate that have its id.
+    """
+    identity = key.identity
+    label = identity.label.decode(errors="surrogateescape")
+    is_typable = label.isprintable() and 0 < len(identity.label) <= LONGEST_LABEL
+    if not is_typable or label.startswith((SCHEME, "id:", "fingerprint:", "-")) or KeyName(text=label).reference:
+        return ""
+    namesakes = [other.identity for other in keys if other.identity.label == identity.label]
+    allowed = {identity}
+    if identity.object_class is ObjectClass.PRIVATE:
+        allowed |= {identity._replace(object_class=other) for other in (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE)}
+    if len(set(namesakes)) == len(namesakes) and allowed.issuperset(namesakes):
+        return label
+    return ""
 
 
 def needs_other_half(name: KeyName, fitting: Sequence[Key], classes: Sequence[ObjectClass]) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from hsmctl.base.text_format import brief, shell_word
+from hsmctl.base.text_format import brief, printable, shell_word
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT, UNKNOWN
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -263,7 +263,7 @@ def _differing_value(key: ReportedKey) -> str:
 
 
 def _protect(finding: CoverageFinding, evidence: ClusterEvidence, *wait: NextStep) -> tuple[NextStep, ...]:
-    reason = f"key {finding.references[0]} differs between HSMs"
+    reason = f"key {printable(brief(finding.name))} differs between HSMs"
     return protecting_steps(evidence.cluster_id, reason, *wait, held=evidence.on_hold)
 
 

@@ -1,0 +1,29 @@
+"""The end of a plan as the lines of a result."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import clipped, counted
+from hsmctl.change.rules.plan_summary import summarized
+
+
+def result_lines(run: RunningChange) -> Iterator[Spans]:
+    """Show the steps that were done, or why the plan has stopped."""
+    if run.risk:
+        yield sign(Mark.BAD), (f" {run.risk}", TextRole.PLAIN)
+    if run.error is None:
+        yield sign(Mark.REPORTED), (f" Done: {clipped(run.title)}", TextRole.PLAIN)
+        for step in summarized(run.plan).steps:
+            yield ((f"  {clipped(step.says)}", TextRole.MUTED),)
+        return
+    yield sign(Mark.BAD), (f" {capital(error_text(run.error))}", TextRole.PLAIN)
+    if run.operation_id:
+        progress = f"Stopped after {run.done} of {counted(len(run.plan.steps), 'step')}"
+        yield ((f"  {progress}; esc, then x shows them", TextRole.MUTED),)

@@ -1,0 +1,62 @@
+"""A change of keys from its plan to its result."""
+
+from __future__ import annotations
+
+from threading import Event
+
+from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.widgets.plan_result import result_lines
+from hsmctl.screens.widgets.result_window import ResultWindow
+from support.screens.stage import staged
+from support.token.token_fake import FakeObjects
+from support.world import CLUSTER, HSMS, NOW, World, aes
+
+from hsmctl.base.errors import Conflict
+from hsmctl.change.rules.plan import Plan, Step
+
+
+async def test_a_deletion_ends_in_a_window_and_its_failed_check_offers_to_disable_the_keys(tmp_path):
+    world = World([aes("a-one"), aes("b-two"), aes("c-three")])
+    async with staged(world.hsmctl(folder=tmp_path), (100, 40)) as stage:
+        stage.app.session.arming.arm()
+        await stage.press("K", "space", "space")
+        await stage.pilot.press("ctrl+d")
+        await stage.sees("key delete a-one b-two")
+        await stage.pilot.press("ctrl+j")
+        await stage.sees("or first: disable the keys", "^f  Disable key")
+        await stage.pilot.press("ctrl+f")
+        await stage.sees("Disable 2 keys")
+        await stage.pilot.press("escape", "x", "enter", *CLUSTER[-6:], "enter")
+        await stage.sees("Done: delete 2 keys")
+        assert [str(key.identity) for key in world.tokens.held[HSMS[0]]] == ["c-three"]
+        await stage.press("escape")
+        await stage.shows("key")
+
+
+async def test_escape_leaves_a_change_running(tmp_path, monkeypatch):
+    go = Event()
+    destroy = FakeObjects.destroy
+    monkeypatch.setattr(FakeObjects, "destroy", lambda *arguments: (go.wait(10), destroy(*arguments)))
+    world = World([aes("a-one")])
+    async with staged(world.hsmctl(folder=tmp_path), (100, 40)) as stage:
+        stage.app.session.arming.arm()
+        await stage.press("K")
+        await stage.pilot.press(":", *"delete --now x", "enter")
+        await stage.sees("Type a-one to confirm")
+        await stage.pilot.press(*"a-one", "enter")
+        await stage.sees("esc leaves it running")
+        await stage.pilot.press("escape")
+        await stage.misses("Applying the plan")
+        go.set()
+        await stage.sees("Done; x shows the result")
+        assert not isinstance(stage.app.screen, ResultWindow)
+        assert not world.tokens.held[HSMS[0]]
+
+
+def test_a_change_that_failed_says_why_and_how_far_it_got():
+    steps = (Step(action="a", says="delete a"), Step(action="a", says="delete b"))
+    plan = Plan(title="delete 2 keys", region="", account="", made_at=NOW, cluster_id=None, steps=steps)
+    run = RunningChange(plan=plan, began=NOW, operation_id="1", done=1, error=Conflict("refused", "it is in use", ""))
+    why, progress = (line[-1][0].strip() for line in result_lines(run))
+    assert why == "Refused: it is in use"
+    assert progress.startswith("Stopped after 1 of 2 steps")

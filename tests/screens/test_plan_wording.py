@@ -1,0 +1,59 @@
+"""What a plan's window says, where that differs from the command line."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from hsmctl.screens.state.plan_wording import PlanWording
+from hsmctl.screens.widgets.plan_text import step_lines
+from support.screens.stage import staged
+from support.world import CLUSTER, World
+
+from hsmctl.change.rules.plan import Effect, Precondition, Step
+
+WORDING = PlanWording(CLUSTER, "orders")
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("add 1 HSM to ID", "add 1 HSM to orders"),
+        ("ID is ACTIVE", "cluster orders is ACTIVE"),
+        ("hold ID, then run: hsmctl sync check ID", "hold orders, then run: hsmctl sync check ID"),
+        ("configure-cli --cluster-id ID", "configure-cli --cluster-id ID"),
+        ("write ID.crt to /etc/ID", "write ID.crt to /etc/ID"),
+    ],
+)
+def test_a_cluster_has_its_name_except_in_commands_and_paths(text, shown):
+    assert WORDING.named(text.replace("ID", CLUSTER)) == shown.replace("ID", CLUSTER)
+
+
+@pytest.mark.parametrize(
+    ("fix", "waiver", "shown"),
+    [
+        ("add --now REASON, or wait", "--now", "waive it with a reason, or wait"),
+        ("hsmctl cluster scale c --allow-outage REASON", "", "hsmctl cluster scale c --allow-outage REASON"),
+        ("choose another --label", "", "choose another label in the form"),
+    ],
+)
+def test_advice_names_the_field_and_not_the_option(fix, waiver, shown):
+    assert WORDING.check(Precondition(what="", holds=False, fix=fix, waiver=waiver)).fix == shown
+
+
+def test_a_step_that_can_be_undone_for_some_days_says_so():
+    step = Step(action="a", says="delete it", effect=Effect.DESTROY, undo_days=7)
+    [line] = step_lines([(1, step)], 80)
+    assert line[-1][0] == "Delete it. This cannot be undone after 7 days."
+
+
+@pytest.mark.parametrize(("other_name", "shown"), [("billing", "orders"), ("orders", CLUSTER)])
+async def test_a_plan_has_the_name_of_its_cluster_unless_two_have_it(tmp_path, other_name, shown):
+    world = World()
+    cluster = replace(world.plane.held[CLUSTER], tags={"Name": "orders"})
+    other = replace(cluster, cluster_id="cluster-zzzzzzzzzzz", hsms=(), tags={"Name": other_name})
+    world.plane.held |= {CLUSTER: cluster, other.cluster_id: other}
+    async with staged(world.hsmctl(folder=tmp_path)) as stage:
+        stage.app.session.arming.arm()
+        await stage.enter(f"hsm add {CLUSTER}")
+        await stage.sees(f"Add 1 HSM to {shown}")
