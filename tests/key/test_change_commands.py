@@ -136,7 +136,7 @@ def test_a_hint_keeps_the_options_that_chose_the_context(world: TokenWorld) -> N
 
 def test_a_rotated_key_keeps_type_size_and_uses(world: TokenWorld) -> None:
     before = attributes(world, "pkcs11:object=ec;type=private")
-    world.ok("key", "rotate", "ec", "--label", "ec-next")
+    assert "hsmctl key disable ec\n" in world.ok("key", "rotate", "ec", "--label", "ec-next").err
     made = world.ok("key", "find", "ec-next", "-o", "json").document["data"]["keys"]
     assert {(row["object_class"], row["algorithm"]) for row in made} == {
         ("private-key", "EC P-256"),

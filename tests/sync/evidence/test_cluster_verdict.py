@@ -41,6 +41,12 @@ def test_a_healthy_cluster_is_no_difference_seen_and_never_in_sync() -> None:
     assert (report.verdict, report.findings, report.full_scope) == (SyncVerdict.NO_DIFFERENCE_SEEN, (), True)
 
 
+@pytest.mark.parametrize(("label", "name"), [("db-kek", "db-kek"), ("", "0x01")])
+def test_the_reason_of_a_hold_names_the_key_by_its_label(label: str, name: str) -> None:
+    [finding] = judge(replace(HEALTHY, keys=(replace(KEY, label=label, coverage="inconsistent"),))).findings
+    assert finding.fix.command.endswith(f"--reason 'key {name} differs between HSMs'")
+
+
 @pytest.mark.parametrize(
     ("changed", "verdict", "says"),
     [
