@@ -73,7 +73,7 @@ _ID = re.compile(r"[a-z]+-[a-z0-9]{11,}")
 _LONGEST_NAME = 24
 """Length of the longest name that is asked for whole."""
 _PINNED = 3
-"""Most irreversible steps that stay in sight one by one in a long plan; more are summed up there."""
+"""Most irreversible steps that stay in sight one by one; more are summed up in one sentence."""
 
 Status = Callable[[int], Iterable[Spans]]
 """Makes the lines above the buttons for a width."""
@@ -224,7 +224,7 @@ class ConfirmWindow(Window[Plan | None]):
             with VerticalGroup(classes="foot"):
                 if len(final_steps) > _PINNED:
                     steps = [step for _, step in final_steps]
-                    yield _part(partial(plan_text.final_summary_lines, steps), "-bad if-long")
+                    yield _part(partial(plan_text.final_summary_lines, steps), "-bad")
                 else:
                     yield _part(partial(plan_text.step_lines, final_steps), "-bad if-long")
                 yield _part(partial(plan_text.cost_lines, plan), "if-long")
@@ -234,7 +234,7 @@ class ConfirmWindow(Window[Plan | None]):
         done = self._done
         yield _part(lambda _: [plan_text.heading("What happens")])
         for is_final, steps in groupby(enumerate(plan.steps, 1), lambda numbered: plan_text.is_final(numbered, done)):
-            part = _part(partial(plan_text.step_lines, list(steps), done=done))
+            part = _part(partial(plan_text.step_lines, list(steps), done=done, summed_up=not moves_final))
             part.set_class(is_final, "-bad")
             part.set_class(is_final and moves_final, "if-short")
             yield part

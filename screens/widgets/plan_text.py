@@ -38,8 +38,10 @@ def is_final(numbered: Numbered, done: Collection[int]) -> bool:
     return step.effect is Effect.DESTROY and number not in done
 
 
-def step_lines(steps: Iterable[Numbered], width: int, done: Collection[int] = ()) -> Iterator[Spans]:
-    """Show steps with their usual times; those that cannot be undone say so."""
+def step_lines(
+    steps: Iterable[Numbered], width: int, done: Collection[int] = (), *, summed_up: bool = False
+) -> Iterator[Spans]:
+    """Show steps with their usual times. Those that cannot be undone say so, or get a sign if they are `summed_up`."""
     for number, step in steps:
         text = capital(step.says)
         note = ""
@@ -48,6 +50,8 @@ def step_lines(steps: Iterable[Numbered], width: int, done: Collection[int] = ()
         if number in done:
             note = "✓ done"
             spans = (f"{number:>2} ", TextRole.MUTED), (text, TextRole.MUTED)
+        elif is_final((number, step), done) and summed_up:
+            spans = (f"{number:>2} {Mark.ATTENTION.glyph} ", TextRole.BAD), (text, TextRole.BAD)
         elif is_final((number, step), done):
             spans = (f"{number:>2} ", TextRole.BAD), (f"{text}. This {finality(step.undo_days)}.", TextRole.BAD)
         else:
@@ -66,7 +70,7 @@ def final_summary_lines(steps: Sequence[Step], width: int) -> Iterable[Spans]:
     names = [name for name in dict.fromkeys(map(lost_name, steps)) if name]
     if names:
         text += f", for {some(names)}"
-    return wrap_spans(((text, TextRole.BAD),), width)
+    return wrap_spans(((f"{Mark.ATTENTION.glyph} ", TextRole.BAD), (text, TextRole.BAD)), width)
 
 
 def lost_name(step: Step) -> str:

@@ -47,7 +47,7 @@ async def test_cost_warnings_and_irreversible_steps_are_in_sight_once() -> None:
             await stage.app.push_screen(ConfirmWindow(plan))
             await stage.sees(final, "+1.60 USD", "It is Friday")
             await stage.pilot.pause()
-            assert [stage.text.count(text) for text in (final, "+1.60 USD", "It is Friday")] == [1, 1, 1]
+            assert [stage.text.count(text) for text in ("cannot be undone", "+1.60 USD", "It is Friday")] == [1, 1, 1]
             stage.app.screen.action_page(9)
             await stage.pilot.pause()
             assert [stage.text.count(text) for text in (final, "+1.60 USD")] == [1, 1]
