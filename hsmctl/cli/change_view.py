@@ -9,7 +9,7 @@ from datetime import timedelta
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clipped, lasting
 from hsmctl.change.rules.event import OperationFinished
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
 from hsmctl.change.rules.plan_summary import is_summarized, summarized
 from hsmctl.cli.view import Page, View
 
@@ -47,6 +47,8 @@ class StepRow:
     usual_seconds: float | None
     preconditions: tuple[PreconditionRow, ...]
     """The preconditions of this step, in addition to those of the plan."""
+    undo_days: int = 0
+    """For a step that destroys: the days after which it cannot be undone; 0 if that is at once."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -130,6 +132,7 @@ def step_document(number: int, step: Step) -> StepRow:
         permissions=step.permissions,
         usual_seconds=usual_seconds,
         preconditions=tuple(map(_precondition, step.preconditions)),
+        undo_days=step.undo_days,
     )
 
 
@@ -163,7 +166,7 @@ def _step_line(step: StepRow) -> str:
     if step.usual_seconds:
         text += f" (usually {lasting(timedelta(seconds=step.usual_seconds))})"
     if step.effect == Effect.DESTROY:
-        return f"{Mark.ATTENTION.glyph} {text} (cannot be undone)"
+        return f"{Mark.ATTENTION.glyph} {text} ({finality(step.undo_days)})"
     return f"  {text}"
 
 

@@ -162,9 +162,12 @@ class ClusterUp(Service):
             proofs += self._host_proofs(cluster, hosts, target, steps, anchor)
             proofs += self._password_proofs(cluster, request)
             proofs += self._quota_proofs(added_hsms, request.hsms)
+        action = "bring up"
+        if new.backup:
+            action = f"restore {new.backup} as"
         plan = self.connection.plan(
             NOUN,
-            f"bring up {request.name} with {counted(request.hsms, 'HSM')} in {self.account.region}",
+            f"{action} {request.name} with {counted(request.hsms, 'HSM')} in {self.account.region}",
             existing,
             steps,
             proofs.preconditions,

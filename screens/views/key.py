@@ -54,6 +54,7 @@ from hsmctl.key.rules.key_conditions import (
 from hsmctl.key.rules.sharing import Reports
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.token.rules.key import Key, text
+from hsmctl.token.rules.key_name import label_naming
 from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris
 
 
@@ -445,6 +446,8 @@ class KeyScreen(ClusterOrTokenScreen):
             keys = [row.key for row in self.chosen]
         if form.changes:
             values[field.name] = tuple(map(exact_uris(self._keys()), keys))
+        elif len(keys) == 1 and (label := label_naming(keys[0], self._keys())):
+            values[field.name] = (label,)
         else:
             values[field.name] = tuple(map(_pair_uri, keys))
         if form.field("terms"):

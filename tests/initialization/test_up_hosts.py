@@ -288,6 +288,10 @@ def test_a_restore_buys_no_hsm_with_the_ca_of_another_cluster(original: Region) 
     assert (len(original.plane.held), original.addresses()) == (2, addresses)
 
 
+def test_the_plan_of_a_restore_says_restore(original: Region) -> None:
+    assert original.run(*RESTORE, "--dry-run").out.startswith(f"restore {BACKUP} as copy with ")
+
+
 def test_backup_restore_names_the_command_for_a_ready_backup(original: Region) -> None:
     assert f"cluster up NAME --from-backup {BACKUP}" in original.run("backup", "restore", BACKUP).err
     assert len(original.plane.held) == 1
