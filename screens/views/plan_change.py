@@ -249,17 +249,20 @@ async def changes_allowed(session: ContextSession, window: WaitWindow) -> bool:
 def _start(
     app: SessionApp, change: Coroutine[None, None, RunningChange], awaited: asyncio.Future[RunningChange] | None = None
 ) -> None:
-    """Apply a change in the background, whatever screen is shown. Its result is a toast, unless it is `awaited`."""
+    """Apply a change in the background, whatever screen is shown."""
+    app.run_worker(_show_result(app, change, awaited), group=_OPERATIONS)
 
-    async def finish() -> None:
-        run = await change
-        if awaited is None or awaited.cancelled():
-            _notify(app, run)
-        else:
-            awaited.set_result(run)
-        app.look_anew()
 
-    app.run_worker(finish(), group=_OPERATIONS)
+async def _show_result(
+    app: SessionApp, change: Coroutine[None, None, RunningChange], awaited: asyncio.Future[RunningChange] | None = None
+) -> None:
+    """Show the result in a toast, unless it is still `awaited`."""
+    run = await change
+    if awaited is None or awaited.cancelled():
+        _notify(app, run)
+    else:
+        awaited.set_result(run)
+    app.look_anew()
 
 
 def _notify(app: SessionApp, run: RunningChange) -> None:
