@@ -44,7 +44,7 @@ def measure() -> None:
         for _ in range(number - there):
             plane.create_cluster(hsm_type="hsm2m.medium", subnets=subnets, mode="FIPS", tags={})
         there = number
-        service = connection()
+        service = connection().for_one_reading()  # as the command does
         began = time.perf_counter()
         report = service.use(PostureChecks).check(PostureOptions(seconds=300))
         took = time.perf_counter() - began

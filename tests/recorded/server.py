@@ -29,6 +29,7 @@ import hsmctl
 
 LATER = ("hsmctl.lab", "hsmctl.screens", "hsmctl.agent", "hsmctl.__main__")
 """Packages that a command imports itself, or that run elsewhere."""
+SERVICES = ("cloudhsmv2", "cloudtrail", "cloudwatch", "ec2", "iam", "kms", "logs", "s3", "secretsmanager", "ssm", "sts")
 
 
 def preload() -> None:
@@ -50,7 +51,7 @@ def preload() -> None:
     _share_event_checks()
     if caches := sys.modules.get("hsmctl.aws.sdk_caches"):
         boto3.setup_default_session(botocore_session=caches.with_shared_caches(botocore.session.Session()))
-    for name in ("cloudhsmv2", "cloudtrail", "cloudwatch", "ec2", "kms", "logs", "sts"):
+    for name in SERVICES:
         boto3.client(name, region_name="us-east-1", aws_access_key_id="none", aws_secret_access_key="none")
     gc.freeze()  # what is shared between the processes stays shared
 
