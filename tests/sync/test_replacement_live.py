@@ -27,7 +27,9 @@ def lacking() -> list[str]:
     return sorted(node["hsm_id"] for node in nodes if "key-missing" in node["faults"])
 
 
+@pytest.mark.slow
 def test_from_the_alarm_to_a_passed_check(hsms):
+    """By default, tests/recorded/test_manual_on_aws.py takes these steps as the manual prints them."""
     good, faulty = hsms
     hsmctl(f"lab fault inject key-missing --hsm {faulty} --key {KEY}")
     alarm = hsmctl("sync check", (1,)).out
