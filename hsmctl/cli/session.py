@@ -9,9 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, TextIO, TypeVar
 
-from hsmctl.aws.cluster import called, is_id
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
-from hsmctl.base.fanout import within
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings
 from hsmctl.base.settings_hints import toml_hint
@@ -261,6 +259,9 @@ class Session:
             Conflict: no cluster has this name, or several do.
             Unreachable: AWS did not answer within the time limit.
         """
+        from hsmctl.aws.cluster import called, is_id  # the first frame of the terminal UI needs neither module
+        from hsmctl.base.fanout import within
+
         if is_id(text):
             return text
         clock = self.connection.clock

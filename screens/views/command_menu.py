@@ -16,6 +16,8 @@ class CommandMenu:
 
     def __init__(self, screen: DataScreen) -> None:
         self._screen = screen
+        self._keys: dict[tuple[str, str], tuple[str, ...]] = {}
+        """By the name and the default keys of a command; the key line asks for them every second."""
 
     def named(self, name: str) -> UiCommand:
         """Return a command by its name; the screen's own hides that of all screens."""
@@ -27,6 +29,12 @@ class CommandMenu:
 
     def keys_of(self, command: UiCommand) -> tuple[str, ...]:
         """Return the keys of a command as shown to users, without those that this screen uses otherwise."""
+        declared = command.name, command.key
+        if declared not in self._keys:
+            self._keys[declared] = self._free_keys(command)
+        return self._keys[declared]
+
+    def _free_keys(self, command: UiCommand) -> tuple[str, ...]:
         own_commands = self._screen.commands[len(COMMON) :]
         taken_keys = {key for other in own_commands if other.name != command.name for key in self._all_keys(other)}
         return tuple(key for key in self._all_keys(command) if key not in taken_keys)

@@ -193,6 +193,11 @@ class DataScreen(Screen[None]):
         return next((screen for screen in reversed(self.app.screen_stack) if not screen.is_modal), None) is self
 
     @property
+    def is_current(self) -> bool:
+        """Whether it can be seen. Textual counts a covered screen too, and repaints the top one for its messages."""
+        return self.on_top and super().is_current
+
+    @property
     def busy(self) -> bool:
         """Whether the screen is waiting for data of its own, or for a window of a change."""
         return any(worker.node is self and not worker.is_finished for worker in self.workers)

@@ -37,9 +37,9 @@ from hsmctl.screens.views.measure_panel import MeasurePanel
 from hsmctl.screens.views.overview_panels import (
     NOT_READ,
     READING,
-    CapacityPanel,
     ClientRow,
     backup_lines,
+    capacity_lines,
     client_columns,
     client_rows,
     no_client_lines,
@@ -67,6 +67,8 @@ from hsmctl.status.rules.status import ClusterStatus
 
 _USUAL_DELAY = timedelta(minutes=3)
 """How late CloudWatch's newest value may be before the plot shows that as a gap."""
+_ROOMY = 100
+"""Width from which the capacity is shown in counts."""
 
 
 class OverviewScreen(ClusterBaseScreen):
@@ -88,7 +90,7 @@ class OverviewScreen(ClusterBaseScreen):
             session.connection.clock.now, of_several=False, keys=self._problem_keys, instead=self._why_unexplained
         )
         self._zones = ZoneCards()
-        self._capacity = CapacityPanel()
+        self._capacity = Detail(id="capacity")
         self._clients: Table[ClientRow] = Table((), lambda client: client.name, id="clients", empty=READING)
         self._backups = Detail()
         self._events = Detail()
@@ -155,13 +157,17 @@ class OverviewScreen(ClusterBaseScreen):
     def _status(self) -> ClusterStatus | None:
         return self.fleet.statuses.get(self.cluster.cluster_id)
 
+    @property
+    def _is_roomy(self) -> bool:
+        return self.app.size.width >= _ROOMY
+
     def body(self) -> ComposeResult:
         """Verdict, zones, problems, summaries, events and sessions."""
         yield from (self.verdict, self._zones, self._problems_panel)
         with Area(id="summary", classes="row"):
             yield Panel("Clients", self._clients, note="HSMs")
             yield Panel("Backups", self._backups)
-            yield self._capacity
+            yield Panel("Capacity", self._capacity)
         with Area(classes="row rest"):
             yield Panel("Recent events (UTC)", self._events, id="events")
             yield self._sessions
@@ -196,7 +202,7 @@ class OverviewScreen(ClusterBaseScreen):
             self._backups.show(NOT_READ)
         else:
             self._backups.draw(lambda room: backup_lines(status, now(), room))
-        self._capacity.show(cluster, status)
+        self._capacity.draw(lambda room: capacity_lines(cluster, status, room.width, roomy=self._is_roomy))
         self._show_sessions()
         self._events.draw(self._event_lines)
 

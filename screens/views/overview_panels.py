@@ -8,12 +8,9 @@ from typing import NamedTuple
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.widgets.column import TableColumn, apart, fit_spans, wrap_spans
-from hsmctl.screens.widgets.detail import Detail
+from hsmctl.screens.widgets.column import TableColumn, apart, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
-from hsmctl.screens.widgets.panel import Area, Panel
 from textual.geometry import Size
-from textual.widgets import ProgressBar
 
 from hsmctl.aws.cluster import BackupState, Cluster
 from hsmctl.base.evidence import Failed, Ok
@@ -27,6 +24,8 @@ from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
 _DAYS = 10
+_LABEL = 10
+"""Width of the name of a limit."""
 _ROOMY = 34
 """Width from which a summary has room for long texts."""
 _NOT_CONNECTED = {Cause.NOT_CONNECTED: "not connected"}
@@ -171,66 +170,69 @@ def _restore_test(drill: PastDrill | None, now: datetime) -> tuple[Mark | None, 
     return mark, "Restore test", f"{age(now, drill.at)} ago"
 
 
-class Meter(Area):
+class _Meter(NamedTuple):
     """How much of one limit is used."""
 
-    def __init__(self, what: str) -> None:
-        self.what = what
-        self._label = Detail()
-        self._figure = Detail(classes="figure")
-        self._bar = ProgressBar(1.0, show_eta=False, show_percentage=False)
-        super().__init__(self._label, self._bar, self._figure, classes="meter")
-        self._label.show([((f" {capital(what)}", TextRole.PLAIN),)])
-
-    def show(self, part: float | None, most: int, mark: Mark) -> None:
-        """Show this part of the limit; None if it is not known."""
-        self._bar.update(progress=round(min(1.0, part or 0), 2))
-        if mark.tone is Tone.GOOD:
-            figure_role = TextRole.PLAIN
-        else:
-            figure_role = role(mark)
-
-        def figure(room: Size) -> list[Spans]:
-            if room.width < len(" 16,666 of 16,666 "):
-                if part is None:
-                    percent = "    ?"
-                else:
-                    percent = f"{part:>5.0%}"
-                return [((percent, figure_role),)]
-            if part is None:
-                used = "?"
-            else:
-                used = f"{round(part * most):,}"
-            if part and part > 1:
-                return [((f" {used}", figure_role), (f" (limit {most:,})", TextRole.MUTED))]
-            return [((f"{used:>7}", figure_role), (f" of {most:,}", TextRole.MUTED))]
-
-        self._figure.draw(figure)
+    what: str
+    part: float | None
+    """None if it is not known."""
+    most: int
+    mark: Mark
 
 
-class CapacityPanel(Panel):
-    """The limits of the cluster, and whether it survives the loss of a zone."""
+def capacity_lines(cluster: Cluster, status: ClusterStatus | None, width: int, *, roomy: bool) -> list[Spans]:
+    """Show the limits of the cluster, and whether it survives the loss of a zone. `roomy` adds the counts."""
+    return [*(_meter_line(meter, width, roomy=roomy) for meter in _meters(cluster, status)), *_zone_loss(cluster)]
 
-    def __init__(self) -> None:
-        self._meters = [Meter(what) for what in ("keys", "sessions", "HSMs", "users")]
-        self._zones = Detail()
-        super().__init__("Capacity", *self._meters, self._zones)
 
-    def show(self, cluster: Cluster, status: ClusterStatus | None) -> None:
-        """Show the figures of the status."""
-        type_limits = limits(cluster.hsm_type)
-        findings = status.findings if status else ()
-        by_subject = {finding.about: finding for finding in findings if finding.topic is StatusTopic.CAPACITY}
-        for meter, limit in zip(self._meters, (type_limits.keys, SESSIONS, HSMS, type_limits.users), strict=True):
-            finding = by_subject.get(meter.what)
-            part: float | None = None
-            if meter.what == "HSMs":
-                part = len(cluster.hsms) / HSMS
-            elif finding:
-                part = finding.figure
-            mark = finding.mark if finding else Mark.REPORTED
-            meter.show(part, limit, mark)
-        self._zones.draw(lambda room: [tuple(fit_spans(line, room.width)) for line in _zone_loss(cluster)])
+def _meters(cluster: Cluster, status: ClusterStatus | None) -> Iterator[_Meter]:
+    type_limits = limits(cluster.hsm_type)
+    findings = status.findings if status else ()
+    by_subject = {finding.about: finding for finding in findings if finding.topic is StatusTopic.CAPACITY}
+    for what, most in (
+        ("keys", type_limits.keys),
+        ("sessions", SESSIONS),
+        ("HSMs", HSMS),
+        ("users", type_limits.users),
+    ):
+        finding = by_subject.get(what)
+        part: float | None = None
+        if what == "HSMs":
+            part = len(cluster.hsms) / HSMS
+        elif finding:
+            part = finding.figure
+        mark = finding.mark if finding else Mark.REPORTED
+        yield _Meter(what, part, most, mark)
+
+
+def _meter_line(meter: _Meter, width: int, *, roomy: bool) -> Spans:
+    figure_role = TextRole.PLAIN if meter.mark.tone is Tone.GOOD else role(meter.mark)
+    if roomy:
+        figure_width = len(" 16,666 of 16,666 ")
+        figure = _used_of_limit(meter, figure_role)
+    else:
+        figure_width = len(" 100% ")
+        percent = "?" if meter.part is None else f"{meter.part:.0%}"
+        figure = ((f"{percent:>5}", figure_role),)
+    label = f" {capital(meter.what)}".ljust(_LABEL)
+    return (label, TextRole.PLAIN), *_bar(meter.part or 0, max(0, width - _LABEL - figure_width)), *figure
+
+
+def _used_of_limit(meter: _Meter, figure_role: TextRole) -> Spans:
+    used = "?" if meter.part is None else f"{round(meter.part * meter.most):,}"
+    if meter.part and meter.part > 1:
+        return (f" {used}", figure_role), (f" (limit {meter.most:,})", TextRole.MUTED)
+    return (f"{used:>7}", figure_role), (f" of {meter.most:,}", TextRole.MUTED)
+
+
+def _bar(part: float, width: int) -> Spans:
+    """Draw a bar in steps of half a cell. Textual's ProgressBar is two widgets, with a timer that never stops."""
+    cells, has_half = divmod(round(min(1.0, part) * width * 2), 2)
+    used = "━" * cells + "╸" * has_half
+    rest = "━" * (width - len(used))
+    if cells and rest and not has_half:
+        rest = "╺" + rest[1:]
+    return (used, TextRole.HEADING), (rest, TextRole.LINE)
 
 
 def _zone_loss(cluster: Cluster) -> Iterator[Spans]:

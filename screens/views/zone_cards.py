@@ -142,6 +142,7 @@ class ZoneCards(Area, can_focus=True):
     def __init__(self) -> None:
         super().__init__(id="zones", classes="row")
         self._zones: Mapping[str, Sequence[HsmFigures]] = {}
+        self._room: Size | None = None
         self._shape: tuple[object, ...] = ()
         self._across = self._height = 0
         """The tiles in a row, 0 for lines; the lines inside a card."""
@@ -178,6 +179,9 @@ class ZoneCards(Area, can_focus=True):
 
     def show(self, zones: Mapping[str, Sequence[HsmFigures]], room: Size) -> None:
         """Show the HSMs in at most this room."""
+        if (zones, room) == (self._zones, self._room):
+            return
+        self._room = room
         width = room.width // max(1, len(zones)) - 4
         most_hsms = max((len(hsms) for hsms in zones.values()), default=0)
         tile_counts = range(1, width // _TILE.width + 1)

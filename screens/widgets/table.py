@@ -212,6 +212,8 @@ class TableView(ScrollView, Generic[Item]):
         """Whether a refresh took the selected item away. The cursor keeps its place, but is not shown."""
         self._identity = identity
         self._empty = tuple(empty)
+        self._wrapped_empty: dict[int, Sequence[Spans]] = {}
+        """Its lines for each width."""
         self._layout: ColumnLayout[Item] = ColumnLayout()
         self._arranged_for = 0, 0
         self._head_height = _height(columns)
@@ -236,7 +238,10 @@ class TableView(ScrollView, Generic[Item]):
 
     def set_empty_text(self, empty: Sequence[Spans]) -> None:
         """Set the text shown if there are no items."""
+        if tuple(empty) == self._empty:
+            return
         self._empty = tuple(empty)
+        self._wrapped_empty.clear()
         self._arrange()
         self._measure()
         self.refresh()
@@ -298,7 +303,10 @@ class TableView(ScrollView, Generic[Item]):
     def _empty_lines(self) -> Sequence[Spans]:
         if self.rows.filter and self.rows.items:
             return ((("no row matches the filter; esc removes it", TextRole.MUTED),),)
-        return [line for paragraph in self._empty for line in wrap_spans(paragraph, self.size.width - 2)]
+        width = self.size.width - 2
+        if width not in self._wrapped_empty:
+            self._wrapped_empty[width] = [line for paragraph in self._empty for line in wrap_spans(paragraph, width)]
+        return self._wrapped_empty[width]
 
     def _measure(self) -> None:
         below = self._line_count or len(self._empty_lines)

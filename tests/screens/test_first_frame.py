@@ -33,9 +33,10 @@ async def test_the_first_frame_has_the_layout_of_its_size() -> None:
 
 
 def test_nothing_of_the_domain_is_read_for_it() -> None:
-    code = "import sys, hsmctl.screens.app; print('READ', *[name for name in sys.modules if '.rules' in name])"
-    run = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert run.stdout.split() == ["READ"]
+    code = "import sys, hsmctl.app.root, hsmctl.app.commands.ui, hsmctl.screens.app; print(*sys.modules)"
+    modules = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
+    assert "hsmctl.screens.views.fleet" in modules
+    assert not [name for name in modules if ".rules" in name or name in ("hsmctl.aws.cluster", "hsmctl.base.fanout")]
 
 
 async def test_the_style_sheets_of_what_is_opened_next_are_read_after_it() -> None:

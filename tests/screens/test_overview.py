@@ -7,6 +7,7 @@ from datetime import timedelta
 from threading import Event
 
 import pytest
+from hsmctl.screens.views.overview_panels import capacity_lines
 from support.screens.stage import NEVER, staged
 from support.world import CLUSTER, HSMS, World, hsm, three_hsms
 from support.world_faults import FAULTS, healthy
@@ -102,6 +103,24 @@ async def test_one_sick_hsm_of_32_is_named_and_any_can_be_selected_at_every_size
         await stage.press("enter")
         await stage.shows("hsm")
         assert stage.app.screen.hsm_id == neighbour
+
+
+async def test_the_covered_list_of_clusters_is_not_drawn_and_is_up_to_date_when_it_returns():
+    world = World()
+    async with started(world) as stage:
+        await stage.sees("✓ HEALTHY", "Capacity")
+        assert [screen.is_current for screen in stage.app.screen_stack] == [False, True]
+        world.estate.sick = {HSMS[1]}
+        await stage.pilot.resize_terminal(100, 30)
+        await stage.press("r", "escape")
+        await stage.sees("Clusters", "Problems (1)", HSMS[1])
+
+
+@pytest.mark.parametrize(("width", "bar"), [(44, "━━━╺━━━"), (40, "━━╸━━━━"), (16, "  11%")])
+def test_the_capacity_bar_fills_the_room_between_name_and_figure(width, bar):
+    line = "".join(text for text, _ in capacity_lines(three_hsms(), None, width, roomy=False)[2])
+    assert line.startswith(f" HSMs     {bar}")
+    assert (len(line), line[-3:]) == (width - 1, "11%")
 
 
 def thirty_two() -> World:
