@@ -99,7 +99,10 @@ class KeyRotation(Service):
             spec = replacement_spec(token, key, label)
             with_label = token.objects.find({"label": spec.label})
             inputs = self.use(PlannedTokens).inputs(replica, token)
-            return replica, inputs, key, spec, with_label, _name_to_type(token, key, name)
+            old_name = ""
+            if not disable:  # then the plan says how to disable it later
+                old_name = _name_to_type(token, key, name)
+            return replica, inputs, key, spec, with_label, old_name
 
         opener = self.connection.token_opener
         replica, token_inputs, old, spec, with_label, old_name = opener.look(scope.replicas, seconds, look)
