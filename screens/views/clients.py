@@ -191,6 +191,12 @@ class ClientsScreen(BaseScreen):
         self.verdict.draw(lambda room: verdict_lines(*clients_verdict(rows), room.width, note))
         self.detail.update()
 
+    def tick(self) -> None:
+        """Update the ages, including those of the tests."""
+        super().tick()
+        if self.on_top:
+            self.hosts.redraw()
+
     def action_refresh(self) -> None:
         """Check all hosts again."""
         self.reload()

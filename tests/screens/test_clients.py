@@ -146,3 +146,8 @@ async def test_a_slow_host_delays_only_its_own_row_and_then_says_why_it_is_unkno
         assert "host" not in screen.form_values(forms.form(("client", "add")))
         answered.set()
         await stage.sees_line("app2", "UNKNOWN: connection refused")
+        await stage.settle()
+        await stage.sees_line("app1", "connected 0 s ago")
+        world.clock.sleep(7)
+        screen.tick()
+        assert "connected 7 s ago" in stage.text
