@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import gc
+from collections.abc import Iterator
+
 import pytest
+import textual.screen
+from support.screens.idle import wait_only_for_work
+from support.screens.remembered_handlers import remember_handlers
 from support.screens.remembered_styles import remember_styles
 from textual._compositor import Compositor
 from textual.widgets import Input
 
 _render_update = Compositor.render_update
+_FRAME_SECONDS = textual.screen.UPDATE_PERIOD
 
 
 @pytest.fixture(autouse=True)
@@ -18,13 +25,32 @@ def _still(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(autouse=True)
-def _remembered_styles(monkeypatch: pytest.MonkeyPatch) -> None:
+def _collected_between_tests(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Free the last test's app now: a collection during a test would search the running app again and again."""
+    gc.collect(0)
+    if not request.node.get_closest_marker("slow"):
+        gc.disable()
+    yield
+    gc.enable()
+
+
+@pytest.fixture(autouse=True)
+def _remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+    remember_handlers(monkeypatch)
     remember_styles(monkeypatch)
 
 
 @pytest.fixture(autouse=True)
+def _no_sleeps(monkeypatch: pytest.MonkeyPatch) -> None:
+    wait_only_for_work(monkeypatch)
+
+
+@pytest.fixture(autouse=True)
 def _drawn_when_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Draw the screen only when a test reads it, and when its app ends: the frames in between go to no terminal."""
+    """Draw the screen only when a test reads it, and when its app ends: the frames in between go to no terminal.
+
+    It is laid out when the pilot waits, and otherwise only twice a second.
+    """
 
     def render_update(compositor: Compositor, full: bool = False, **options):
         if full:
@@ -33,9 +59,11 @@ def _drawn_when_read(monkeypatch: pytest.MonkeyPatch) -> None:
         return None
 
     monkeypatch.setattr(Compositor, "render_update", render_update)
+    monkeypatch.setattr(textual.screen, "UPDATE_PERIOD", 0.5)
 
 
 @pytest.fixture
 def every_frame(monkeypatch: pytest.MonkeyPatch, _drawn_when_read: None) -> None:
     """Draw as in a terminal."""
     monkeypatch.setattr(Compositor, "render_update", _render_update)
+    monkeypatch.setattr(textual.screen, "UPDATE_PERIOD", _FRAME_SECONDS)

@@ -46,6 +46,7 @@ async def test_a_toast_is_shown_once_while_a_window_opens_and_closes() -> None:
         await stage.sees("only once")
         stage.app.push_screen(TextWindow("A window", []))
         await stage.until(lambda: stage.messages and "A window" in stage.text, "the window with the toast")
+        await stage.settle()  # the screen below is laid out a frame later
         assert stage.text.count("only once") == 1
         await stage.press("escape")
         await stage.misses("A window")

@@ -24,6 +24,8 @@ _places = {}
 class _Styles:
     flags: dict[str, bool]
     rules: dict | None
+    stored: dict | None = None
+    """The rules as Textual has checked and stored them at a new node."""
 
 
 @dataclass
@@ -60,10 +62,30 @@ def _match_once(sheet: Stylesheet, node: DOMNode, *, animate: bool = False, cach
         _apply(sheet, node, animate=animate)
         styles[answers] = _Styles({flag: getattr(node, flag) for flag in _FLAGS}, node.applied_rules)
         return
-    vars(node).update(styles[answers].flags)
-    if rules := styles[answers].rules:
-        _replace_if_changed(node, rules, animate)
+    known = styles[answers]
+    vars(node).update(known.flags)
+    if known.rules and _is_new(node):
+        _style_new_node(node, known)
+    elif known.rules:
+        _replace_if_changed(node, known.rules, animate)
     sheet._process_component_classes(node)
+
+
+def _is_new(node: DOMNode) -> bool:
+    """Whether the node has no styles and is not shown yet, so that nothing needs to be drawn again."""
+    return not node._is_mounted and not node.styles.base._rules
+
+
+def _style_new_node(node: DOMNode, known: _Styles) -> None:
+    base = node.styles.base
+    node.applied_rules = known.rules
+    if known.stored is None:
+        _replace(node, known.rules)
+        known.stored = dict(base._rules)
+    else:
+        base.merge_rules(known.stored)
+        node._nodes.updated()  # as when `display` is set
+        node.notify_style_update()
 
 
 def _style_components_if_changed(sheet: Stylesheet, node: DOMNode) -> None:

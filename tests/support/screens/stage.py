@@ -8,10 +8,12 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
 
+import pytest
 from hsmctl.screens.app import HsmctlApp
 from support.world import World
 from textual.events import Paste
 from textual.pilot import Pilot
+from textual.renderables.background_screen import BackgroundScreen
 from textual.widgets._toast import Toast
 
 from hsmctl.base.settings import Context
@@ -34,8 +36,10 @@ class Stage:
 
     @property
     def text(self) -> str:
-        """The text of the screen."""
-        drawn = self.app.screen._compositor.render_update(full=True, screen_stack=self.app._background_screens)
+        """The text of the screen. What is behind a window is not dimmed for this."""
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(BackgroundScreen, "process_segments", staticmethod(lambda segments, _: segments))
+            drawn = self.app.screen._compositor.render_update(full=True, screen_stack=self.app._background_screens)
         return "\n".join("".join(strip.text for strip in line) for line in drawn.strips)
 
     @property
@@ -91,6 +95,9 @@ class Stage:
     async def until(self, reached: Callable[[], object], what: object) -> None:
         """Wait until a condition is true; `what` names it in the error."""
         began = time.monotonic()
+        if reached():
+            return
+        await self.pilot.pause()
         while not reached():
             waited = time.monotonic() - began
             assert waited < PATIENCE, f"{what} is not on the screen:\n{self.text}"
