@@ -139,6 +139,7 @@ class EvidenceChecks(Service):
             active=tuple(hsm.hsm_id for hsm in cluster.active_hsms),
             zones={hsm.hsm_id: hsm.zone for hsm in cluster.hsms},
             hsm_type=cluster.hsm_type,
+            copies_take_time=bool(self.context.conveniences.replication_grace),
             hsms=cluster.hsms,
             moving=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state in _MOVING),
             degraded=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED),

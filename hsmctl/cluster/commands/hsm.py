@@ -134,9 +134,8 @@ def replace_hsm(
         replacement = session.connection.use(Hsms).plan_replace(selected, hsm, waivers, keep_ip=keep_ip)
         replacement = session.with_key_check(session.connection, replacement, waivers)
         old_hsm = find_hsm(selected, hsm)
-        if not _only_lacks_counts(replacement) or not session.connection.use(SafetyChecks).has_failed(
-            selected, old_hsm
-        ):
+        safety_checks = session.connection.use(SafetyChecks)
+        if not _only_lacks_counts(replacement) or not safety_checks.has_failed(selected, old_hsm):
             return replacement
         words = _replacement_words(selected, old_hsm, waivers, options, keep_ip=keep_ip)
         says = (

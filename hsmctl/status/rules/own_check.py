@@ -36,5 +36,6 @@ def _from_aws(evidence: ClusterEvidence) -> ClusterEvidence:
         unhealthy=evidence.unhealthy,
         counts=evidence.counts,
         series=evidence.series,
+        copies_take_time=evidence.copies_take_time,
         failures={level: why for level, why in evidence.failures.items() if level is EvidenceLevel.CONTROL},
     )

@@ -282,3 +282,16 @@ def test_the_evidence_of_a_real_cluster_has_the_hsm_and_no_names(tmp_path: Path)
     (key,) = json.loads(file.read_text())["keys"]
     assert (key["hsms"], key["certainty"]) == ([HSMS[1]], "probable")
     assert not any(name in file.read_text() for name in ("key-0", "crypto_user", "app1"))
+
+
+@pytest.mark.parametrize(
+    ("context", "minutes", "code"),
+    [(PROD, 1, ExitCode.PARTIAL), (PROD, 2, ExitCode.NO), (lab_context(), 1, ExitCode.NO)],
+)
+def test_the_counts_of_one_minute_do_not_show_that_a_gap_lasts(context, minutes, code) -> None:
+    made = world()
+    made.estate.keys = {HSMS[0]: [5.0] * minutes, HSMS[1]: [4.0] * minutes, HSMS[2]: [5.0] * minutes}
+    ran = hsmctl(made, "sync", "check", "--via", "control", context=context)
+    assert (ran.code, "Check again in 15 minutes" in ran.out) == (code, code is ExitCode.PARTIAL), ran.out
+    made.estate.keys = {}
+    assert hsmctl(made, "sync", "check", "--via", "control", context=context).code == ExitCode.OK

@@ -257,6 +257,8 @@ class ClusterEvidence:
     """The Availability Zone of each HSM."""
     hsm_type: str = ""
     on_hold: bool = False
+    copies_take_time: bool = True
+    """Whether a count can have been taken while a change had reached only some HSMs."""
     moving: tuple[str, ...] = ()
     """The ids of HSMs that are being added or removed."""
     degraded: tuple[str, ...] = ()

@@ -33,6 +33,8 @@ COUNTED = {KEY_METRIC: "keys", USER_METRIC: "free user slots"}
 def key_count_finding(evidence: ClusterEvidence, history: CountHistory, locator: KeyLocator) -> CoverageFinding | None:
     """The gaps that last; else those of the latest counts, if they are larger than what is usual on this cluster."""
     gaps = {hsm_id: gap for hsm_id, gap in history.trend.lasting.items() if not locator.explains(gap)}
+    if _is_too_early(evidence, gaps):
+        return _undecided(evidence, KEY_METRIC, gaps)
     if gaps:
         return _with_repair(_lasting(evidence, KEY_METRIC, history, gaps), evidence)
     explained = max(len(evidence.missing_keys), history.trend.smallest - 1)
@@ -46,11 +48,28 @@ def user_count_finding(evidence: ClusterEvidence) -> CoverageFinding | None:
     if explains_user_counts(evidence):
         return None
     history = CountHistory(evidence, USER_METRIC)
+    if _is_too_early(evidence, history.trend.lasting):
+        return _undecided(evidence, USER_METRIC, history.trend.lasting)
     if history.trend.lasting:
         return _lasting(evidence, USER_METRIC, history, history.trend.lasting)
     if history.latest_gaps:
         return _passing(evidence, USER_METRIC, history)
     return None
+
+
+def _is_too_early(evidence: ClusterEvidence, gaps: Mapping[str, LastingGap]) -> bool:
+    """Whether there are gaps, but only the counts of one minute, which cannot show that they last."""
+    return bool(gaps) and evidence.copies_take_time and all(gap.is_single_minute for gap in gaps.values())
+
+
+def _undecided(evidence: ClusterEvidence, metric: str, gaps: Mapping[str, LastingGap]) -> CoverageFinding:
+    finding = _finding(evidence, metric, odd_ones(evidence.counts[metric]), EvidenceSeverity.UNSEEN)
+    return replace(
+        finding,
+        headline=f"{finding.headline}; CloudWatch has only one minute of counts, so a copy may have been in progress",
+        hsms=tuple(sorted(gaps)),
+        effect="It is not known yet whether the difference lasts. Check again in 15 minutes.",
+    )
 
 
 def _lasting(

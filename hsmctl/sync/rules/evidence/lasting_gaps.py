@@ -38,6 +38,8 @@ class LastingGap:
     """The first minute of the gap."""
     steady_since: datetime
     """The gap has not been smaller than its size since then."""
+    is_single_minute: bool = False
+    """Whether the counts of one minute are all that can be compared."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -155,7 +157,12 @@ class _Comparison:
             return None
         size = min(self._medians[start:][-_PERIOD:])
         steady_start = self._start_of_run(size) or 0
-        return LastingGap(size=size, since=self._minutes[start], steady_since=self._minutes[steady_start])
+        return LastingGap(
+            size=size,
+            since=self._minutes[start],
+            steady_since=self._minutes[steady_start],
+            is_single_minute=len(self._gaps) == 1,
+        )
 
     def _has_lasted(self, start: int) -> bool:
         if self._is_static and self._is_all_there_is:
