@@ -19,12 +19,12 @@ from textual.app import App
 from textual.message_pump import MessagePump, active_app
 from textual.pilot import Pilot
 
-_LONGEST = 5.0
+_LONGEST = 2.0
 """Seconds after which the pilot goes on although the app is busy."""
 _HELD = 0.04
 """Seconds after which threads that use no processor count as held up by the test."""
 _BUSY = 0.002
-"""Processor seconds that the process uses in that time if its threads are working."""
+"""Processor seconds that threads use in that time if they are working."""
 _submit = Pool.submit
 _wait_for_screen = Pilot._wait_for_screen
 _calls: set[Future] = set()
@@ -77,15 +77,20 @@ async def _run_what_is_ready(deadline: float) -> None:
 
 async def _threads_went_on() -> bool:
     """Wait a moment for the threads; False if there are none, or if they do nothing."""
-    used = time.process_time()
+    used = _time_of_threads()
     held_at = time.monotonic() + _HELD
     while _calls and time.monotonic() < held_at:
         ended = [call for call in list(_calls) if call.done()]
-        await asyncio.sleep(0.001)  # also for the result of a call that has just ended
+        await asyncio.sleep(0.003)  # also for the result of a call that has just ended
         if ended:
             _calls.difference_update(ended)
             return True
-    return time.process_time() - used > _BUSY
+    return _time_of_threads() - used > _BUSY
+
+
+def _time_of_threads() -> float:
+    """Processor seconds of the other threads; this one uses some by waiting."""
+    return time.process_time() - time.thread_time()
 
 
 def _skip_timers(app: App) -> bool:
