@@ -16,7 +16,7 @@ from hsmctl.app.form_fields import Field, FieldValues, Layout, first
 from hsmctl.base.marks import Mark
 from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.key_name import label_naming
-from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris
+from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris, pair_uri
 
 _ONLY_IN_A_CLUSTER = ("cluster", "share_with", "use_quorum", "manage_quorum", "bundle")
 _MOST_SHORTENED = 20
@@ -36,7 +36,7 @@ def chosen_key(situation: Situation) -> Key | None:
 
 
 def with_short_names(layout: Layout, situation: Situation) -> Layout:
-    """Show the chosen keys by label where that is exact. A change still gets their URIs, in case the label moves."""
+    """Show the chosen keys by label where that is exact. The command gets their URIs, in case the label moves."""
     field = situation.form.field("keys") or situation.form.field("key")
     rows = chosen_rows(situation)
     if field is None or not 0 < len(rows) <= _MOST_SHORTENED:
@@ -52,6 +52,7 @@ def with_short_names(layout: Layout, situation: Situation) -> Layout:
                         Uri(label=half.identity.label, object_class=half.identity.object_class)
                     )
             short_names[uri(row.key)] = label
+            short_names[pair_uri(row.key)] = label
     shown_as = {field.name: [short_names.get(name, name) for name in situation.filled[field.name]]}
     return lambda values: replace(layout(values), shown_as=shown_as)
 

@@ -54,8 +54,7 @@ from hsmctl.key.rules.key_conditions import (
 from hsmctl.key.rules.sharing import Reports
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.token.rules.key import Key, text
-from hsmctl.token.rules.key_name import label_naming
-from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris
+from hsmctl.token.rules.pkcs11_uri import exact_uris, pair_uri
 
 
 def _form(verb: str, says: str, *, changes: bool = True, key: str = "", label: str = "") -> UiCommand:
@@ -446,10 +445,8 @@ class KeyScreen(ClusterOrTokenScreen):
             keys = [row.key for row in self.chosen]
         if form.changes:
             values[field.name] = tuple(map(exact_uris(self._keys()), keys))
-        elif len(keys) == 1 and (label := label_naming(keys[0], self._keys())):
-            values[field.name] = (label,)
         else:
-            values[field.name] = tuple(map(_pair_uri, keys))
+            values[field.name] = tuple(map(pair_uri, keys))
         if form.field("terms"):
             values["terms"] = ()
         return values
@@ -590,8 +587,3 @@ class KeyScreen(ClusterOrTokenScreen):
         if at:
             checked = f"{at:%H:%M} UTC"
         return key_lines(row, room.width, checked=checked, no_report=no_report)
-
-
-def _pair_uri(key: Key) -> str:
-    """Return a URI without the object class, so that a command can take the half of a key pair that it needs."""
-    return str(Uri(label=key.identity.label, key_id=key.identity.key_id))

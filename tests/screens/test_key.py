@@ -114,7 +114,7 @@ async def test_a_pair_is_one_row_and_is_deleted_as_a_whole() -> None:
         values = stage.app.current_screen.form_values
         assert len(values(forms.form(("key", "delete")))["keys"]) == 2
         assert "type=private" in values(forms.form(("key", "rotate")))["key"][0]
-        assert values(forms.form(("key", "sign")))["key"] == ("tls",)
+        assert values(forms.form(("key", "sign")))["key"] == ("pkcs11:id=%31;object=tls",)
         await stage.press("U")
         await stage.sees("Use tls", "sign a file")
         assert "encrypt a file" not in stage.text

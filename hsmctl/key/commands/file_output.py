@@ -14,6 +14,7 @@ from hsmctl.base.output_files import NEW_FILE, NEW_SECRET, output_stream, write_
 from hsmctl.base.text_format import clipped, some
 from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.view import Page, View
+from hsmctl.token.rules.key_name import name_in_result
 
 _BINARY = "der"
 
@@ -81,7 +82,7 @@ def _lines(written: KeyWritten, _: Page) -> Iterator[str]:
     if written.text is not None:
         yield from written.text.splitlines()
     else:
-        content = f"{written.format} of {clipped(written.key)}"
+        content = f"{written.format} of {clipped(name_in_result(written.key))}"
         if written.other_keys:
             content += f" and {some(written.other_keys)}"
         yield f"{Mark.REPORTED.glyph} {written.written_to}: {written.bytes:,} bytes, {content}"

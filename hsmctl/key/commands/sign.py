@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import functools
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +29,7 @@ from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.key.signatures import KeySignatures
 from hsmctl.token.rules.algorithms import HASHES, SIGNING
 from hsmctl.token.rules.key import ObjectClass
+from hsmctl.token.rules.key_name import name_in_result
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)
@@ -202,16 +203,16 @@ def _sign(
         encoding="der" if options.der else "raw",
         written_to=str(out) if out else None,
     )
-    code = session.show(replace(SIGNED, lines=functools.partial(_signed_lines, typed=key)), document)
+    code = session.show(SIGNED, document)
     if signed.algorithm == "ecdsa" and not options.der:
         session.out.say("note: the signature is raw (r and s), as in JWT; for OpenSSL, Java and Go, sign with --der")
     return code
 
 
-def _signed_lines(signed: SignatureMade, _: Page, typed: str = "") -> Iterator[str]:
+def _signed_lines(signed: SignatureMade, _: Page) -> Iterator[str]:
     method = f"{signed.algorithm} {signed.hash}".strip()
     if signed.written_to:
-        key = clipped(typed or signed.key)
+        key = clipped(name_in_result(signed.key))
         yield f"{Mark.REPORTED.glyph} {method} by {key} on {signed.replica}: {signed.written_to}"
     else:
         yield base64.b64encode(signed.signature).decode()

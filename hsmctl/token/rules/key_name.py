@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
-from hsmctl.token.rules.key import CLASS_NUMBERS, LONGEST_LABEL, Key, ObjectClass
+from hsmctl.token.rules.key import CLASS_NUMBERS, LONGEST_LABEL, Key, ObjectClass, text
 from hsmctl.token.rules.key_pairs import group_of
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri, exact_uris
 
@@ -140,6 +140,13 @@ def label_naming(key: Key, keys: Sequence[Key]) -> str:
     if len(set(namesakes)) == len(namesakes) and allowed.issuperset(namesakes):
         return label
     return ""
+
+
+def name_in_result(name: str) -> str:
+    """How the text of a result calls the key that a command has used: a URI by its label, if it has one."""
+    if name.startswith(SCHEME) and (label := Uri.parse(name).label):
+        return text(label)
+    return name
 
 
 def needs_other_half(name: KeyName, fitting: Sequence[Key], classes: Sequence[ObjectClass]) -> bool:

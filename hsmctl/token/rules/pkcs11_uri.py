@@ -151,6 +151,11 @@ def _around(token: str, object_class: ObjectClass) -> tuple[str, str]:
     return SCHEME + (f"token={_encoded(token.encode())};" if token else ""), f";type={kind}" if kind else ""
 
 
+def pair_uri(key: Key) -> str:
+    """A URI without the object class, so that a command can take the half of a key pair that it needs."""
+    return str(Uri(label=key.identity.label, key_id=key.identity.key_id))
+
+
 def uri_to_type(identity: Identity, fingerprint: str = "") -> str:
     """The URI of an object, for a command to be typed. A very long label is left out if there is an id."""
     uri = uri_of(identity, fingerprint=fingerprint)
