@@ -204,6 +204,7 @@ def run(
         environ=environ,
         age=age,
     )
+    out.in_context = lambda advice: _in_context(advice, session)
     try:
         code = _invoke(arguments, session)
         out.flush()

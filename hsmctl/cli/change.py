@@ -132,7 +132,7 @@ def run_change(
         return session.show(plan_view(plan), plan_document(plan), region=plan.region, code=code)
     shown = plan if session.out.format is Format.WIDE else summarized(plan)
     for line in plan_lines(plan_document(shown)):
-        session.out.say(clipped(line))
+        session.out.say(session.out.in_context(clipped(line)))
     from hsmctl.change.operations import check_preconditions
 
     check_preconditions(shown)

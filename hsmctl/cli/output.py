@@ -69,6 +69,8 @@ class Output:
     colour: bool = True
     context: str = ""
     """The name of the chosen context, for hints."""
+    in_context: Callable[[str], str] = str
+    """Gives the commands in a line of advice the options that chose the context."""
     risk: str = ""
     """A danger that the command leaves behind; its answer or its error begins with this sentence."""
     _has_said_risk: bool = False
@@ -233,8 +235,11 @@ class Output:
         """Write a table or details; if there is nothing to show, say so on standard error."""
         if view.nothing and not view.items(document):
             self.say(view.nothing)
-        else:
-            self.text(view.lines(document, Page(now=now, wide=self.format is Format.WIDE, width=self._width)))
+            return
+        lines = view.lines(document, Page(now=now, wide=self.format is Format.WIDE, width=self._width))
+        if view.advises:
+            lines = map(self.in_context, lines)
+        self.text(lines)
 
     def _nagios(self, check: Check, *, lab: bool) -> int:
         self._status(check.level, check.says, check.figures, lab=lab)
@@ -252,7 +257,7 @@ class Output:
 
     def _warn(self, warnings: Iterable[str]) -> None:
         for warning in warnings:
-            self.say(f"warning: {warning}")
+            self.say(f"warning: {self.in_context(warning)}")
 
     def write(self, line: str) -> None:
         """Write a line to standard output as it is."""

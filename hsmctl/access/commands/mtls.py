@@ -225,4 +225,5 @@ STATUS: View[MtlsStatus] = View(
     lines=_lines,
     names=lambda document: [row.reference for row in document.anchors],
     items=lambda document: document.anchors,
+    advises=True,
 )

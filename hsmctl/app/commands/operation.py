@@ -261,4 +261,5 @@ SHOW: View[OperationShown] = View(
     lines=_show_lines,
     names=lambda shown: [shown.operation.operation_id],
     items=lambda shown: shown.steps,
+    advises=True,
 )

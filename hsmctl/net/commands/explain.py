@@ -187,6 +187,7 @@ EXPLAIN: View[NetExplained] = View(
     names=lambda document: dict.fromkeys(map(_name, _not_reachable(document.pairs))),
     items=lambda document: document.pairs,
     check=_check,
+    advises=True,
 )
 
 verbs = (explain,)

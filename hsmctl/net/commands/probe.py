@@ -233,6 +233,7 @@ PROBE: View[NetProbed] = View(
     names=_unreachable_names,
     items=lambda document: document.pairs,
     check=_check,
+    advises=True,
 )
 
 

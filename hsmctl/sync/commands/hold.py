@@ -93,6 +93,7 @@ SET: View[HoldRow] = View(
         f"  hsmctl sync hold release {row.cluster} --reason TEXT",
     ],
     names=lambda row: [row.cluster],
+    advises=True,
 )
 RELEASED: View[HoldRow] = View(
     schema="sync.hold.release@1",
