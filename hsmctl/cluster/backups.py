@@ -327,10 +327,10 @@ class Backups(Service):
     def _deletable(self, backup: Backup) -> Precondition:
         """Check whether the backup can be deleted now."""
         if not backup.cluster_id:  # a copy from another region
-            return can_be_deleted(backup, (), None, self.drills())
+            return can_be_deleted(backup, (), None, self.drills(), self.plane.region)
         cluster = next(iter(self.plane.clusters([backup.cluster_id])), None)
         backups = self.plane.backups(backup.cluster_id)
-        return can_be_deleted(backup, backups, cluster, self.drills())
+        return can_be_deleted(backup, backups, cluster, self.drills(), self.plane.region)
 
     def _sharing_plan(self, title: str, backup: Backup, accounts: Sequence[str], warnings: tuple[str, ...]) -> Plan:
         says = "stop sharing it"

@@ -19,6 +19,7 @@ from hsmctl.base.text_format import counted, shell_word, some
 from hsmctl.change.operation_run import Run
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Step
+from hsmctl.cluster.rules.backup import aws_deletion
 from hsmctl.cluster.rules.cluster_steps import DeletedCluster
 from hsmctl.connection import Service
 from hsmctl.host.rules.serving import hsm_addresses
@@ -74,14 +75,16 @@ class Leftovers(Service):
         backups = self.plane.backups(cluster.cluster_id)
         backup_ids = [backup.backup_id for backup in backups if backup.state not in _GONE_BACKUPS]
         if backup_ids:
-            command = f"hsmctl backup delete {backup_ids[0]}"
-            yield f"{counted(len(backup_ids), 'backup')} with its keys ({some(backup_ids)}); to remove one: {command}"
+            left = f"{counted(len(backup_ids), 'backup')} with its keys ({some(backup_ids)})"
+            yield f"{left}; only to destroy the keys, for each: {aws_deletion('ID', cluster.region)}"
 
     def _passwords(self, cluster: Cluster) -> Iterator[str]:
         passwords = self.use(Passwords)
         users_by_place = self._places(cluster)
         others = other_clusters(cluster, self.account.described())
         places_of_others = {other.cluster_id: self._places(other) for other in others}
+        own_backup_ids = {backup.backup_id for backup in self.plane.backups(cluster.cluster_id)}
+        restored_ids = [other.cluster_id for other in others if other.source_backup_id in own_backup_ids]
         for place, user in users_by_place.items():
             with suppress(HsmctlError):  # one that cannot be read may exist
                 if passwords.storage(place, user).read() is None:
@@ -90,6 +93,8 @@ class Leftovers(Service):
             sharing_ids = [cluster_id for cluster_id, places in places_of_others.items() if place in places]
             if sharing_ids:
                 yield f"{sentence}; keep it for {some(sharing_ids)}"
+            elif restored_ids:
+                yield f"{sentence}; keep it for {some(restored_ids)}, restored from its backup with the same users"
             else:
                 yield f"{sentence}; once no backup needs it: {_removal(place, cluster.region)}"
 

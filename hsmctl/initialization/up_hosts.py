@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -10,12 +11,13 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.text_format import shell_word, some
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState
+from hsmctl.initialization.absent_users import cluster_table
 from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.rules.host_use import (
     OtherUse,
@@ -66,7 +68,7 @@ class ChosenHosts:
     """Activates the cluster, creates its users and checks it."""
     others: tuple[UpHost, ...]
     warnings: tuple[str, ...]
-    """One for each host that is left out."""
+    """About the hosts that are left out."""
 
 
 class UpHosts(Service):
@@ -112,11 +114,16 @@ class UpHosts(Service):
                 reasons_by_name[name] = f"its CloudHSM client cannot be changed ({host.state.locked})"
         main = main or hosts[0]
         reasons_by_name.pop(main.name, None)
-        return ChosenHosts(
-            main=main,
-            others=tuple(host for host in hosts if host is not main and host.name not in reasons_by_name),
-            warnings=tuple(left_out_warning(name, why, cluster) for name, why in reasons_by_name.items()),
-        )
+        others = tuple(host for host in hosts if host is not main and host.name not in reasons_by_name)
+        warnings = [left_out_warning(name, why, cluster) for name, why in reasons_by_name.items()]
+        foreign_names = [host.name for host in hosts if host.use and host.name in reasons_by_name]
+        if foreign_names and not self._listed_names(cluster):
+            own_names = json.dumps([host.name for host in (main, *others)], ensure_ascii=False)
+            warnings.append(
+                f"status will expect {some(foreign_names)} to reach this cluster too, "
+                f"until you set clients = {own_names} under {cluster_table(self.context, cluster)}"
+            )
+        return ChosenHosts(main=main, others=others, warnings=tuple(warnings))
 
     def activating_name(self, cluster: Cluster) -> str | None:
         """The host that would activate the cluster: the main one, or the first if that is unknown; None without any."""

@@ -107,6 +107,8 @@ def test_a_backup_that_is_still_needed_cannot_be_deleted(cluster: Cluster, name:
     plan = connection.use(Backups).plan_delete(connection.use(Backups).show(name))
     (unmet,) = plan.unmet
     assert why in unmet.why
+    assert ("older backup" in unmet.fix) == (name == NEWEST)
+    assert (f"aws cloudhsmv2 delete-backup --backup-id {name}" in unmet.fix) == (why == "is deleted")
     with pytest.raises(Conflict):
         run(connection, plan)
     assert all(backup.state is BackupState.READY for backup in outside.plane.backup_list)

@@ -75,14 +75,14 @@ def test_backups_that_cannot_be_listed_refuse():
 def test_a_newer_backup_that_is_not_ready_does_not_free_the_older_one(state):
     older = replace(BACKUP, backup_id="backup-old", created=NOW - timedelta(days=1))
     newer = replace(BACKUP, state=state)
-    assert can_be_deleted(older, [older, BACKUP], three_hsms()).holds
-    assert not can_be_deleted(older, [older, newer], three_hsms()).holds
+    assert can_be_deleted(older, [older, BACKUP], three_hsms(), (), "eu-central-1").holds
+    assert not can_be_deleted(older, [older, newer], three_hsms(), (), "eu-central-1").holds
     assert not is_ready(newer).holds
 
 
 def test_a_copied_backup_without_a_cluster_can_be_deleted():
     copied = replace(BACKUP, cluster_id="")
-    assert can_be_deleted(copied, [copied], None).holds
+    assert can_be_deleted(copied, [copied], None, (), "eu-central-1").holds
 
 
 @pytest.mark.parametrize(("created", "freshness"), [(NOW - SPAN, Freshness.FRESH), (None, Freshness.NONE)])

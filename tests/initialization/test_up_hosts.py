@@ -304,7 +304,7 @@ def test_a_deletion_ends_with_what_is_left(original: Region) -> None:
     ran = original.run("cluster", "delete", name, "--confirm", name[-6:])
     assert ran.code == 0, ran.err
     for words in (
-        f"hsmctl backup delete {BACKUP}",
+        f"with its keys ({BACKUP}); only to destroy the keys, for each: aws cloudhsmv2 delete-backup --backup-id ID",
         "aws secretsmanager delete-secret --secret-id hsm/admin",
         "aws ssm delete-parameter --name /hsm/admin2",
         "aws ec2 delete-security-group --group-id sg-0c",
@@ -327,6 +327,35 @@ def test_a_shared_password_is_kept_and_a_denied_read_does_not_fail_a_deletion(or
     assert (ran.code, "delete-secret" in ran.out) == (0, False)
     assert f"keep it for {world.CLUSTER}" in ran.out
     assert "not checked: ec2:DescribeSecurityGroups" in ran.out
+
+
+def test_passwords_are_kept_for_a_restored_cluster_whose_settings_lack_them(original: Region) -> None:
+    name = original.park()
+    own_settings = {world.CLUSTER: ClusterEntry(passwords={"admin": Source(SourceKind.PROMPT)})}
+    original.plane.held[world.CLUSTER] = replace(world.three_hsms(), source_backup_id=BACKUP)
+    original.outside[GroupLeftovers] = SimpleNamespace(naming=lambda _: [])
+    ran = original.run(
+        "cluster", "delete", name, "--confirm", name[-6:], context=replace(CONTEXT, cluster=own_settings)
+    )
+    assert (ran.code, "delete-secret" in ran.out) == (0, False)
+    assert f"keep it for {world.CLUSTER}, restored from its backup" in ran.out
+
+
+def test_a_plan_says_how_to_keep_the_hosts_of_another_cluster_out_of_its_status(region: Region) -> None:
+    region.clients.hosts["app2"] = OTHER
+    advice = 'status will expect app2 to reach this cluster too, until you set clients = ["app1", "app3"] under'
+    assert advice in region.run(*UP, "--dry-run").out
+    listed = replace(WITH_HOSTS, cluster={"orders": ClusterEntry(clients=("app1", "app2"))})
+    assert "status will expect" not in region.run(*UP, "--dry-run", context=listed).out
+
+
+def test_advice_in_plans_and_results_names_the_chosen_context(original: Region) -> None:
+    original.outside[GroupLeftovers] = SimpleNamespace(naming=lambda _: [])
+    (original.folder / "config.toml").write_text("[context.prod]\n")
+    assert "hsmctl --context prod client fix app1" in original.run("-c", "prod", *RESTORE, "--dry-run").out
+    name = original.park()
+    ran = original.run("-c", "prod", "cluster", "delete", name, "--confirm", name[-6:])
+    assert "hsmctl --context prod client configure app1" in ran.out
 
 
 def test_a_host_with_several_clusters_is_never_switched(region: Region) -> None:

@@ -66,17 +66,20 @@ class BackupAge:
 
 
 def can_be_deleted(
-    backup: Backup, backups: Sequence[Backup], cluster: Cluster | None, drills: Sequence[PastDrill] = ()
+    backup: Backup, backups: Sequence[Backup], cluster: Cluster | None, drills: Sequence[PastDrill], region: str
 ) -> Precondition:
     """The backup can be deleted: it is not the newest READY one, and the cluster's keys are also in HSMs."""
     objection = ""
+    fix = "delete an older backup instead: hsmctl backup list"
     newest = None
     if backup.cluster_id:
         newest = newest_ready(backups, backup.cluster_id)
     if backup.cluster_id and (cluster is None or cluster.state is ClusterState.DELETED):
         objection = f"{backup.cluster_id} is deleted: its keys exist only in backups"
+        fix = f"hsmctl does not delete it; only to destroy the keys: {aws_deletion(backup.backup_id, region)}"
     elif cluster is not None and not existing_hsms(cluster):
         objection = f"{cluster.cluster_id} has no HSMs: its keys exist only in backups"
+        fix = "keep its backups until it has an HSM again, or is deleted"
     elif newest is not None and newest.backup_id == backup.backup_id:
         objection = f"it is the newest READY backup of {backup.cluster_id}"
     elif backup.cluster_id and newest_ready(without_failed(backups, drills), backup.cluster_id) == backup:
@@ -88,8 +91,13 @@ def can_be_deleted(
         holds=not objection,
         inputs=BackupInputs(backup=backup.backup_id).stored(),
         why=objection or "a newer backup is READY",
-        fix="delete an older backup instead: hsmctl backup list",
+        fix=fix,
     )
+
+
+def aws_deletion(backup_id: str, region: str) -> str:
+    """The AWS CLI's command that deletes a backup, which hsmctl leaves to the operator if no HSM has the keys."""
+    return f"aws cloudhsmv2 delete-backup --backup-id {backup_id} --region {region}"
 
 
 def checked(cluster: Cluster, backups: Sequence[Backup], now: datetime, max_age: timedelta) -> BackupAge:
