@@ -83,7 +83,8 @@ def _cli_output(data: bytes) -> None:
 
 def _cli_prompt(data: bytes) -> None:
     texts = data.decode(errors="replace").split("\f")
-    terminal = ScriptedTerminal(texts, 1 + len(data) % 200)
+    smallest_piece = 1 + len(data) // 256  # each piece costs a search of up to 4 KiB
+    terminal = ScriptedTerminal(texts, smallest_piece + len(data) % 200)
     _result(CliDialog(terminal, SystemClock(), 1).ask, "login", {PASSWORD: _SECRET})
     for text, _ in zip(texts, terminal.sent[1:], strict=False):
         assert ":" in text, "the password was sent without a question"
