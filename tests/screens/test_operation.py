@@ -60,16 +60,18 @@ async def test_an_hsm_is_added_through_the_plan_that_was_shown(tmp_path: Path) -
 
 
 async def test_what_was_typed_for_one_change_is_not_used_for_the_next(tmp_path: Path) -> None:
-    connection = World().hsmctl(folder=tmp_path)
+    world = World()
+    connection = world.hsmctl(folder=tmp_path)
     asked: list[str] = []
     connection.ask = partial(_answer, asked)
     async with staged(connection) as stage:
         await _armed_at_cluster(stage)
-        for _ in range(2):
+        for hsms in (4, 5):
             connection.asked(Prompt(PromptKind.NEW_PASSWORD, "ann"), None)
             await stage.enter("add")
-            await stage.sees("Create an HSM")
+            await stage.until(lambda: stage.app.focused and stage.app.focused.id == "cancel", "the plan")
             await stage.press("right", "enter")
+            await stage.until(partial(_has_ended_with, hsms, world, stage), "the end of the change")
             await stage.settle()
     assert asked == ["password of crypto_user", "new password of ann", "new password of ann"]
 
@@ -225,6 +227,11 @@ async def _armed_at_cluster(stage: Stage) -> None:
     await stage.enter("arm")
     await stage.press("2")
     await stage.sees(HSMS[0], "WRITE")
+
+
+def _has_ended_with(hsms: int, world: World, stage: Stage) -> bool:
+    is_running = any(run.running for run in stage.app.session.fleet.runs)
+    return len(world.plane.held[CLUSTER].hsms) == hsms and not is_running
 
 
 def _plan() -> Plan:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
@@ -75,7 +76,7 @@ class Stage:
 
     async def settle(self) -> None:
         """Wait until all requests are answered, and those that follow from the answers, and the screen is drawn."""
-        await self.app.workers.wait_for_complete()
+        await self._answered()
         await self.pilot.pause()
         deadline = time.monotonic() + HELD_AFTER
         while not all(worker.is_finished for worker in self.app.workers) and time.monotonic() < deadline:
@@ -84,7 +85,7 @@ class Stage:
     async def press(self, *keys: str) -> None:
         """Press keys and wait until their requests are answered."""
         await self.pilot.press(*keys)
-        await self.app.workers.wait_for_complete()
+        await self._answered()
 
     async def enter(self, line: str) -> None:
         """Enter a command after `:`."""
@@ -102,6 +103,15 @@ class Stage:
             waited = time.monotonic() - began
             assert waited < PATIENCE, f"{what} is not on the screen:\n{self.text}"
             await self.pilot.pause(max(0.01, waited / 10))  # each look draws the screen
+
+    async def _answered(self) -> None:
+        """A request that waits for a window which stayed open fails the test, instead of holding up the suite."""
+        if all(worker.is_finished for worker in self.app.workers):
+            return
+        waiting = asyncio.ensure_future(self.app.workers.wait_for_complete())
+        await asyncio.wait([waiting], timeout=2 * PATIENCE)
+        assert waiting.done(), f"a request is not answered:\n{self.text}"
+        waiting.result()
 
     async def _until(self, shown: Callable[[str], bool], parts: Sequence[str]) -> None:
         await self.until(lambda: shown(self.text), parts)
