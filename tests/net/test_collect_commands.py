@@ -105,6 +105,13 @@ def test_the_output_format_of_collect_stands_before_the_noun(tmp_path: Path) -> 
     assert "Output format" not in help_text
 
 
+@pytest.mark.parametrize("options", [(), ("--exposure",)])
+def test_a_snapshot_needs_a_client(options: tuple[str, ...], tmp_path: Path) -> None:
+    ran = net(world_of(scenario("same-vpc")), tmp_path, "collect", *options, "-o", str(tmp_path / "net.json"))
+    assert (ran.code, "no client to collect data for" in ran.err) == (ExitCode.USAGE, True)
+    assert not (tmp_path / "net.json").exists()
+
+
 def test_a_device_is_never_replaced_by_a_file(tmp_path: Path) -> None:
     world = world_of(scenario("same-vpc"))
     assert net(world, tmp_path, "collect", "--client", "eni-app", "-o", "/dev/null").code == ExitCode.OK

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import click
 
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.settings_hints import access_hint
@@ -105,6 +105,9 @@ def collect(
     )
     target_cluster = options.cluster_of(session, question)
     ends, _ = options.endpoints_of(session, target_cluster, question)
+    if exposure and not ends.clients:
+        why = "a snapshot names one, and none is given or registered"
+        raise UsageError("no client to collect data for", why, "hsmctl net collect --exposure --client ID|IP|CIDR")
     if exposure:
         collector = session.connection.use(NetCollector)
         collection = collector.collect_exposure(ends, port=question.first_port, hsm_id=hsm, fresh=fresh)
