@@ -133,3 +133,8 @@ def test_only_entries_of_audit_logs_are_folded():
 )
 def test_hsms_are_named_before_other_resources(names, shown):
     assert where(names) == shown
+
+
+def test_entries_of_different_users_are_not_folded():
+    groups = folded([entry(user="app"), entry(user="billing"), entry(user="app")])
+    assert [(group.first.who, len(group.members)) for group in groups] == [("app", 2), ("billing", 1)]

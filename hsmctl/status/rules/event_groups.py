@@ -23,6 +23,10 @@ class GroupableEvent(Protocol):
         """The operation, opcode or kind of record."""
 
     @property
+    def who(self) -> str | None:
+        """Who did it."""
+
+    @property
     def on(self) -> Sequence[str]:
         """What it is about."""
 
@@ -40,7 +44,7 @@ Event = TypeVar("Event", bound=GroupableEvent)
 
 @dataclass(frozen=True, slots=True)
 class EventGroup(Generic[Event]):
-    """Consecutive events of one kind on the same HSMs; usually only one event."""
+    """Consecutive events of one kind by one user on the same HSMs; usually only one event."""
 
     members: tuple[Event, ...]
     """Oldest first."""
@@ -57,17 +61,17 @@ class EventGroup(Generic[Event]):
 
 
 def folded(events: Iterable[Event]) -> Iterator[EventGroup[Event]]:
-    """Group consecutive events of the same kind on the same HSMs, oldest first.
+    """Group consecutive events of the same kind and user on the same HSMs, oldest first.
 
     Only the HSMs' audit logs have such series.
     """
     for _, run in groupby(events, key=lambda event: (event.source, event.on, event.weight, event.failed)):
-        alike: dict[str, list[Event]] = {}
+        alike: dict[tuple[str, str | None], list[Event]] = {}
         for number, event in enumerate(run):
             kind = event.what
             if event.source != EventSource.AUDIT:
                 kind = str(number)  # a group of its own
-            alike.setdefault(kind, []).append(event)
+            alike.setdefault((kind, event.who), []).append(event)
         yield from (EventGroup(tuple(members)) for members in alike.values())
 
 
