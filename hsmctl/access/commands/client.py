@@ -453,4 +453,5 @@ CHECK: View[ClientCheck] = View(
     names=_host_names,
     items=lambda document: document.findings,
     check=_verdict,
+    advises=True,
 )
