@@ -159,7 +159,7 @@ def _count_forks_as_descendants() -> None:
 
     def descendants(pid: int) -> list[int]:
         with suppress(FileNotFoundError, ValueError):
-            return [int(_note_of_fork(pid).read_text())]
+            return [int(_note_of_fork(pid).read_text()), *real(pid)]  # a killed fork's note outlives its id
         return real(pid)
 
     hosts.descendants = descendants

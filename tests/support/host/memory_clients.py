@@ -390,6 +390,8 @@ class MemoryClients:
     def look(self, host: str) -> ClientState:
         if host in self.errors:
             raise self.errors[host]
+        if host not in self.hosts:
+            raise Conflict(f"no client {host}")
         entry = ConfiguredCluster(
             cluster_id=self.cluster_id,
             addresses=self.hosts[host],

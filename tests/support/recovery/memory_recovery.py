@@ -37,6 +37,12 @@ class MemoryRecovery:
     def addresses(self, region, source):
         return ("10.0.0.9",) if self.instances.get(source) == region else ()
 
+    def origins(self, region, source):
+        return ()
+
+    def not_admitted(self, cluster, peers):
+        return tuple(peers)
+
     def sources(self, cluster):
         return tuple(self.admitted.get(cluster.cluster_id, ()))
 

@@ -7,6 +7,7 @@ import os
 import random
 import socket
 import subprocess
+import traceback
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from support.screens.random_user import RandomUser
 from support.screens.stage import staged
 from support.world import CLUSTER, World, aes, aws_context, lab_context
 from support.world_faults import FAULTS, healthy
+from textual.worker import WorkerFailed
 
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
@@ -69,6 +71,8 @@ async def use_at_random(folder: Path, seed: int, count: int) -> RandomUser:
             await _session(user, chance, session_folder, min(count, user.sent + _SESSION))
         except BaseException as error:
             error.add_note("\n".join((f"seed {seed}, event {user.sent}; the last events:", *user.last_events)))
+            if isinstance(error, WorkerFailed):
+                error.add_note("".join(traceback.format_exception(error.error)))
             raise
     return user
 
