@@ -8,11 +8,13 @@ from typing import TYPE_CHECKING, TypeVar
 from hsmctl.screens.signals import terminal_is_gone
 from hsmctl.screens.widgets.glyph import AsciiFilter
 from hsmctl.screens.widgets.key_queue import KeyQueue
+from hsmctl.screens.widgets.notification import TimelyNotification
 from hsmctl.screens.widgets.theme import DARK, THEMES, mixed_colours
 from textual.app import App
 from textual.css.query import NoMatches
 from textual.events import Event, Key, MouseEvent, Paste
 from textual.filter import LineFilter
+from textual.notifications import Notify
 from textual.screen import Screen
 from textual.worker import WorkerFailed
 
@@ -52,6 +54,10 @@ class BaseApp(App[Result]):
     def on_mount(self) -> None:
         """Show each notification once, however many windows are open."""
         self.screen_change_signal.subscribe(self, self._hide_covered_toasts)
+
+    def on_notify(self, event: Notify) -> None:
+        """Runs before Textual's own handler, which keeps the notification."""
+        event.notification = TimelyNotification(**vars(event.notification))
 
     def _hide_covered_toasts(self, _: Screen[object]) -> None:
         """Textual shows them again when their screen is uncovered."""

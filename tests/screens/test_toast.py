@@ -51,3 +51,13 @@ async def test_a_toast_is_shown_once_while_a_window_opens_and_closes() -> None:
         await stage.press("escape")
         await stage.misses("A window")
         await stage.sees("only once")
+
+
+async def test_a_toast_that_is_made_just_after_its_notification_has_expired_gets_no_negative_timer() -> None:
+    async with opened() as stage:
+        stage.app.notify("nearly over", timeout=60)
+        await stage.sees("nearly over")
+        (notification,) = stage.app._notifications
+        notification.raised_at -= 61
+        assert notification.has_expired
+        assert Toast(notification)._timeout > 0
