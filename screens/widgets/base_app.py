@@ -9,6 +9,7 @@ from hsmctl.screens.signals import terminal_is_gone
 from hsmctl.screens.widgets.glyph import AsciiFilter
 from hsmctl.screens.widgets.key_queue import KeyQueue
 from hsmctl.screens.widgets.notification import TimelyNotification
+from hsmctl.screens.widgets.palette import Palette
 from hsmctl.screens.widgets.theme import DARK, THEMES, mixed_colours
 from textual.app import App
 from textual.css.query import NoMatches
@@ -63,6 +64,11 @@ class BaseApp(App[Result]):
         """Textual shows them again when their screen is uncovered."""
         for screen in self.screen_stack[:-1]:
             screen.query_children("ToastRack").set(display=False)
+
+    def action_command_palette(self) -> None:
+        """Open the command palette, unless it is open."""
+        if self.use_command_palette and not isinstance(self.screen, Palette):
+            self.push_screen(Palette(id="--command-palette"))
 
     async def on_event(self, event: Event) -> None:
         """Put keys and clicks into the queue. A key that comes back unused is dropped: another screen may be open."""

@@ -9,7 +9,7 @@ from support.screens.contexts import configured
 from support.screens.random_use import confine, use_at_random
 from support.screens.stage import opened
 from support.world import World, aws_context
-from textual.events import Key, MouseDown, MouseUp, Paste
+from textual.events import Click, Key, MouseDown, MouseUp, Paste
 from textual.widgets import Static
 
 
@@ -98,6 +98,14 @@ async def test_the_palette_takes_a_page_key_without_room_for_its_list():
         await stage.press("ctrl+p")
         await stage.until(lambda: stage.app.screen.query_one("CommandList").option_count, "the commands")
         await stage.press("pageup", "pagedown")
+        assert stage.app.bug is None
+
+
+async def test_the_palette_takes_a_click_from_before_the_terminal_became_smaller():
+    async with opened(size=(40, 12)) as stage:
+        await stage.press("ctrl+p")
+        stage.app.screen.post_message(Click(None, 183, 17, 0, 0, button=1, shift=False, meta=False, ctrl=False))
+        await stage.until(lambda: stage.app.bug or not stage.app.screen.query("CommandList"), "the closed palette")
         assert stage.app.bug is None
 
 
