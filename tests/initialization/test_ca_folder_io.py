@@ -61,7 +61,7 @@ def test_the_key_file_is_encrypted_and_private(tmp_path: Path, authority: Author
     assert b"BEGIN ENCRYPTED PRIVATE KEY" in key.read_bytes()
     assert key.stat().st_mode & 0o777 == 0o600
     assert key.parent.stat().st_mode & 0o777 == 0o700
-    with pytest.raises(ValueError, match="password"):
+    with pytest.raises(ValueError, match=r"password|deserialize"):  # one in 256 wrong keys gives valid padding
         load_pem_private_key(key.read_bytes(), b"wrong")
     assert [path.name for path in sorted(key.parent.iterdir())] == [KEY, CERTIFICATE]
 
