@@ -371,6 +371,9 @@ class HsmctlApp(SessionApp):
     def _form_opened(self, event: FormOpened) -> None:
         from hsmctl.screens.views.command_form import open_form
 
+        if event.screen not in self.screen_stack:  # another screen or context was opened meanwhile
+            event.window.leave()
+            return
         open_form(
             cast("BaseScreen", event.screen), event.window, event.command, event.arguments, suggested=event.suggested
         )

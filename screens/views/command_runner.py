@@ -92,5 +92,5 @@ class CommandRunner:
 
         window = WaitWindow()
         self._screen.app.push_screen(window)
-        self._screen.post_message(FormOpened(self._screen, command, arguments, window, suggested=suggested))
+        self._screen.app.post_message(FormOpened(self._screen, command, arguments, window, suggested=suggested))
         return window

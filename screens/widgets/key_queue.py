@@ -50,6 +50,8 @@ class KeyQueue:
 
     async def point(self, event: MouseEvent) -> None:
         """Deliver what the mouse did, and wait for the effect of a click. It is never kept for a later window."""
+        if not self._app.screen_stack:  # the app is closing
+            return
         try:
             target, _ = self._app.get_widget_at(event.x, event.y)
         except NoWidget:
@@ -96,7 +98,7 @@ class KeyQueue:
 
     @property
     def _covered(self) -> bool:
-        return self._app.screen.has_class(COVER)
+        return bool(self._app.screen_stack) and self._app.screen.has_class(COVER)
 
 
 def _way_up(widget: DOMNode) -> Sequence[DOMNode]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from hsmctl.screens.views.context_form import ContextCompleted
 from hsmctl.screens.widgets.key_queue import _wait_until_handled
 from hsmctl.screens.widgets.window import Window
 from support.screens.contexts import configured
@@ -49,6 +50,24 @@ async def test_keys_after_quit_are_dropped():
         stage.app.exit()
         await stage.app.on_event(Key("colon", ":"))
         assert not stage.app.screen.query("CommandLine")
+
+
+async def test_input_after_the_last_screen_has_closed_is_dropped():
+    async with opened() as stage:
+        app = stage.app
+    await app.on_event(Key("escape", None))
+    await app.on_event(MouseDown(None, 2, 2, 0, 0, 1, shift=False, meta=False, ctrl=False))
+    assert (app.screen_stack, app.bug) == ([], None)
+
+
+async def test_a_form_of_a_context_that_was_left_meanwhile_does_not_open():
+    async with opened() as stage:
+        await stage.press("2")
+        screen = stage.app.current_screen
+        cover = screen.runner.open_form(screen.menu.named("add"), "")
+        stage.app.on_context_completed(ContextCompleted(World().hsmctl(aws_context())))
+        await stage.until(cover.left.is_set, "the end of the form")
+        assert stage.app.bug is None
 
 
 def test_a_configuration_that_is_broken_meanwhile_offers_no_context(tmp_path):
