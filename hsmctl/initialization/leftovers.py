@@ -96,7 +96,8 @@ class Leftovers(Service):
             elif restored_ids:
                 yield f"{sentence}; keep it for {some(restored_ids)}, restored from its backup with the same users"
             else:
-                yield f"{sentence}; once no backup needs it: {_removal(place, cluster.region)}"
+                removal = _removal(place, cluster.region)
+                yield f"{sentence}; once no backup or restored copy needs it, in any region or account: {removal}"
 
     def _places(self, cluster: Cluster) -> dict[str, str]:
         """The users by the places of their passwords: those in the context, and those that operations have used."""

@@ -305,7 +305,7 @@ def test_a_deletion_ends_with_what_is_left(original: Region) -> None:
     assert ran.code == 0, ran.err
     for words in (
         f"with its keys ({BACKUP}); only to destroy the keys, for each: aws cloudhsmv2 delete-backup --backup-id ID",
-        "aws secretsmanager delete-secret --secret-id hsm/admin",
+        "restored copy needs it, in any region or account: aws secretsmanager delete-secret --secret-id hsm/admin",
         "aws ssm delete-parameter --name /hsm/admin2",
         "aws ec2 delete-security-group --group-id sg-0c",
         "of sg-0a that name sg-0c",
