@@ -65,6 +65,19 @@ def add_client(path: Path, name: str, entry: Mapping[str, Any]) -> None:
     _save(path, changed, expected)
 
 
+def add_cluster_table(path: Path, name: str, cluster: str, settings: Mapping[str, Any]) -> None:
+    """Give a cluster its table in a context of the file.
+
+    Raises:
+        Conflict: the file is written in a way that cannot be edited automatically, or has that table by now.
+    """
+    text = _text(path)
+    expected = tomllib.loads(text)
+    expected.setdefault("context", {}).setdefault(name, {}).setdefault("cluster", {})[cluster] = dict(settings)
+    end = _line_end(text)
+    _save(path, f"{text}{end}[context.{_key(name)}.cluster.{_key(cluster)}]{end}{_lines(settings, text)}", expected)
+
+
 def _lines(settings: Mapping[str, Any], text: str) -> str:
     return "".join(f"{_key(key)} = {_value(value)}{_line_end(text)}" for key, value in settings.items())
 

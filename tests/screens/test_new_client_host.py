@@ -11,7 +11,7 @@ from hsmctl.screens.state.new_client_host import with_new_host
 from support.world import World, lab_context
 
 from hsmctl.app.form_fields import FormAnswer
-from hsmctl.base.errors import Unreachable, UsageError
+from hsmctl.base.errors import Conflict, Unreachable, UsageError
 
 TYPED = {"host": ("app2",), "ssh": ("ec2-user@10.0.0.8",), "source": ("10.0.0.8",), "sudo": ("yes",)}
 
@@ -34,6 +34,31 @@ def test_it_is_saved_once_after_the_other_hosts(clients: str, tmp_path: Path) ->
     assert connection.context.clients[-1].name == "app2"
     with pytest.raises(UsageError, match="other settings"):
         with_new_host(connection, path, {**TYPED, "sudo": ()}, FormAnswer)
+
+
+def test_the_host_of_a_restore_serves_the_new_cluster_alone(tmp_path: Path) -> None:
+    path = tmp_path / "config.toml"
+    path.write_text("[context.prod]\n")
+    connection = World().hsmctl(replace(lab_context(), name="prod"))
+    earlier_hosts = connection.context.clients
+    for name in ("orders copy", "orders copy", "cluster-copy", "renamed"):
+        with_new_host(connection, path, {**TYPED, "name": (name,), "backup": ("backup-a2b3c4d5e6f",)}, FormAnswer)
+    saved = tomllib.loads(path.read_text())["context"]["prod"]
+    assert saved["cluster"] == {"orders copy": {"clients": ["app2"]}, "renamed": {"clients": ["app2"]}}
+    assert len(saved["clients"]) == 1
+    assert [host.name for host in connection.context_of("renamed").clients] == ["app2"]
+    assert connection.context_of("orders").clients == earlier_hosts
+
+
+def test_a_host_is_not_saved_twice_if_the_table_cannot_be_written(tmp_path: Path) -> None:
+    path = tmp_path / "config.toml"
+    path.write_text("[context.prod]\ncluster = {}\n")
+    connection = World().hsmctl(replace(lab_context(), name="prod"))
+    for _ in range(2):
+        with pytest.raises(Conflict, match="cannot be edited"):
+            with_new_host(connection, path, {**TYPED, "name": ("copy",), "backup": ("backup-a2b3c4d5e6f",)}, FormAnswer)
+    assert len(tomllib.loads(path.read_text())["context"]["prod"]["clients"]) == 1
+    assert not connection.context.cluster
 
 
 def test_a_host_that_does_not_answer_is_not_kept(tmp_path: Path) -> None:
