@@ -24,6 +24,7 @@ TEST_TOKEN = form_command(
     changes=False,
     label="test mechanisms",
 )
+ADD_CLIENT = form_command("add_client", "make a host a client of a cluster", "client", "add", key="plus")
 EXPOSURE = report_command(
     "exposure",
     "list what can reach the HSMs but is no client of the context",

@@ -28,7 +28,7 @@ from hsmctl.screens.state.command_list import DESCRIBE, FIX, PROBE, SHELL
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_hint, error_text
 from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.shared_forms import COLLECT, EXPOSURE, LINKS
+from hsmctl.screens.state.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.fix import fix_action
@@ -54,7 +54,7 @@ from hsmctl.host.rules.probe import PORTS, probe_targets
 from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.past_probe import PastProbe
 
-ADD = form_command("add_client", "make a host a client of a cluster", "client", "add", label="add", key="plus")
+ADD = ADD_CLIENT._replace(label="add")
 REMOVE = form_command(
     "remove_client",
     "take this host out of the cluster's security group",

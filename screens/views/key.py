@@ -63,6 +63,7 @@ def _form(verb: str, says: str, *, changes: bool = True, key: str = "", label: s
 
 
 GENERATE = _form("generate", "create a key for one purpose", key="plus")
+IMPORT = _form("import", "import a key or a certificate from a file", key="i")
 USE = UiCommand(name="use", help="sign, encrypt or do anything else that this key allows", key="U")
 ROTATE = _form("rotate", "create a new key that replaces this one", key="T")
 DISABLE = _form("disable", "disable the marked keys, or this one", key="D")
@@ -77,7 +78,7 @@ KEYS = (
     MARK_ALL,
     GENERATE,
     USE,
-    _form("import", "import a key or a certificate from a file", key="i"),
+    IMPORT,
     EXPORT,
     _form("wrap", "export this key, encrypted (wrapped) with another key"),
     _form("unwrap", "import a wrapped key"),
@@ -267,7 +268,7 @@ class KeyScreen(ClusterOrTokenScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterOrTokenScreen.commands, *KEYS, CHECK, *REPORTS, TEST_TOKEN)
     reload_seconds = 120.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, USE, EXPORT, ROTATE, DISABLE, DELETE, FILTER)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, IMPORT, USE, ROTATE, DELETE, EXPORT, DISABLE, FILTER)
     split = "-beside"
     own: OwnData[Listing]
 
@@ -293,7 +294,7 @@ class KeyScreen(ClusterOrTokenScreen):
         """The commands in the key line; without a key, those that make one."""
         if self.keys_table.rows.items:
             return self.main_commands
-        return GENERATE, self.menu.named("import")
+        return GENERATE, IMPORT
 
     @property
     def selected_id(self) -> str | None:

@@ -15,7 +15,7 @@ from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import ClientPaths, Reachability
 from hsmctl.screens.state.read_network import checked_client, read_paths
-from hsmctl.screens.state.shared_forms import COLLECT, EXPOSURE, LINKS
+from hsmctl.screens.state.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.net_links import link_lines
@@ -188,6 +188,7 @@ class NetScreen(ClusterBaseScreen):
         NEXT_HSM,
         PROBE,
         CLIENT,
+        ADD_CLIENT,
         _EXPOSURE,
         LINKS,
         COLLECT,
@@ -252,14 +253,14 @@ class NetScreen(ClusterBaseScreen):
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line."""
         if not self._reachability.pairs:
-            return CLIENTS, CLIENT, _EXPOSURE
+            return ADD_CLIENT, CLIENTS, CLIENT, _EXPOSURE
         commands = []
         if self._fix:
             commands.append(FIX._replace(label="copy fix"))
         commands += [PROBE, NEXT_HSM]
         if not self.has_class("-narrow"):
             commands.append(SHELL)
-        return *commands, DESCRIBE, _EXPOSURE, CLIENTS
+        return *commands, ADD_CLIENT, DESCRIBE, _EXPOSURE, CLIENTS
 
     def body(self) -> ComposeResult:
         """The verdict, clients by HSMs, a client's links, one path, and its cause and fix beside the other paths."""

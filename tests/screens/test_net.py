@@ -40,6 +40,15 @@ async def test_a_way_that_is_open_is_drawn_hop_by_hop() -> None:
         await stage.sees_line("Security group", "✓ allows", "✓ stateful")
 
 
+async def test_plus_opens_the_form_for_a_client_host() -> None:
+    _, connection, _ = prepared("same-vpc")
+    async with staged(connection) as stage:
+        await stage.press("n")
+        await stage.sees("+ Add client")
+        await stage.pilot.press("plus", "ctrl+j")
+        await stage.sees("Allows the host in the security group")
+
+
 async def test_what_blocks_is_named_with_what_mends_it_and_the_fix_is_copied() -> None:
     _, connection, _ = prepared("client-without-the-group")
     async with staged(connection, (120, 40)) as stage:
