@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import errno
+import faulthandler
 import os
 import random
 import socket
 import subprocess
+import sys
 import traceback
 from dataclasses import replace
 from pathlib import Path
@@ -28,6 +30,8 @@ from hsmctl.connection import Connection
 _SESSION = 500
 """Events after which the UI is closed wherever it is, and opened on another world."""
 _BURSTS_BETWEEN_FAULTS = 60
+_FROZEN_SECONDS = 600.0
+"""A frozen event loop lets no timeout run. A session that takes this long ends the process with its stack."""
 
 
 def confine(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
@@ -67,6 +71,7 @@ async def use_at_random(folder: Path, seed: int, count: int) -> RandomUser:
     while user.sent < count:
         session_folder = folder / f"from-{user.sent}"
         session_folder.mkdir()
+        faulthandler.dump_traceback_later(_FROZEN_SECONDS, exit=True, file=sys.__stderr__)
         try:
             await _session(user, chance, session_folder, min(count, user.sent + _SESSION))
         except BaseException as error:
@@ -74,6 +79,8 @@ async def use_at_random(folder: Path, seed: int, count: int) -> RandomUser:
             if isinstance(error, WorkerFailed):
                 error.add_note("".join(traceback.format_exception(error.error)))
             raise
+        finally:
+            faulthandler.cancel_dump_traceback_later()
     return user
 
 
