@@ -31,7 +31,8 @@ from hsmctl.screens.views.overall_screen import OverallScreen
 from hsmctl.screens.views.registry import commands_by_screen, screen_class
 from hsmctl.screens.views.session_app import SessionApp
 from hsmctl.screens.widgets.theme import SCREEN_CSS, WINDOW_CSS
-from textual import on
+from textual import on, work
+from textual.app import ScreenStackError
 from textual.command import Provider
 from textual.screen import Screen
 
@@ -108,7 +109,10 @@ class HsmctlApp(SessionApp):
     @property
     def current_screen(self) -> BaseScreen:
         """The current screen, or the one below the open windows."""
-        return next(screen for screen in reversed(self.screen_stack) if isinstance(screen, BaseScreen))
+        for screen in reversed(self.screen_stack):
+            if isinstance(screen, BaseScreen):
+                return screen
+        raise ScreenStackError("the app is closing")
 
     def go(self, noun: str, cluster: Cluster | None, item: str = "") -> None:
         """Show a screen, with the row or HSM `item`. Without a cluster, Keys and Sync are the current token's."""
@@ -179,7 +183,7 @@ class HsmctlApp(SessionApp):
     def action_context(self, names: str = "") -> None:
         """Switch to these contexts; without a name, list them."""
         if names:
-            self.run_worker(self._switch(_split(names), ()), group="move", exclusive=True)
+            self._switch(_split(names), ())
             return
         choices = ""
         if self.other_contexts:
@@ -190,7 +194,7 @@ class HsmctlApp(SessionApp):
         """Switch to these regions of the current context; without a name, show the current one."""
         if names:
             context = self.session.connection.context.name or None
-            self.run_worker(self._switch((context,), _split(names)), group="move", exclusive=True)
+            self._switch((context,), _split(names))
         else:
             words = f"current region: {self.session.fleet.region}; to switch, type :region NAME, or A,B, or {ALL}"
             self.notify(words, markup=False)
@@ -230,6 +234,7 @@ class HsmctlApp(SessionApp):
         if quits:
             self.exit()
 
+    @work(group="move", exclusive=True, description="")
     async def _switch(self, contexts: Sequence[str | None], regions: Sequence[str]) -> None:
         """Close all screens and show the fleet of other contexts or regions, where `:arm` allows changes."""
         if self.other_contexts is None:

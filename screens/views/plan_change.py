@@ -75,7 +75,7 @@ def run_covered(
         finally:
             window.leave()
 
-    screen.run_worker(run(), group="plan", description="")
+    screen.run_worker(run, group="plan", description="")  # type: ignore[arg-type]
 
 
 async def confirm_and_apply(

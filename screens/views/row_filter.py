@@ -22,7 +22,7 @@ class RowFilter:
         screen = self._screen
         if not self.is_open:
             await screen.mount(FilterLine(self._screen.table), before="KeyLine")
-            screen.run_worker(screen.table.prepare(), group="prepare", exclusive=True)
+            screen.run_worker(screen.table.prepare, group="prepare", exclusive=True)  # type: ignore[arg-type]
         for line in screen.query(FilterLine):
             line.begin()
 

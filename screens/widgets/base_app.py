@@ -11,8 +11,10 @@ from hsmctl.screens.widgets.key_queue import KeyQueue
 from hsmctl.screens.widgets.notification import TimelyNotification
 from hsmctl.screens.widgets.palette import Palette
 from hsmctl.screens.widgets.theme import DARK, THEMES, mixed_colours
-from textual.app import App
+from textual._context import active_message_pump
+from textual.app import App, ScreenStackError
 from textual.css.query import NoMatches
+from textual.dom import DOMNode, NoScreen
 from textual.events import Event, Key, MouseEvent, Paste
 from textual.filter import LineFilter
 from textual.notifications import Notify
@@ -132,9 +134,10 @@ class BaseApp(App[Result]):
         return await self._check_bindings(key.key, priority=True) or await self._check_bindings(key.key)
 
     def _handle_exception(self, error: Exception) -> None:
-        """End with a bug. A widget that is not found while the app closes is none: Textual then mounts no children."""
-        is_closing = self._exit or not self.is_running
-        if not (is_closing and isinstance(error, NoMatches)):
+        """End with a bug. A missing widget or screen is none while the app or the widget that asks is closing."""
+        widget = active_message_pump.get(self)
+        is_closing = self._exit or not self.is_running or (isinstance(widget, DOMNode) and widget._pruning)
+        if not (is_closing and isinstance(error, NoMatches | NoScreen | ScreenStackError)):
             super()._handle_exception(error)
 
     def _fatal_error(self) -> None:

@@ -90,7 +90,9 @@ class WaitWindow(ModalScreen[None]):
         return None
 
     async def ask(self, window: ModalScreen[Result]) -> Result | None:
-        """Open a window on top, which gets the keys pressed so far, and return its result."""
+        """Open a window on top, which gets the keys pressed so far, and return its result; None if it is cancelled."""
+        if self not in self.app.screen_stack:  # another screen or context was opened meanwhile
+            return None
         self.add_class("-unseen")
         closed: Future[Result | None] = asyncio.get_running_loop().create_future()
 

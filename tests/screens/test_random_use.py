@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 from hsmctl.screens.views.context_form import ContextCompleted
 from hsmctl.screens.widgets.key_queue import _wait_until_handled
+from hsmctl.screens.widgets.wait_window import WaitWindow
 from hsmctl.screens.widgets.window import Window
 from support.screens.contexts import configured
 from support.screens.random_use import confine, use_at_random
 from support.screens.stage import opened
 from support.world import World, aws_context
+from textual.app import ScreenStackError
 from textual.events import Click, Key, MouseDown, MouseUp, Paste
 from textual.widgets import Static
 
@@ -60,6 +64,15 @@ async def test_input_after_the_last_screen_has_closed_is_dropped():
     assert (app.screen_stack, app.bug) == ([], None)
 
 
+async def test_an_answer_that_looks_for_the_screen_while_the_app_closes_is_no_bug():
+    async with opened() as stage:
+        app = stage.app
+    with pytest.raises(ScreenStackError) as raised:
+        app.action_new()
+    app._handle_exception(raised.value)
+    assert app.bug is None
+
+
 async def test_a_form_of_a_context_that_was_left_meanwhile_does_not_open():
     async with opened() as stage:
         await stage.press("2")
@@ -89,6 +102,35 @@ async def test_a_window_that_opens_while_the_app_closes_is_no_bug():
         stage.app.exit()
         await stage.app.push_screen(Late())
     assert stage.app.bug is None
+
+
+async def test_a_window_that_is_removed_before_it_is_mounted_is_no_bug():
+    class Early(Window):
+        text = Static()
+
+        def compose(self):
+            yield self.text
+
+        def on_mount(self):
+            self.text.screen.set_focus(None)
+
+    async with opened() as stage:
+        window = Early()
+        stage.app.push_screen(window)
+        stage.app.pop_screen()
+        await window.remove()
+        await stage.press("2")
+        await stage.shows("cluster")
+        assert stage.app.bug is None
+
+
+async def test_a_change_opens_no_window_after_its_screen_was_left():
+    async with opened() as stage:
+        cover = WaitWindow()
+        await stage.app.push_screen(cover)
+        await stage.app.pop_screen()
+        assert await asyncio.wait_for(cover.ask(Window()), 5) is None
+        assert len(stage.app.screen_stack) == 1
 
 
 async def test_a_window_closes_only_itself_and_once():
