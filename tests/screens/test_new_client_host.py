@@ -43,6 +43,7 @@ def test_the_host_of_a_restore_serves_the_new_cluster_alone(tmp_path: Path) -> N
     earlier_hosts = connection.context.clients
     for name in ("orders copy", "orders copy", "cluster-copy", "renamed"):
         with_new_host(connection, path, {**TYPED, "name": (name,), "backup": ("backup-a2b3c4d5e6f",)}, FormAnswer)
+    with_new_host(connection, path, {**TYPED, "name": ("not restored",)}, FormAnswer)
     saved = tomllib.loads(path.read_text())["context"]["prod"]
     assert saved["cluster"] == {"orders copy": {"clients": ["app2"]}, "renamed": {"clients": ["app2"]}}
     assert len(saved["clients"]) == 1
