@@ -53,7 +53,7 @@ def try_once(name):
                 log.write(f"{name}\\n")
             raise PinRefused(name)
     except Denied as error:
-        print(error, flush=True)
+        os.write(1, f"{error}\\n".encode())  # one write: print makes two with PYTHONUNBUFFERED, and lines mix
 
 start, go = os.pipe()
 for number in range(10):
