@@ -268,7 +268,7 @@ class KeyScreen(ClusterOrTokenScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterOrTokenScreen.commands, *KEYS, CHECK, *REPORTS, TEST_TOKEN)
     reload_seconds = 120.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, IMPORT, USE, ROTATE, DELETE, EXPORT, DISABLE, FILTER)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, IMPORT, USE, ROTATE, DELETE, EXPORT, FILTER)
     split = "-beside"
     own: OwnData[Listing]
 

@@ -53,8 +53,7 @@ async def test_each_command_of_each_screen_is_one_action_by_key_by_palette_and_b
         for noun in NOUNS:
             screen = await _arrive(stage, noun.name)
             active, palette = screen.active_bindings, dict(await _palette(screen))
-            most_commands = 8 if noun.name == "key" else 7  # the snapshot of Keys shows all eight in 120 columns
-            assert len(screen.main_commands) <= most_commands
+            assert len(screen.main_commands) <= 7
             for command in screen.menu.available_commands():
                 method = "action_go" if command.noun else f"action_{'form' if command.form else command.name}"
                 assert callable(getattr(stage.app if command.of_app else screen, method)), command.name
