@@ -59,6 +59,8 @@ def with_new_host(connection: Connection, path: Path, values: FieldValues, run: 
     restored_name = _restored_name(context, values)
     if restored_name:
         tables[restored_name] = ClusterEntry(clients=(client.name,))
+    if not is_new and not restored_name:
+        return run()
     saved = settings
     connection.use_settings(replace(settings, context=replace(context, cluster=tables)))
     try:

@@ -10,6 +10,7 @@ import pytest
 from hsmctl.screens.state.new_client_host import with_new_host
 from support.world import World, lab_context
 
+from hsmctl.access.passwords import Passwords
 from hsmctl.app.form_fields import FormAnswer
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
 
@@ -73,3 +74,13 @@ def test_a_host_that_does_not_answer_is_not_kept(tmp_path: Path) -> None:
     with pytest.raises(Unreachable):
         with_new_host(connection, path, TYPED, fail)
     assert (path.read_text(), connection.context) == ("[context.prod]\n", context)
+
+
+def test_planning_again_keeps_what_the_connection_has_opened(tmp_path: Path) -> None:
+    path = tmp_path / "config.toml"
+    path.write_text("[context.prod]\n")
+    connection = World().hsmctl(replace(lab_context(), name="prod"))
+    with_new_host(connection, path, TYPED, FormAnswer)
+    service = connection.use(Passwords)
+    with_new_host(connection, path, TYPED, FormAnswer)
+    assert connection.use(Passwords) is service
