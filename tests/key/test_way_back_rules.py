@@ -29,3 +29,14 @@ def test_the_plan_compares_the_backup_with_the_key(hours, made, says):
     origin = KeyOrigin(at=TAKEN + timedelta(hours=hours), made=made, source="")
     (warning,) = backup_warnings([BACKUP], 7, [KEY], {KEY.identity: origin})
     assert says in warning
+
+
+def test_an_imported_pair_gets_one_warning():
+    private, public = (
+        Key(identity=Identity(half, b"1", b"web"), key_type="EC") for half in (ObjectClass.PRIVATE, ObjectClass.PUBLIC)
+    )
+    origins = {private.identity: KeyOrigin(at=TAKEN + timedelta(hours=1), made=False, imported=True, source="")}
+    (warning,) = backup_warnings([BACKUP], 7, [private, public], origins)
+    assert warning.startswith("no backup contains web:")
+    _, about_the_rest = backup_warnings([BACKUP], 7, [private, public, KEY], origins)
+    assert "It may predate kek, whose age is unknown." in about_the_rest

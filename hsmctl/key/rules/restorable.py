@@ -24,10 +24,13 @@ def backup_warnings(
     name = f"{ready[backup_time].backup_id} of {backup_time:%Y-%m-%d %H:%M} UTC"
     in_backup = [(key, _is_in_backup(_origin(key, origins), backup_time)) for key in keys]
     newer = [key for key, answer in in_backup if answer is False]
-    unknown = [key for key, answer in in_backup if answer is None]
+    # The halves of a pair have one name, and a plan says one thing about it.
+    newer_names = {str(key.identity) for key in newer}
+    others = [(key, answer) for key, answer in in_backup if str(key.identity) not in newer_names]
+    unknown = [key for key, answer in others if answer is None]
     if newer:
         yield f"no backup contains {_names(newer)}: the latest, {name}, predates it. AWS takes a backup every 24 hours"
-    if len(newer) < len(keys):
+    if others:
         doubt = f" It may predate {_names(unknown)}, whose age is unknown." if unknown else ""
         expiry = _expiry(ready[backup_time], backup_time, retention_days)
         yield (
