@@ -19,6 +19,7 @@ from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.admission import Admissions
+from hsmctl.cluster.cluster_table import own_table
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.rules.admission import InboundRule, depends_on, is_admitted, is_for
 from hsmctl.connection import Service
@@ -150,7 +151,7 @@ class ClientAdmissions(Service):
         for finding in obstacles[:_MOST_OBSTACLES]:
             yield f"{host} will not connect: {_sentence(finding)}; fix: {finding.fix}"
         if host not in self.connection.host_names(cluster, [host]):
-            table = f"[context.{self.context.name}.cluster.{cluster.cluster_id}]"
+            table = own_table(self.context, cluster, self.account.described)
             yield f"other commands use {host} for this cluster only if you list it under clients in {table}"
 
     def _obstacles(self, cluster: Cluster, host: str) -> list[NetFinding]:

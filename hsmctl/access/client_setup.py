@@ -27,6 +27,7 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
+from hsmctl.cluster.cluster_table import own_table
 from hsmctl.cluster.rules.client_ownership import Ownership, ownership
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
@@ -305,8 +306,8 @@ class ClientSetups(Service):
         self, cluster: Cluster, state: ClientState, *, connect_until: float | None
     ) -> tuple[ClientFinding, ...]:
         """Check a host that was read; until `connect_until`, cloudhsm-cli tries to connect from there."""
-        if served_ids := self._served_instead(cluster, state):
-            return (self._other_cluster_finding(cluster, state.host, served_ids),)
+        if served := self._served_instead(cluster, state):
+            return (self._other_cluster_finding(cluster, state.host, served),)
         findings = self._findings(cluster, state)
         has_cli = any(component.name == "cli" for component in state.components)
         accepts_clients = bool(cluster.active_hsms) and cluster.state not in _BEFORE_TLS
@@ -522,7 +523,7 @@ class ClientSetups(Service):
         )
         return check_client(state, expected, self.clock.now())
 
-    def _served_instead(self, cluster: Cluster, state: ClientState) -> tuple[str, ...]:
+    def _served_instead(self, cluster: Cluster, state: ClientState) -> tuple[Cluster, ...]:
         """The other clusters that a host serves, if no component of it has an address of this one."""
         own_addresses = hsm_addresses(cluster)
         if any(own_addresses & _configured_addresses(component) for component in state.components):
@@ -530,15 +531,16 @@ class ClientSetups(Service):
         clusters = self.account.described()
         configurations = [component.configuration for component in state.components if component.configuration]
         return tuple(
-            other.cluster_id
+            other
             for other in clusters
             if any(serving(configuration, other, clusters).serves for configuration in configurations)
         )
 
-    def _other_cluster_finding(self, cluster: Cluster, host: str, served_ids: Sequence[str]) -> ClientFinding:
+    def _other_cluster_finding(self, cluster: Cluster, host: str, served: Sequence[Cluster]) -> ClientFinding:
         """Its fix changes nothing on the host, whose applications need the other cluster."""
+        served_ids = [other.cluster_id for other in served]
         check = f"hsmctl client check {shell_word(host)} --cluster {served_ids[0]}"
-        table = f"[context.{self.context.name}.cluster.{served_ids[0]}]"
+        table = own_table(self.context, served[0], self.account.described)
         return ClientFinding(
             host=host,
             component="host",
@@ -636,7 +638,7 @@ class ClientSetups(Service):
         addresses = _addresses(cluster, state) if sets_addresses else {}
         check = check_result(state.host, addresses, pair, cluster.cluster_id)
         warnings = ["running applications keep the old configuration until they are restarted"]
-        if served_ids := self._served_instead(cluster, state):
+        if served_ids := [other.cluster_id for other in self._served_instead(cluster, state)]:
             warnings.insert(0, f"{state.host} serves {some(served_ids)} now; its applications may lose that cluster")
         return Plan(
             title=title,

@@ -35,6 +35,7 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import admin_uses
+from hsmctl.cluster.cluster_table import own_table
 from hsmctl.cluster.replaced_passwords import OldPassword, source_text
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.approval import AdminAccess, Approval
@@ -157,7 +158,7 @@ class PasswordChanges(Service):
         steps.append(access.step(AccessAction.PROMOTE_PASSWORD, says, Effect.CHANGE, inputs))
         if rotation.has_stale(storage):
             warnings.append(f"{pending.says} holds a password from before this change, which is not used")
-        table = f"[context.{self.context.name}.cluster.{cluster.cluster_id}]"
+        table = own_table(self.context, cluster, self.account.described)
         fix = f"add --sink WHERE with an empty place, then name that place in {table}; see hsmctl help unattended"
         sole_use = replace(sharing.sole_use(cluster, user.name, place), fix=fix)
         return PasswordPlan(steps=tuple(steps), preconditions=(sole_use,), warnings=tuple(warnings))

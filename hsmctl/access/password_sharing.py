@@ -13,6 +13,7 @@ from hsmctl.base.settings_clusters import for_cluster
 from hsmctl.base.settings_loader import config_path, read
 from hsmctl.base.text_format import some
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.cluster.cluster_table import own_table
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
 
@@ -36,7 +37,7 @@ class PasswordSharing(Service):
         fix = ""
         if readers:
             why = some([reader.cluster_id for reader in readers])
-            table = f"[context.{self.context.name}.cluster.{readers[0].cluster_id}]"
+            table = own_table(self.context, readers[0], self.account.described)
             fix = f"copy the password to a place of its own, and name that in {table}; see hsmctl help unattended"
         return Precondition(
             what=f"no other cluster reads the password of {user} from {where}",

@@ -7,8 +7,8 @@ from collections.abc import Collection, Sequence
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_hints import toml_key
 from hsmctl.base.text_format import shell_word
+from hsmctl.cluster.cluster_table import cluster_table
 
 
 def further_users(context: Context) -> list[str]:
@@ -20,14 +20,6 @@ def further_users(context: Context) -> list[str]:
 def absent_users(context: Context, cluster_users: Collection[str]) -> list[str]:
     """Those of them that are not among the users of the cluster."""
     return [name for name in further_users(context) if name not in cluster_users]
-
-
-def cluster_table(context: Context, cluster: Cluster) -> str:
-    """The head of the cluster's table in the configuration."""
-    key = cluster.name
-    if not key or cluster.cluster_id in context.cluster:
-        key = cluster.cluster_id
-    return f"[context.{toml_key(context.name)}.cluster.{toml_key(key)}]"
 
 
 def absent_users_warning(context: Context, cluster: Cluster, absent: Sequence[str]) -> str:

@@ -21,6 +21,7 @@ from hsmctl.base.settings_hints import ADD_CRYPTO_USER, SET_HARDWARE_ROOTS, toml
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.cluster.cluster_table import cluster_table
 from hsmctl.cluster.clusters import AFTER_RESTORE, Clusters
 from hsmctl.cluster.hsms import DOCUMENTED_MOST, Hsms
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
@@ -35,7 +36,7 @@ from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role, check_name
-from hsmctl.initialization.absent_users import absent_users, absent_users_warning, cluster_table, further_users
+from hsmctl.initialization.absent_users import absent_users, absent_users_warning, further_users
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, Proofs
 from hsmctl.initialization.initialization import ANCHOR, NEW_CA, Initializations
 from hsmctl.initialization.io.activation import CliActivation

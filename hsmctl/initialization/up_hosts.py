@@ -14,10 +14,10 @@ from hsmctl.base.fanout import each_within
 from hsmctl.base.text_format import shell_word, some
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.cluster.cluster_table import cluster_table
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState
-from hsmctl.initialization.absent_users import cluster_table
 from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.rules.host_use import (
     OtherUse,

@@ -380,6 +380,21 @@ def test_a_place_that_another_cluster_reads_is_not_overwritten(any_vault: Vault,
     assert any_vault.storage(user, "own").read() == any_vault.password(user) != Secret(ADMIN_PASSWORD)
 
 
+def test_the_advice_names_the_table_that_each_cluster_has(vault: Vault) -> None:
+    vault.add_cluster(tags={"Name": "copy"})
+    cluster = vault.plane.held[world.CLUSTER]
+    tables = {cluster.name: ClusterEntry(), "copy": ClusterEntry()}
+    vault.context = replace(vault.context, cluster=tables, clients=(ClientEntry(name="app1"),))
+    assert f"[context.lab.cluster.{cluster.name}]" in vault.change("crypto_user", code=5).err
+    sole_use = vault.connect().use(PasswordSharing).sole_use(cluster, "crypto_user", vault.sink("crypto_user"))
+    assert "[context.lab.cluster.copy]" in sole_use.fix
+
+    tables[cluster.name] = ClusterEntry(passwords={"crypto_user": vault.source("own")})
+    vault.change("crypto_user", f"--sink {vault.sink('own')}")
+    assert vault.storage("crypto_user", "own").read() == vault.password("crypto_user")
+    assert vault.storage("crypto_user").read() == Secret(ADMIN_PASSWORD)
+
+
 @pytest.mark.parametrize(
     ("other", "code"),
     [

@@ -12,13 +12,13 @@ import pytest
 from support.command_run import hsmctl
 from support.host.memory_clients import PointedConsoles
 from support.initialization.certificates import root
-from support.world import CLUSTER, NOW, ZONES, FakeClock, World, aws_context, customer_ca, hsm, three_hsms
+from support.world import CLUSTER, NOW, ZONES, FakeClock, World, aws_context, customer_ca, hsm, lab_context, three_hsms
 
 from hsmctl.aws.cluster import Certificates, HsmState
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.library_check import LibraryCheck
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, ConfiguredCluster
@@ -119,6 +119,18 @@ def test_a_host_of_another_cluster_is_not_advised_away_and_fails_no_audit() -> N
     assert hsmctl(world, "posture", "check", CLUSTER, "--rule", "AV-09").code == ExitCode.OK
     plan = hsmctl(world, "client", "fix", "app2", "--cluster", CLUSTER, "--dry-run")
     assert f"app2 serves {COPY} now" in plan.out
+
+
+def test_a_host_is_to_be_listed_in_the_table_that_its_cluster_has() -> None:
+    world = two_clusters()
+    world.plane.held[COPY] = replace(copy(), tags={"Name": "copy"})
+    world.clients.hosts["app2"] = (OF_COPY,)
+    clients = (ClientEntry(name="app1"), ClientEntry(name="app2"))
+    context = replace(lab_context(), clients=clients, cluster={"copy": ClusterEntry(clients=())})
+    advice = "under clients in [context.lab.cluster.copy]"
+    assert advice in hsmctl(world, "client", "check", "app2", "--cluster", CLUSTER, context=context).out
+    plan = hsmctl(world, "client", "add", "app2", "--cluster", COPY, "--dry-run", context=context)
+    assert advice in " ".join(plan.out.split()), plan.err
 
 
 @pytest.mark.parametrize(
