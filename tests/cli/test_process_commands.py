@@ -58,15 +58,12 @@ def test_version_does_not_import_click(environ: dict[str, str]) -> None:
 
 
 def test_a_closed_pipe_ends_the_process_with_sigpipe(environ: dict[str, str]) -> None:
-    run = subprocess.Popen(
-        [*PROGRAM, "--help"], env=environ, stdout=subprocess.PIPE, stderr=subprocess.PIPE, pipesize=4096
-    )
-    assert run.stdout is not None
-    assert run.stderr is not None
-    run.stdout.close()
-    assert run.stderr.read() == b""
-    assert run.wait() == -signal.SIGPIPE
-    run.stderr.close()
+    reading_end, writing_end = os.pipe()
+    os.close(reading_end)
+    with os.fdopen(writing_end, "wb") as pipe:
+        run = subprocess.run([*PROGRAM, "--help"], env=environ, stdout=pipe, stderr=subprocess.PIPE, check=False)
+    assert run.stderr == b""
+    assert run.returncode == -signal.SIGPIPE
 
 
 def test_an_answer_that_cannot_be_written_is_an_error(environ: dict[str, str]) -> None:
