@@ -1,4 +1,4 @@
-"""The forms that end the life of keys: rotate and delete."""
+"""The forms that take keys out of use and back: rotate, disable, enable and delete."""
 
 from __future__ import annotations
 
@@ -45,6 +45,14 @@ def rotate_key(situation: Situation) -> Layout:
         return replace(form, help=about, fields=fields, fixed=fixed)
 
     return layout
+
+
+def disable_or_enable_keys(situation: Situation) -> Layout:
+    """The screen has chosen both halves of each pair, so that is not asked."""
+    if not chosen_rows(situation):
+        return generated(situation)
+    fields = with_the_rest(situation, replace(situation.form["pair"], hidden=True))
+    return lambda _: replace(situation.form, fields=fields)
 
 
 def delete_keys(situation: Situation) -> Layout:

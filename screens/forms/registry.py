@@ -10,7 +10,7 @@ from hsmctl.screens.forms.cluster import add_hsm, cluster_up
 from hsmctl.screens.forms.compare import compare
 from hsmctl.screens.forms.generated import generated
 from hsmctl.screens.forms.job import Job, Situation, with_typed_fields
-from hsmctl.screens.forms.key_change import delete_keys, rotate_key
+from hsmctl.screens.forms.key_change import delete_keys, disable_or_enable_keys, rotate_key
 from hsmctl.screens.forms.key_fields import with_short_names
 from hsmctl.screens.forms.key_output import cipher, with_suggested_file
 from hsmctl.screens.forms.key_use import request_certificate, sign, verify
@@ -26,6 +26,8 @@ JOBS: Mapping[tuple[str, ...], Job] = {
     ("key", "csr"): request_certificate,
     ("key", "decrypt"): cipher,
     ("key", "delete"): delete_keys,
+    ("key", "disable"): disable_or_enable_keys,
+    ("key", "enable"): disable_or_enable_keys,
     ("key", "encrypt"): cipher,
     ("key", "export"): with_suggested_file,
     ("key", "generate"): generate_key,

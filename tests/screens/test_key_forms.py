@@ -135,6 +135,13 @@ def test_a_plain_token_has_no_users_to_share_with():
     assert form["label"].suggested.startswith("ec-")
 
 
+@pytest.mark.parametrize("verb", ["disable", "enable"])
+def test_no_box_offers_the_half_of_a_pair_that_the_screen_has_chosen(verb):
+    form, line = _filled_in(verb)
+    assert form["pair"].hidden
+    assert line == "web-09"
+
+
 def test_delete_counts_what_goes():
     form, _ = _filled_in("delete")
     assert form.note.startswith("Deletes 1 key.")
