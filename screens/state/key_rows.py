@@ -35,6 +35,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import SESSION, ClusterEvidence
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 from hsmctl.token.rules.key_pairs import KeyGroup, group_pairs
+from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
 from hsmctl.token.rules.replica import Replica
 
 _LISTING_SECONDS = 20.0
@@ -128,8 +129,19 @@ class KeyRow(NamedTuple):
         return [use for use in _USES if any(use in half.attributes for half in self.halves)]
 
     @property
+    def is_disabled(self) -> bool:
+        """Whether it is a key, and its token reports every use of every half as off."""
+        if self.uses or self.key.identity.object_class not in POSSIBLE_USES:
+            return False
+        return all(
+            half.unknown.isdisjoint(possible_uses(half.key_type, half.identity.object_class)) for half in self.halves
+        )
+
+    @property
     def usage(self) -> str:
         """What the key is for, in few words."""
+        if self.is_disabled:
+            return "disabled"
         attributes = self.key.attributes
         return ", ".join(use for use in _USES if use in attributes and _IMPLIED.get(use) not in attributes)
 

@@ -142,6 +142,26 @@ def test_no_box_offers_the_half_of_a_pair_that_the_screen_has_chosen(verb):
     assert line == "web-09"
 
 
+@pytest.mark.parametrize(
+    ("object_class", "unknown", "public_uses", "usage"),
+    [
+        (ObjectClass.PRIVATE, ("verify", "decrypt"), (), "disabled"),
+        (ObjectClass.PRIVATE, ("sign",), (), ""),
+        (ObjectClass.PRIVATE, (), ("verify",), ""),
+        (ObjectClass.CERTIFICATE, (), (), ""),
+    ],
+)
+def test_only_a_key_whose_uses_are_all_reported_off_is_called_disabled(object_class, unknown, public_uses, usage):
+    key = Key(identity=Identity(object_class, b"1", b"web"), key_type="EC", unknown=frozenset(unknown))
+    public = Key(
+        identity=Identity(ObjectClass.PUBLIC, b"1", b"web"),
+        key_type="EC",
+        attributes=frozenset(public_uses),
+        unknown=frozenset({"sign", "derive", "encrypt", "wrap"}),
+    )
+    assert KeyRow(KeyGroup(key, (public,)), Mark.REPORTED, "", NOT_COMPARED, (), (None, None)).usage == usage
+
+
 def test_delete_counts_what_goes():
     form, _ = _filled_in("delete")
     assert form.note.startswith("Deletes 1 key.")
