@@ -61,6 +61,9 @@ async def test_what_cannot_be_undone_and_the_whole_fingerprint_stay_in_sight() -
         stage.app.push_screen(ConfirmWindow(replace(LONG, preconditions=(ca,), steps=(*LONG.steps, *halves))))
         await stage.sees("1 Create an HSM", "33 Delete the private key", "34 Delete the public key", "CN=Root", "beef")
         assert stage.text.count("0123") == 15
+        lines = stage.text.splitlines()
+        line_above = lines[lines.index(stage.line("33 Delete the private key")) - 1]
+        assert "─" * 40 in line_above
 
 
 async def test_the_submit_key_applies_a_plan_only_once_it_could_be_seen() -> None:
