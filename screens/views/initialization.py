@@ -143,7 +143,7 @@ class InitializationScreen(BaseScreen):
         if self._under_way:
             return OPERATION, DESCRIBE, BACK
         if self._progress.current:
-            return (PROCEED, DESCRIBE, BACK)
+            return (PROCEED._replace(label=_proceeding(self._progress)), DESCRIBE, BACK)
         return (OVERVIEW, KEY, BEGIN, DESCRIBE)
 
     def body(self) -> ComposeResult:
@@ -437,12 +437,17 @@ class InitializationScreen(BaseScreen):
             keys = keycap("^j", "Plan all that is left")
             if stage is progress.current:
                 keys += keycap("enter", f":{single}")
-        elif progress.open_operation:
-            keys = keycap("enter", "Resume")
-        elif progress.cluster:
-            keys = keycap("enter", "Continue")
         else:
-            keys = keycap("enter", "Begin")
+            keys = keycap("enter", _proceeding(progress))
         if names and stage not in progress.passed and not progress.open_operation:
             return [alone, (SPACE, *keys)]
         return [(), (SPACE, *keys)]
+
+
+def _proceeding(progress: ClusterProgress) -> str:
+    """Name the way on, with the same word in the panel and in the key line."""
+    if progress.open_operation:
+        return "Resume"
+    if progress.cluster:
+        return "Continue"
+    return "Begin"

@@ -32,6 +32,16 @@ def _unclaimed(state: ClusterState = ClusterState.UNINITIALIZED, **more: object)
     return world
 
 
+@pytest.mark.parametrize(("has_cluster", "word"), [(False, "Begin"), (True, "Continue")])
+async def test_the_key_line_says_begin_until_there_is_a_cluster(tmp_path: Path, has_cluster, word) -> None:
+    world = _unclaimed()
+    if not has_cluster:
+        world.plane.held = {}
+    async with staged(world.hsmctl(folder=tmp_path), (120, 40)) as stage:
+        await stage.press("I")
+        await stage.sees(f"^j {word}")
+
+
 async def test_each_step_is_a_form_and_its_evidence_stays_when_one_leaves(tmp_path: Path) -> None:
     world = _unclaimed()
     async with staged(world.hsmctl(folder=tmp_path), (120, 40)) as stage:
