@@ -300,7 +300,7 @@ def _warn_about_copies(session: Session, imported: Imported) -> None:
     if imported.warning:
         session.out.say(f"warning: {imported.warning}")
     if imported.object_class in (ObjectClass.PRIVATE, ObjectClass.SECRET):
-        session.out.say("note: the key is now in the HSM, but any copy of the file still exposes it")
+        session.out.say("note: the key is imported, but any copy of the file still exposes it")
 
 
 def _imported_lines(imported: ImportedKey, page: Page) -> list[str]:
