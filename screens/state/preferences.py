@@ -20,6 +20,10 @@ from hsmctl.base.private_files import set_aside, write_private
 VERSION = 1
 LINES = 200
 """Largest number of `:` lines saved."""
+FASTEST = 2.0
+"""The shortest refresh interval, in seconds."""
+SLOWEST = 365 * 86_400.0
+"""The longest; any number can be typed, but not every one is a duration."""
 
 _log = logging.getLogger(__name__)
 
@@ -96,6 +100,11 @@ class PreferencesFile:
         self._saved = preferences
 
 
+def usable_interval(seconds: float) -> float:
+    """Return the nearest refresh interval that can be used."""
+    return float(max(FASTEST, min(seconds, SLOWEST)))
+
+
 def _valid_parts(document: Mapping[str, object]) -> Preferences:
     """Return the valid parts of the file, which may have been edited by hand."""
     theme = document.get("theme")
@@ -104,9 +113,15 @@ def _valid_parts(document: Mapping[str, object]) -> Preferences:
     lines = document.get("lines")
     if not isinstance(lines, list):
         lines = []
+    every = {}
+    for name, seconds in _table(document, "every"):
+        if seconds == 0:  # only by hand
+            every[name] = 0.0
+        elif isinstance(seconds, int | float):
+            every[name] = usable_interval(seconds)
     return Preferences(
         theme=theme,
-        every={name: float(value) for name, value in _table(document, "every") if isinstance(value, int | float)},
+        every=every,
         orders={name: value for name, value in _table(document, "orders") if isinstance(value, str)},
         hidden={
             name: tuple(column for column in value if isinstance(column, str))

@@ -14,7 +14,7 @@ from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import keep_last_known
 from hsmctl.screens.state.other_contexts import OtherContexts
-from hsmctl.screens.state.preferences import Preferences, PreferencesFile
+from hsmctl.screens.state.preferences import Preferences, PreferencesFile, usable_interval
 from hsmctl.screens.state.session_group import (
     OpenedContexts,
     UnopenedContext,
@@ -36,8 +36,6 @@ if TYPE_CHECKING:
 LAB_EVERY = 15.0
 AWS_EVERY = 30.0
 """Seconds between two refreshes; CloudHSM throttles DescribeClusters like any API."""
-FASTEST = 2.0
-"""The shortest refresh interval, in seconds."""
 KEPT_BY_STOP = frozenset({"operation", "memory"})
 """Groups of workers that `:stop` does not cancel."""
 
@@ -243,4 +241,4 @@ def _interval_of(typed: str) -> float:
     """
     if typed in ("off", "0"):
         return 0.0
-    return max(FASTEST, float(typed.removesuffix("s").strip()))
+    return usable_interval(float(typed.removesuffix("s").strip()))

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.state.preferences import Preferences, PreferencesFile
+from hsmctl.screens.state.preferences import SLOWEST, Preferences, PreferencesFile
 from hsmctl.screens.views.custom_keys import checked_keys
 from hsmctl.screens.views.session_app import AWS_EVERY, LAB_EVERY
 from hsmctl.screens.widgets.prompt import CommandLine
@@ -78,8 +78,17 @@ async def test_the_rate_is_set_stopped_and_taken_up_again() -> None:
         assert stage.app.every == 5.0
         await stage.enter("every off")
         assert stage.app.every == 0.0
+        await stage.enter("every 99999999999999999999")
+        assert stage.app.every == SLOWEST
         await stage.enter("every soon")
         await stage.sees("soon is not a number of seconds")
+
+
+@pytest.mark.parametrize(("saved", "used"), [("1e20", SLOWEST), ("9" * 400, SLOWEST), ("NaN", 2), ("-1", 2), ("0", 0)])
+async def test_any_saved_rate_can_be_used(tmp_path: Path, saved, used) -> None:
+    (tmp_path / "ui.json").write_text(f'{{"v": 1, "every": {{"lab": {saved}}}}}')
+    async with staged(World().hsmctl(folder=tmp_path)) as stage:
+        assert stage.app.every == used
 
 
 async def test_a_real_account_is_asked_less_often() -> None:
