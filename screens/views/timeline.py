@@ -6,7 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import MAXYEAR, MINYEAR, UTC, datetime, timedelta
 from functools import partial
 from typing import ClassVar
 
@@ -369,6 +369,8 @@ def parse_time(text: str, now: datetime) -> datetime:
         moment = datetime.fromisoformat(text.strip())
     except ValueError:
         raise UsageError(text, "it is not a time; use 24h or 2026-11-28T02:10", ":since 24h") from None
+    if moment.year in (MINYEAR, MAXYEAR):  # in UTC, or with a margin, it may be outside the calendar
+        raise UsageError(text, "the year is out of range", ":since 24h")
     if moment.tzinfo:
         return moment
     return moment.replace(tzinfo=UTC)

@@ -115,6 +115,9 @@ def test_a_time_is_how_long_ago_or_a_moment() -> None:
     assert parse_time("24h", NOW) == NOW - timedelta(days=1)
     assert parse_time("2026-11-23T02:00", NOW) == NOW - timedelta(minutes=10)
     assert parse_time("2026-11-23T03:00+01:00", NOW) == NOW - timedelta(minutes=10)
+    for edge_of_the_calendar in ("0001-01-01T00:00+05:00", "9999-12-31T23:59-05:00"):
+        with pytest.raises(UsageError, match="out of range"):
+            parse_time(edge_of_the_calendar, NOW)
     with pytest.raises(UsageError):
         parse_time("soon", NOW)
 
