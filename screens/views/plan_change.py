@@ -22,6 +22,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.change.rules.operation import Operation, StepState, new_operation
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.key.rules.change_steps import KeyAction
 
 if TYPE_CHECKING:
     from hsmctl.screens.state.context_session import ContextSession
@@ -38,6 +39,7 @@ PLAN_SECONDS = 300.0
 """Time limit for making a plan, which reads safety checks from AWS and HSMs and may list all keys twice."""
 CANCELLED = "cancelled; nothing was changed"
 _HSM_ACTIONS = (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM)
+_NEW_KEY_ACTIONS = (KeyAction.MAKE_KEY, KeyAction.MAKE_QUORUM_KEY)
 _OPERATIONS = "operation"
 """The group of the workers that wait for operations and commands."""
 
@@ -113,7 +115,9 @@ async def confirm_and_apply(
     if confirmed is None or not await changes_allowed(session, window):
         screen.notify(CANCELLED)
         return False
-    screen.table.select_next_new()
+    is_rotation = confirmed.noun == "key" and any(step.action in _NEW_KEY_ACTIONS for step in confirmed.steps)
+    if not is_rotation:  # after one, it is the old key that is disabled or deleted next
+        screen.table.select_next_new()
     change = session.apply(confirmed, review.secrets.playbook)
     is_a_fix = any(isinstance(below, ConfirmWindow) for below in screen.app.screen_stack)
     if confirmed.noun == "key" and not is_a_fix:

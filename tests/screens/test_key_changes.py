@@ -12,6 +12,8 @@ from support.token.token_fake import FakeObjects
 from support.world import CLUSTER, HSMS, NOW, World, aes
 
 from hsmctl.base.errors import Conflict
+from hsmctl.base.settings import Context
+from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.change.rules.plan import Plan, Step
 
 
@@ -31,6 +33,22 @@ async def test_a_deletion_ends_in_a_window_and_its_failed_check_offers_to_disabl
         assert [str(key.identity) for key in world.tokens.held[HSMS[0]]] == ["c-three"]
         await stage.press("escape")
         await stage.shows("key")
+
+
+async def test_after_a_rotation_the_old_key_is_still_selected(tmp_path):
+    world = World()
+    world.tokens.held = {"dev": [aes("data-1")]}
+    context = Context(name="soft", tokens=(TokenEntry(name="dev", module="/usr/lib/softhsm/libsofthsm2.so"),))
+    async with staged(world.hsmctl(context, folder=tmp_path), (100, 40), start_on="overview") as stage:
+        stage.app.session.arming.arm()
+        await stage.sees("data-1")
+        await stage.enter("rotate --label data-2")
+        await stage.sees("What happens")
+        await stage.pilot.press("ctrl+j")
+        await stage.sees("Done: rotate")
+        await stage.press("escape")
+        await stage.until(lambda: len(stage.app.current_screen.table.rows.items) == 2, "the new key")
+        assert stage.app.current_screen.selected_id == "data-1"
 
 
 async def test_escape_leaves_a_change_running(tmp_path, monkeypatch):
