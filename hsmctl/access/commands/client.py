@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 import click
@@ -123,6 +123,8 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
             own_findings = [finding for finding in outcome.value if finding.what != OTHER_CLUSTER or len(names) == 1]
             problems_by_subject |= of_client(name, own_findings)
             rows += map(_row, outcome.value)
+    if cluster:
+        rows = [_naming_cluster(row, target.cluster_id) for row in rows]
     sorted_rows = tuple(sorted(rows, key=lambda row: names.index(row.host)))
     document = ClientCheck(
         cluster_id=target.cluster_id,
@@ -338,6 +340,16 @@ def _row(finding: ClientFinding) -> FindingRow:
     )
 
 
+def _naming_cluster(row: FindingRow, cluster_id: str) -> FindingRow:
+    """The row with the cluster in the commands of its fix; among several clusters they do not guess."""
+    if row.fix is None or "--cluster" in row.fix:
+        return row
+    fix = row.fix.replace("hsmctl net probe --", f"hsmctl net probe {cluster_id} --")
+    for command in _covered_by_fix(row.host):
+        fix = fix.replace(command, f"{command} --cluster {cluster_id}")
+    return replace(row, fix=fix)
+
+
 def _unreadable_row(name: str, failed: Failed) -> FindingRow:
     """A host that could not be read. It never counts as correctly configured."""
     says = str(failed.error)
@@ -369,9 +381,10 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
         yield from table(columns, rows, wide=page.wide, width=page.width)
     yield from dict.fromkeys(f"fix: {row.fix}" for row in rows if row.fix)
     yield from dict.fromkeys(
-        f"to fix all of these: hsmctl client fix {shell_word(row.host)}"
+        f"to fix all of these: hsmctl client fix {shell_word(row.host)}{option}"
         for row in rows
-        if row.fix in _covered_by_fix(row.host)
+        for option in ("", f" --cluster {document.cluster_id}")
+        if any(row.fix == f"{command}{option}" for command in _covered_by_fix(row.host))
     )
     tested_hosts = {row.host for row in document.findings if row.what in ("connection", "reached", OTHER_CLUSTER)}
     untested_hosts = dict.fromkeys(row.host for row in document.findings if row.host not in tested_hosts)
