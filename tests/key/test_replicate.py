@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -139,6 +139,12 @@ def test_nothing_is_sent_if_the_clusters_do_not_allow_it(clones: Clones, says: s
         clones.clone.values["user"] = 2
     ran = clones.copy()
     assert (ran.code, says in ran.err, clones.sent) == (ExitCode.CONFLICT, True, []), ran.err
+
+
+def test_a_host_that_serves_only_the_clone_is_not_advised_to_leave_it(clones: Clones) -> None:
+    clones.open = lambda host, cluster_id, _="": nullcontext(MemoryConsole(clones.clone, cluster_id, host))
+    ran = clones.copy()
+    assert (ran.code, "configured for both" in ran.err, "client configure" in ran.err) == (3, True, False), ran.err
 
 
 def test_a_cluster_is_not_replicated_to_itself(clones: Clones) -> None:

@@ -24,6 +24,7 @@ from hsmctl.cli.session import Session, named
 from hsmctl.cli.verb import verb
 from hsmctl.cluster.backups import Backups
 from hsmctl.host.bundle_file import BUNDLE
+from hsmctl.host.rules.serving import NotServed
 from hsmctl.host.rules.user import ADMIN_NAME, check_name
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.commands.key_filter import KeyFilter
@@ -42,6 +43,9 @@ from hsmctl.token.token_opener import no_hsm_error
 
 _OWNER = "Crypto user who owns the keys and logs in. Default: that of the token, or else of the context."
 _FILTER = "All keys that match these terms, as in key list; they are shown first. Only id:HEX matches an id."
+_HOST_FOR_BOTH = (
+    "one host must reach both clusters and be configured for both (configure-cli add-cluster); name it with --client"
+)
 _LOOKUP_SECONDS = 60.0
 _bundle_option = click.option(
     "--bundle", cls=Rare, metavar="FILE", default="", help="File for requesting approvals, if the key has a quorum."
@@ -574,6 +578,13 @@ def _replicate(
     connection = session.connection
 
     def plan() -> Plan:
+        try:
+            return plan_through_host()
+        except NotServed as error:  # switching the host to one cluster would take it off the other
+            error.hint = _HOST_FOR_BOTH
+            raise
+
+    def plan_through_host() -> Plan:
         source, clone = (_cluster_of(session, name) for name in ends)
         host = client or connection.console.speaker(clone)
         route = Replication(source=source, clone=clone, host=host, admin=check_name(admin))
