@@ -17,6 +17,8 @@ from hsmctl.screens.views.cluster import FORMS
 from hsmctl.screens.views.key import KEYS
 from hsmctl.screens.views.kms import KMS_FORMS
 from hsmctl.screens.widgets.form_window import FormWindow
+from support.screens.random_use import confine
+from support.screens.random_user import ODD_TEXTS
 from support.screens.stage import Stage, staged
 from support.status.timeline_world import event, logged
 from support.world import CLUSTER, HSMS, World, lab_context
@@ -235,6 +237,27 @@ async def test_every_command_of_all_screens_does_what_it_says(tmp_path: Path) ->
             if name != "quit":
                 await _run(stage, "cluster", name, argument, seen)
         await _run(stage, "cluster", "quit", *EVERYWHERE["quit"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("noun", [noun.name for noun in NOUNS])
+async def test_no_odd_argument_ends_the_ui(noun: str, tmp_path: Path, monkeypatch) -> None:
+    """Random input meets a given command with a given text too seldom."""
+    confine(monkeypatch, tmp_path)
+    async with staged(_world().hsmctl(folder=tmp_path)) as stage:
+        commands = (await _arrive(stage, noun)).commands
+        for command in commands:
+            if not command.takes or command.form or command.noun or (command in COMMON and noun != "cluster"):
+                continue
+            for text in ODD_TEXTS:
+                if stage.noun != noun or not isinstance(stage.app.screen, BaseScreen):
+                    await _arrive(stage, noun)
+                await _screen(stage).perform(command, text.replace("\0", ""))  # as the app does with a paste
+                await stage.pilot.pause()
+                _screen(stage).tick()
+                stage.app.clear_notifications()
+                assert stage.app.is_running, (command.name, text)
+                assert stage.app.bug is None, (command.name, text)
 
 
 async def _run(stage: Stage, noun: str, name: str, argument: str, seen: Seen) -> None:

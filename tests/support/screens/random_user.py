@@ -22,7 +22,7 @@ _MOVING = ("up", "down", "down", "left", "right", "tab", "shift+tab", "pageup", 
 _ANSWERING = ("enter", "enter", "ctrl+j", "ctrl+j", "ctrl+j", "escape", "escape", "escape", "space", "f", "y")
 _CONTROL = ("backspace", "delete", "ctrl+d", "ctrl+s", "ctrl+p", "ctrl+u", "ctrl+w", "ctrl+a", "ctrl+c", "f1")
 _CHARACTERS = string.ascii_letters + string.digits + string.punctuation + "é鍵"
-_TEXTS = (
+ODD_TEXTS = (
     "db-kek",
     "app1",
     "us-east-1a",
@@ -117,13 +117,13 @@ class RandomUser:
         command = self._random.choice(self._random.choice((commands, forms or commands)))
         line = command.name
         if self._random.random() < 0.4:
-            line += f" {self._random.choice(_TEXTS)}"
+            line += f" {self._random.choice(ODD_TEXTS)}"
         yield _key("colon")
         yield events.Paste(line)
         yield _key("enter")
 
     def _paste(self, _: HsmctlApp) -> Iterator[Message]:
-        yield events.Paste(self._random.choice(_TEXTS))
+        yield events.Paste(self._random.choice(ODD_TEXTS))
 
     def _confirm(self, app: HsmctlApp) -> Iterator[Message]:
         """Type what a plan asks for, so that changes which cannot be undone are run too."""
