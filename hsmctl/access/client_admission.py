@@ -162,7 +162,7 @@ class ClientAdmissions(Service):
         client = named_client(source, host)
         ends = Endpoints(cluster=without_absent_hsms(cluster), clients=(client,), families=client.families or (4,))
         try:
-            inquiry = load(self.use(NetCollector).collect(ends, fresh=True).document)
+            inquiry = load(self.use(NetCollector).collect(ends).document)
         except HsmctlError:
             return []
         pairs = explain(replace(inquiry, families=ends.families, asked=None)).pairs
@@ -198,9 +198,9 @@ class ClientAdmissions(Service):
         cluster = self.account.cluster(inputs.cluster)
         yield f"connecting from {host}"
         connects, says, fix = self._test(cluster, host)
-        obstacles = self._obstacles(cluster, host)  # also replaces the cached answers about the security group
         if connects:
             return {"cluster_id": inputs.cluster, "client": host, "connection": says}
+        obstacles = self._obstacles(cluster, host)
         if obstacles:
             says = "; ".join(map(_sentence, obstacles[:_MOST_OBSTACLES]))
             details = f"hsmctl net explain {inputs.cluster} --client {shell_word(host)}"

@@ -116,7 +116,7 @@ class HostProofs(Service):
             yield f"warning: the connection from {host} could not be tested"
             return
         target = failures[0].target
-        explain = f"hsmctl net explain {cluster.cluster_id} --client {shell_word(host)} --fresh"
+        explain = f"hsmctl net explain {cluster.cluster_id} --client {shell_word(host)}"
         raise Conflict(
             f"{host} cannot reach {target.hsm_id} at {target.address} port {target.port}",
             f"{failures[0].detail or failures[0].answer}; the cluster was not initialized",

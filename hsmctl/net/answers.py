@@ -11,15 +11,11 @@ from hsmctl.aws.session import Caller
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
 from hsmctl.connection import Connection
-from hsmctl.net.io.answer_cache import network_cache
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.needed_objects import NeededObject, text
 from hsmctl.net.rules.accounts import ACCESS_SECTION
 from hsmctl.net.rules.aws_query import (
-    MAX_AGE,
-    MAX_TELEMETRY_AGE,
     READ_ONE_BY_ONE,
-    TELEMETRY,
     JsonObject,
     NetworkAnswer,
     NetworkFailure,
@@ -42,6 +38,9 @@ _OPTIONAL = (
 _NEED_REGION = (NetworkKind.VPCS, NetworkKind.VPNS)
 """Kinds whose region matters later, but is not in AWS's rows."""
 
+SharedAnswers = dict[NetworkQuery, NetworkAnswer]
+"""Lets the collections for one result ask each query once. Never kept longer: a rule can change at any time."""
+
 ChooseAccounts = Callable[[NeededObject], Collection[str]]
 """Gives the accounts to ask for an object."""
 
@@ -63,13 +62,12 @@ class MissingData:
 
 
 class CollectedAnswers:
-    """Sends the queries that are needed and were not sent yet; recent cached answers are used.
+    """Sends the queries that are needed and were not sent yet.
 
     If another account fails to answer, none of its answers count: a part of them would make objects look missing.
     """
 
-    def __init__(self, connection: Connection, caller: Caller, *, fresh: bool) -> None:
-        """`fresh` ignores the cache."""
+    def __init__(self, connection: Connection, caller: Caller, shared_answers: SharedAnswers) -> None:
         self.requested: set[NeededObject] = set()
         self.home = caller.account
         self._asked: dict[str, set[NeededObject]] = {}
@@ -78,11 +76,8 @@ class CollectedAnswers:
         """Why other accounts could not be read."""
         self._clock = connection.clock
         self._reader = connection.use(AwsNetwork)
-        self._cache = connection.use(network_cache)
-        self._scope = f"{caller.arn.split(':')[1]} {caller.account}"
-        """Separates the cached answers of different accounts."""
         self._deadline = self._clock.monotonic() + _SHARE_OF_TIME_LIMIT * (connection.time_limit or _DEFAULT_TIME_LIMIT)
-        self._fresh = fresh
+        self._shared_answers = shared_answers
         self._answers: dict[NetworkQuery, NetworkAnswer | NetworkFailure] = {}
 
     def settled(self, choose_accounts: ChooseAccounts) -> set[NeededObject]:
@@ -107,9 +102,8 @@ class CollectedAnswers:
             queries += _queries(new_objects, needed, "" if account == self.home else account)
         self.requested |= needed
         for query in queries:
-            cached_answer = self._cached(query)
-            if cached_answer is not None:
-                self._answers[query] = cached_answer
+            if query in self._shared_answers:
+                self._answers[query] = self._shared_answers[query]
         open_queries = [query for query in queries if query not in self._answers]
         for query, outcome in each(open_queries, self._reader.read, clock=self._clock, deadline=self._deadline):
             if isinstance(outcome, Failed):
@@ -118,6 +112,7 @@ class CollectedAnswers:
             else:
                 self._answers[query] = outcome.value
         self._drop_failed_accounts()
+        self._shared_answers.update(self._answered())
 
     def _drop_failed_accounts(self) -> None:
         for query, answer in self._answers.items():
@@ -126,11 +121,6 @@ class CollectedAnswers:
         self._answers = {
             query: answer for query, answer in self._answers.items() if query.account not in self._failures
         }
-
-    def keep(self) -> None:
-        """Store the answers in the cache."""
-        if self._cache is not None:
-            self._cache.keep({self._key(query): answer for query, answer in self._answered()})
 
     def rows(self, kind: NetworkKind) -> Iterator[tuple[str, JsonObject]]:
         """The rows of a kind, each with its region."""
@@ -193,21 +183,6 @@ class CollectedAnswers:
 
     def _answered(self) -> Iterator[tuple[NetworkQuery, NetworkAnswer]]:
         return ((query, answer) for query, answer in self._answers.items() if isinstance(answer, NetworkAnswer))
-
-    def _cached(self, query: NetworkQuery) -> NetworkAnswer | None:
-        if self._fresh or self._cache is None:
-            return None
-        answer = self._cache.answer(self._key(query))
-        if answer is None:
-            return None
-        age = (self._clock.now() - answer.fetched_at).total_seconds()
-        max_age = MAX_TELEMETRY_AGE if query.kind in TELEMETRY else MAX_AGE
-        if 0 <= age <= max_age.total_seconds():
-            return answer
-        return None
-
-    def _key(self, query: NetworkQuery) -> str:
-        return " ".join((self._scope, query.account, query.kind, query.region, query.select_by, *query.values))
 
 
 def _queries(new_objects: set[NeededObject], needed: set[NeededObject], account: str) -> Iterator[NetworkQuery]:

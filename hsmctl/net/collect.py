@@ -16,7 +16,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
-from hsmctl.net.answers import CollectedAnswers, MissingData
+from hsmctl.net.answers import CollectedAnswers, MissingData, SharedAnswers
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.needed_objects import AnswersSoFar, listed_in_full
@@ -45,7 +45,7 @@ class Collection:
     """The account that read it."""
     holes: tuple[MissingData, ...]
     calls: int
-    """Requests sent to EC2 and Direct Connect, every page counted; cached answers need none."""
+    """Requests sent to EC2 and Direct Connect, every page counted."""
     oldest: datetime
     newest: datetime
     listed: tuple[str, ...] = ()
@@ -102,11 +102,14 @@ class NetCollector(Service):
     """Collects snapshots in the context's account, and in the others that a path leads to and it gives access to."""
 
     def collect(
-        self, ends: Endpoints, *, port: int = PORTS[0], hsm_id: str | None = None, fresh: bool = False
+        self,
+        ends: Endpoints,
+        *,
+        port: int = PORTS[0],
+        hsm_id: str | None = None,
+        shared_answers: SharedAnswers | None = None,
     ) -> Collection:
         """Collect everything between the clients and the HSMs; the document selects this port and HSM.
-
-        `fresh` ignores cached answers.
 
         Raises:
             Conflict: the cluster has no HSM, or not this one.
@@ -120,7 +123,9 @@ class NetCollector(Service):
         caller = self.account.caller()
         network = self.use(AwsNetwork)
         calls_before = network.calls
-        answers = CollectedAnswers(self.connection, caller, fresh=fresh)
+        if shared_answers is None:
+            shared_answers = {}
+        answers = CollectedAnswers(self.connection, caller, shared_answers)
         _read_all(answers, ends, self.context)
         sections, hidden_data = without_incomplete(answers.sections(), answers.requested, caller.account)
         times = answers.times() or [self.clock.now()]
@@ -137,21 +142,17 @@ class NetCollector(Service):
             listed=listed_in_full(answers.requested),
         )
 
-    def collect_exposure(
-        self, ends: Endpoints, *, port: int = PORTS[0], hsm_id: str | None = None, fresh: bool = False
-    ) -> Collection:
-        """Collect the paths of all sources that the HSMs' groups allow; the clients of the result stay the same.
-
-        The second collection uses the cached answers of the first.
-        """
+    def collect_exposure(self, ends: Endpoints, *, port: int = PORTS[0], hsm_id: str | None = None) -> Collection:
+        """Collect the paths of all sources that the HSMs' groups allow; the clients of the result stay the same."""
+        shared_answers: SharedAnswers = {}
         with_members = replace(ends, members=True)
-        first = self.collect(with_members, port=port, hsm_id=hsm_id, fresh=fresh)
+        first = self.collect(with_members, port=port, hsm_id=hsm_id, shared_answers=shared_answers)
         registered = Registered(clients=ends.clients, hsms=ends.hsms)
         other_sources = allowed_clients(first.snapshot, registered, tuple(PORTS))
         if not other_sources:
             return first
         with_all_sources = replace(with_members, clients=(*ends.clients, *other_sources))
-        second = self.collect(with_all_sources, port=port, hsm_id=hsm_id)
+        second = self.collect(with_all_sources, port=port, hsm_id=hsm_id, shared_answers=shared_answers)
         return replace(second, ends=with_members, calls=first.calls + second.calls)
 
 
@@ -168,7 +169,6 @@ def _read_all(answers: CollectedAnswers, ends: Endpoints, context: Context) -> N
         if needed <= settled:
             break
         answers.ask(needed, accounts.for_object)
-    answers.keep()
 
 
 def _selected_hsm(cluster: Cluster, hsm_id: str | None) -> Hsm:

@@ -48,7 +48,7 @@ class SubnetPaths(Service):
         client = named_client(source)
         hsms = _hsms(cluster, new_zones)
         ends = Endpoints(cluster=replace(cluster, hsms=hsms), clients=(client,), families=client.families or (4,))
-        inquiry = load(self.use(NetCollector).collect(ends, fresh=True).document)
+        inquiry = load(self.use(NetCollector).collect(ends).document)
         pairs = explain(replace(inquiry, asked=None)).pairs
         findings = [finding for pair in pairs for finding in pair.findings if finding.code not in _NOT_ON_THE_WAY]
         return replace(

@@ -20,6 +20,8 @@ SLOW_SECONDS = 600.0
 
 class _CachedBackups(NamedTuple):
     until: float
+    cluster: Cluster
+    """As it was then. Activating it, or adding or removing an HSM, makes a backup."""
     backups: Sequence[Backup]
 
 
@@ -46,7 +48,10 @@ class BatchReader:
         self._backups = {name: cached for name, cached in self._backups.copy().items() if cached.until > now}
         clusters = self._in_time(lambda: self._clusters(ids))
         deadline = self._clock.monotonic() + self._options.seconds
-        statuses = self._connection.use(StatusChecks).judge(clusters, self._options, deadline, self._backups_of)
+        clusters_by_id = {cluster.cluster_id: cluster for cluster in clusters}
+        statuses = self._connection.use(StatusChecks).judge(
+            clusters, self._options, deadline, lambda cluster_id: self._backups_of(clusters_by_id[cluster_id])
+        )
         return {status.cluster.cluster_id: replace(status, facts=None) for status in statuses}
 
     def _clusters(self, ids: Sequence[str]) -> list[Cluster]:
@@ -60,11 +65,12 @@ class BatchReader:
             return [cluster for cluster in clusters if cluster.cluster_id in context_ids]
         return clusters
 
-    def _backups_of(self, cluster_id: str) -> Sequence[Backup]:
+    def _backups_of(self, cluster: Cluster) -> Sequence[Backup]:
+        cluster_id = cluster.cluster_id
         cached = self._backups.get(cluster_id)
-        if cached is None:
+        if cached is None or cached.cluster != cluster:
             until = self._clock.monotonic() + SLOW_SECONDS
-            cached = _CachedBackups(until, self._connection.aws.plane.backups(cluster_id))
+            cached = _CachedBackups(until, cluster, self._connection.aws.plane.backups(cluster_id))
             self._backups[cluster_id] = cached
         return cached.backups
 

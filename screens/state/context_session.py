@@ -183,7 +183,7 @@ class ContextSession:
         self._read_in["status"] = self.epoch
         try:
             stored_before = dict(self._facts.stored)
-            statuses = await call(partial(_read_status, self.connection, afresh=afresh), seconds=STATUS_SECONDS + 10.0)
+            statuses = await call(partial(_read_status, self.connection), seconds=STATUS_SECONDS + 10.0)
             self._facts.take(statuses, stored_before)
             self._set_fleet(self.fleet._replace(status_error=None))
         except HsmctlError as error:
@@ -474,14 +474,10 @@ class ContextSession:
         self._set_fleet(self.fleet._replace(checks={**self.fleet.checks, cluster.cluster_id: check}))
 
 
-def _read_status(connection: Connection, *, afresh: bool) -> tuple[ClusterStatus, ...]:
+def _read_status(connection: Connection) -> tuple[ClusterStatus, ...]:
     """Read the status of all clusters, on a thread. In the lab it includes users, whichever way keys are checked."""
-    from hsmctl.net.io.answer_cache import network_cache
     from hsmctl.status.status import StatusChecks, StatusOptions
 
-    cache = connection.use(network_cache)
-    if afresh and cache:  # whoever has just changed a rule wants to see its effect
-        cache.forget()
     context = connection.context
     asks_host = context.conveniences.free_reads and bool(context.clients)
     return connection.use(StatusChecks).look(StatusOptions(seconds=STATUS_SECONDS, host=asks_host))

@@ -22,7 +22,7 @@ COLLECT_SECONDS = 90.0
 
 
 async def read_paths(connection: Connection, cluster: Cluster, more: Sequence[str] = ()) -> Reachability:
-    """Evaluate the paths from the context's clients and from `more`. No cached answer is used, so the age is true.
+    """Evaluate the paths from the context's clients and from `more`.
 
     Raises:
         HsmctlError: a client is invalid, or AWS did not answer.
@@ -36,9 +36,7 @@ def _read(connection: Connection, cluster: Cluster, more: Sequence[str]) -> Reac
     if not clients or not cluster.hsms:
         return Reachability()
     families = tuple(dict.fromkeys(family for client in clients for family in client.families or (4,)))
-    collected = connection.use(NetCollector).collect(
-        Endpoints(cluster=cluster, clients=clients, families=families), fresh=True
-    )
+    collected = connection.use(NetCollector).collect(Endpoints(cluster=cluster, clients=clients, families=families))
     inquiry = replace(load(collected.document), families=families, asked=None)
     pairs = explain(inquiry).pairs
     links = client_links(inquiry, pairs)

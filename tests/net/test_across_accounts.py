@@ -12,13 +12,12 @@ from support.net.network_cases import by_group
 from support.net.network_rows import allowed, denied
 from support.net.network_world import cluster_of
 from support.net.organization import EVERYWHERE, NETWORK, SPOKE, Organization
-from support.world import NoCache, connected
+from support.world import connected
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings_entries import AccountEntry
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints
-from hsmctl.net.io.answer_cache import network_cache
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.query_accounts import MAX_SEARCHED_ACCOUNTS
 from hsmctl.net.rules.aws_query import NetworkKind
@@ -292,19 +291,20 @@ def test_one_account_costs_few_requests_and_rounds_whatever_access_the_context_g
 ):
     organization = Organization(scenario(name), client, {})
     counter = RoundCounter(organization)
-    connection = connected({AwsNetwork: organization, network_cache: counter}, organization.context(accounts))
+    connection = connected({AwsNetwork: organization}, organization.context(accounts))
     ends = Endpoints(cluster=cluster_of(organization.document), clients=(parse_client(client),))
-    connection.use(NetCollector).collect(ends)
+    connection.use(NetCollector).collect(ends, shared_answers=counter)
     assert other_accounts(organization) == set()
     assert (organization.calls, len(counter.starts)) == (calls, rounds)
 
 
-class RoundCounter(NoCache):
-    """The cache is asked about all queries of a round before the first one is sent."""
+class RoundCounter(dict):
+    """Shared answers are asked about all queries of a round before the first one is sent."""
 
     def __init__(self, organization):
         self._organization = organization
         self.starts = set()
 
-    def answer(self, key):
+    def __contains__(self, query):
         self.starts.add(self._organization.calls)
+        return False

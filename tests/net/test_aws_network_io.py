@@ -6,7 +6,6 @@ import json
 import logging
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
@@ -27,7 +26,6 @@ from hsmctl.aws.session import Aws, ControlPlane
 from hsmctl.base.secret import Secret
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.explain import load
-from hsmctl.net.io.answer_cache import NetworkCache
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.io.aws_operations import MAX_VALUES, OPERATIONS, AwsOperation
 from hsmctl.net.rules.aws_query import NetworkAnswer, NetworkFailure, NetworkKind, NetworkQuery, SelectBy
@@ -289,16 +287,15 @@ def cluster(aws: Aws, planted: Planted) -> Cluster:
 
 
 @pytest.mark.parametrize("name", ["vpn", "vpn-without-tunnels", "direct-connect", "transit-dx"])
-def test_planted_secrets_never_appear(name: str, aws: Aws, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_planted_secrets_never_appear(name: str, aws: Aws, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     planted = Planted(name)
     found_clients = {service: planted.serve(aws.client(service, REGION)) for service in ("ec2", "directconnect")}
     clock = FakeClock()
     reader = AwsNetwork(with_clients(lambda service, _: found_clients[service], clock=clock))
-    cache = NetworkCache(tmp_path / "network.json", clock)
     known = cluster(aws, planted)
-    found = collector(reader, cache, clock).collect(Endpoints(cluster=known, clients=load(planted.document).clients))
+    found = collector(reader, clock).collect(Endpoints(cluster=known, clients=load(planted.document).clients))
     assert len(planted.secrets) > 20
-    said = json.dumps(found.document) + repr(found) + caplog.text + (tmp_path / "network.json").read_text()
+    said = json.dumps(found.document) + repr(found) + caplog.text
     assert [secret for secret in planted.secrets if secret in said] == []
     assert not any(field in said for field in ("PreSharedKey", "authKey", "PreCoPassword", "GatewayConfiguration"))

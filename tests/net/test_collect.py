@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import threading
 from dataclasses import replace
+from datetime import timedelta
 
 import pytest
 from support.net.collected_networks import ALWAYS, answers, collect, kinds
@@ -266,3 +267,21 @@ def test_clients_in_the_vpc_of_the_hsms_take_two_answers_in_turn() -> None:
             return super().read(query)
 
     assert collected(document, InRounds(document["snapshot"])).calls == len(ALWAYS)
+
+
+def test_answers_from_distant_times_are_marked_mixed():
+    collection = collected(scenario("same-vpc"))
+    assert collection.consistent
+    assert not replace(collection, newest=collection.oldest + timedelta(seconds=31)).consistent
+
+
+def test_collections_for_one_result_ask_each_query_once():
+    document = scenario("transit-vpn")
+    service = collector(SnapshotNetwork(document["snapshot"]))
+    ends = Endpoints(cluster=cluster_of(document), clients=load(document).clients)
+    shared_answers = {}
+    first = service.collect(ends, shared_answers=shared_answers)
+    second = service.collect(ends, shared_answers=shared_answers)
+    assert second.calls == 0
+    assert second.sections == first.sections
+    assert service.collect(ends).calls == first.calls

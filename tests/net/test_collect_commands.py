@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import stat
+from copy import deepcopy
 from pathlib import Path
 from typing import Any
 
@@ -15,12 +16,7 @@ from support.schema_check import validate
 from support.world import World
 
 from hsmctl.base.errors import Denied, ExitCode
-from hsmctl.base.secret import Secret
-from hsmctl.base.settings import Context, Settings
 from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.connection import Connection
-from hsmctl.net.io.answer_cache import network_cache
-from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.rules.aws_query import NetworkKind
 
 
@@ -120,10 +116,11 @@ def test_a_device_is_never_replaced_by_a_file(tmp_path: Path) -> None:
     assert net(world, tmp_path, "collect", "--client", "eni-app").code == ExitCode.USAGE
 
 
-def test_each_account_has_its_own_network_reader_and_cache(tmp_path: Path) -> None:
-    for account, name in (("111122223333", "network-111122223333.json"), (None, "network-default.json")):
-        settings = Settings(context=Context(account_id=account), state_folder=tmp_path, lab_home=tmp_path / "lab")
-        connection = Connection(settings, lambda _: Secret(""))
-        connection.use(network_cache).keep({})
-        assert (tmp_path / name).is_file()
-        assert connection.use(AwsNetwork).calls == 0
+@pytest.mark.parametrize("options", [(), ("--fresh",)])
+def test_a_second_command_sees_a_rule_that_was_just_removed(options, tmp_path):
+    document = deepcopy(scenario("same-vpc"))
+    world = world_of(document)
+    assert net(world, tmp_path, "explain", "--client", "eni-app", *options).code == ExitCode.OK
+    for group in document["snapshot"]["SecurityGroups"]:
+        group["IpPermissions"].clear()
+    assert net(world, tmp_path, "explain", "--client", "eni-app", *options).code == ExitCode.NO

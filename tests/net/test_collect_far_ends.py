@@ -90,7 +90,7 @@ def test_each_address_family_uses_its_own_routes() -> None:
 def test_a_vpc_found_later_is_requested_together_with_earlier_ones() -> None:
     reader = SnapshotNetwork(scenario("peering")["snapshot"])
     connection = collector(reader).connection
-    gathering = CollectedAnswers(connection, connection.account.caller(), fresh=False)
+    gathering = CollectedAnswers(connection, connection.account.caller(), {})
     early = {(NetworkKind.PEERINGS, REGION, SelectBy.BETWEEN_VPCS, vpc_id) for vpc_id in ("vpc-h", "vpc-x")}
     gathering.ask(early)
     gathering.ask(early | {(NetworkKind.PEERINGS, REGION, SelectBy.BETWEEN_VPCS, "vpc-c")})

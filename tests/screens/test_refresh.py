@@ -1,4 +1,4 @@
-"""Refreshing by hand shows the network as it is now; automatic readings may use the answers of the last minute."""
+"""A view shows nothing that it read before a problem was found."""
 
 from __future__ import annotations
 
@@ -6,25 +6,12 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.state.context_session import _read_status
 from support.screens.stage import NEVER, staged
-from support.world import CLUSTER, World, lab_context
+from support.world import CLUSTER
 from support.world_faults import FAULTS, Fault, healthy
 
 from hsmctl.base.settings import ContextKind
-from hsmctl.net.io.answer_cache import network_cache
-from hsmctl.net.rules.aws_query import NetworkAnswer
 from hsmctl.state.rules.past_check import KnownProblem, addresses_of
-
-
-@pytest.mark.parametrize("afresh", [False, True])
-def test_only_a_refresh_by_hand_drops_the_cached_network(afresh: bool, tmp_path: Path) -> None:
-    connection = World().hsmctl(replace(lab_context(), kind=ContextKind.AWS, name="prod"), folder=tmp_path)
-    del connection.outside[network_cache]
-    connection.use(network_cache).keep({"rules": NetworkAnswer(rows=(), fetched_at=connection.clock.now())})
-    _read_status(connection, afresh=afresh)
-    for cache in (connection.use(network_cache), network_cache(connection)):
-        assert (cache.answer("rules") is None) == afresh
 
 
 def _old_address(world) -> None:

@@ -125,3 +125,16 @@ def test_requests_are_spaced_for_each_account_and_region():
         for account, region in (("1", "east"), ("1", "west"), ("2", "east")):
             pacing.wait(RequestQuota(account, region, "kms"))
     assert clock.monotonic() == 2
+
+
+def test_backups_are_read_again_when_the_cluster_has_changed():
+    world = World()
+    backups = []
+    world.plane.backups = recorded(backups, world.plane.backups)
+    cluster = three_hsms()
+    world.plane.clusters = lambda ids=(): [cluster]
+    reader = BatchReader(world.hsmctl(), StatusOptions())
+    reader.read([CLUSTER])
+    cluster = replace(cluster, hsms=cluster.hsms[:2])
+    reader.read([CLUSTER])
+    assert len(backups) == 2

@@ -62,7 +62,6 @@ from hsmctl.initialization.leftovers import GroupLeftovers
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.io.network import AwsStoreNetwork
 from hsmctl.lab_client.io.lab_program import LabProgram
-from hsmctl.net.io.answer_cache import network_cache
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.io.link_metrics import LinkMetrics
 from hsmctl.net.io.probe import TlsProber
@@ -98,7 +97,6 @@ __all__ = [
     "FakeToken",
     "FakeTokens",
     "MemoryJournal",
-    "NoCache",
     "SilentNetwork",
     "World",
     "aes",
@@ -172,19 +170,6 @@ class FakeLinkMetrics:
         if self.error:
             raise self.error
         return {link.name: self.held.get(link.name, []) for link in links}
-
-
-class NoCache:
-    """Stands in for NetworkCache and stores nothing."""
-
-    def answer(self, key: str) -> NetworkAnswer | None:
-        return None
-
-    def keep(self, answers: Mapping[str, NetworkAnswer]) -> None:
-        pass
-
-    def forget(self) -> None:
-        """There is nothing to drop."""
 
 
 class FakeAuthority:
@@ -290,7 +275,6 @@ class World:
             LinkMetrics: self.link_metrics,
             GroupLeftovers: SimpleNamespace(naming=lambda _: []),
             PortProbe: SimpleNamespace(probe=lambda _, target: ProbeResult(target=target, answer=self.port_answer)),
-            network_cache: NoCache(),
             AwsKmsKeys: _KMS_WITHOUT_KEYS.keys,
             AwsStoreNetwork: _KMS_WITHOUT_KEYS.network,
         }

@@ -52,7 +52,7 @@ class NetCollected:
     clients: tuple[str, ...]
     hsms: tuple[str, ...]
     calls: int
-    """Requests sent to EC2 and Direct Connect; cached answers need none."""
+    """Requests sent to EC2 and Direct Connect."""
     oldest: datetime
     newest: datetime
     consistent: bool
@@ -92,7 +92,6 @@ def collect(
     hsm: str | None,
     ports: tuple[int, ...] | None,
     family: str | None,
-    fresh: bool,
     exposure: bool,
     file: Path,
 ) -> int:
@@ -100,9 +99,7 @@ def collect(
 
     -o names the file here; to choose the output format, put -o before the noun: hsmctl -o json net collect.
     """
-    question = options.NetOptions(
-        cluster=cluster, typed_clients=typed_clients, hsm=hsm, ports=ports, family=family, fresh=fresh
-    )
+    question = options.NetOptions(cluster=cluster, typed_clients=typed_clients, hsm=hsm, ports=ports, family=family)
     target_cluster = options.cluster_of(session, question)
     ends, _ = options.endpoints_of(session, target_cluster, question)
     if exposure and not ends.clients:
@@ -110,7 +107,7 @@ def collect(
         raise UsageError("no client to collect data for", why, "hsmctl net collect --exposure --client ID|IP|CIDR")
     if exposure:
         collector = session.connection.use(NetCollector)
-        collection = collector.collect_exposure(ends, port=question.first_port, hsm_id=hsm, fresh=fresh)
+        collection = collector.collect_exposure(ends, port=question.first_port, hsm_id=hsm)
     else:
         collection = options.collect_snapshot(session, ends, question)
     write_output(file, _SNAPSHOT, json.dumps(collection.document, indent=1).encode() + b"\n")
@@ -149,7 +146,7 @@ def _lines(document: NetCollected, page: Page) -> Iterator[str]:
     endpoints = f"{counted(len(document.clients), 'client')}, {counted(len(document.hsms), 'HSM')}"
     yield f"{mark.glyph} {document.file}: {endpoints}, {counted(document.calls, 'call')}"
     if not document.consistent:
-        yield f"{Mark.ATTENTION.glyph} some data was read more than 30 s apart; add --fresh to read it all again"
+        yield f"{Mark.ATTENTION.glyph} some data was read more than 30 s apart; if it was changing, run this again"
     if document.unreadable:
         yield ""
         yield from _holes(document, page)

@@ -64,7 +64,6 @@ def explain(
     ports: tuple[int, ...] | None,
     family: str | None,
     from_snapshot: Path | None,
-    fresh: bool,
 ) -> int:
     """Show which clients can reach the HSMs, and what blocks the rest.
 
@@ -77,7 +76,6 @@ def explain(
         ports=ports,
         family=family,
         file=from_snapshot,
-        fresh=fresh,
     )
     loaded = options.load_inquiry(session, question)
     report = explained(loaded.inquiry)

@@ -99,15 +99,12 @@ def exposure(
     typed_clients: tuple[str, ...],
     ports: tuple[int, ...] | None,
     from_snapshot: Path | None,
-    fresh: bool,
 ) -> int:
     """List everything that can reach the HSMs but is not a registered client.
 
     With --from-snapshot, the clients in the file count as registered.
     """
-    question = options.NetOptions(
-        cluster=cluster, typed_clients=typed_clients, ports=ports, file=from_snapshot, fresh=fresh
-    )
+    question = options.NetOptions(cluster=cluster, typed_clients=typed_clients, ports=ports, file=from_snapshot)
     if from_snapshot:
         loaded, members_known = _from_file(question)
     else:
@@ -126,7 +123,7 @@ def reaching(session: Session, cluster: str) -> tuple[str, ...]:
         HsmctlError: the network cannot be read.
     """
     loaded, members_known = _from_aws(
-        session, options.NetOptions(cluster=cluster, typed_clients=(), ports=None, file=None, fresh=True)
+        session, options.NetOptions(cluster=cluster, typed_clients=(), ports=None, file=None)
     )
     inquiry = loaded.inquiry
     registered = Registered(clients=inquiry.clients, hsms=inquiry.hsms)
@@ -154,7 +151,7 @@ def _from_file(question: options.NetOptions) -> tuple[options.LoadedInquiry, boo
 def _from_aws(session: Session, question: options.NetOptions) -> tuple[options.LoadedInquiry, bool]:
     cluster = options.cluster_of(session, question)
     ends, names = options.endpoints_of(session, cluster, options.NetOptions(), also=question.typed_clients)
-    collection = session.connection.use(NetCollector).collect_exposure(ends, fresh=question.fresh)
+    collection = session.connection.use(NetCollector).collect_exposure(ends)
     inquiry = Inquiry(
         snapshot=collection.snapshot,
         clients=ends.clients,

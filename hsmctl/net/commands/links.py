@@ -86,14 +86,12 @@ class NetLinks:
 @options.snapshot_option
 @options.fresh_option
 @time_limited("60s")
-def links(
-    session: Session, *, cluster: str | None, typed_clients: tuple[str, ...], from_snapshot: Path | None, fresh: bool
-) -> int:
+def links(session: Session, *, cluster: str | None, typed_clients: tuple[str, ...], from_snapshot: Path | None) -> int:
     """Show the health of the peerings, VPN tunnels and Direct Connect interfaces that clients depend on.
 
     Each has its state, its last day from CloudWatch, and the links that take over if it fails.
     """
-    question = options.NetOptions(cluster=cluster, typed_clients=typed_clients, file=from_snapshot, fresh=fresh)
+    question = options.NetOptions(cluster=cluster, typed_clients=typed_clients, file=from_snapshot)
     loaded = options.load_inquiry(session, question)
     pairs = explain(loaded.inquiry).pairs
     links_by_client = {}

@@ -72,7 +72,9 @@ port_option = click.option(
 family_option = click.option(
     "--family", cls=Rare, type=click.Choice(["4", "6", "both"]), help="Address family: IPv4, IPv6 or both."
 )
-fresh_option = click.option("--fresh", cls=Rare, is_flag=True, help="Ignore cached answers.")
+fresh_option = click.option(
+    "--fresh", cls=Rare, is_flag=True, expose_value=False, help="Has no effect: the network is always read anew."
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,7 +87,6 @@ class NetOptions:
     ports: tuple[int, ...] | None = None
     family: str | None = None
     file: Path | None = None
-    fresh: bool = False
 
     @property
     def first_port(self) -> int:
@@ -168,7 +169,7 @@ def read_json(file: Path) -> object:
 def collect_snapshot(session: Session, ends: Endpoints, question: NetOptions) -> Collection:
     """Read the network between these clients and HSMs from AWS."""
     collector = session.connection.use(NetCollector)
-    return collector.collect(ends, port=question.first_port, hsm_id=question.hsm, fresh=question.fresh)
+    return collector.collect(ends, port=question.first_port, hsm_id=question.hsm)
 
 
 def endpoints_of(
@@ -203,7 +204,7 @@ def _from_aws(session: Session, question: NetOptions) -> LoadedInquiry:
     absent_hsms = [hsm for hsm in cluster.hsms if hsm not in ends.cluster.hsms]
     warnings = [f"not checked: {hsm.hsm_id} is {hsm.state.upper()}" for hsm in absent_hsms]
     if not collection.consistent:
-        warnings.append("some network data was read more than 30 s apart; add --fresh to read it all again")
+        warnings.append("some network data was read more than 30 s apart; if it was changing, run this again")
     selected_hsm = inquiry.asked if question.hsm else None
     return LoadedInquiry(
         inquiry=replace(inquiry, families=ends.families, asked=selected_hsm),

@@ -280,7 +280,6 @@ def probe(
     method: str,
     deadline: float,
     from_snapshot: Path | None,
-    fresh: bool,
 ) -> int:
     """Test real connections from client hosts to the HSMs.
 
@@ -289,7 +288,7 @@ def probe(
     To find out what blocks a connection use `net explain`.
     """
     question = options.NetOptions(
-        cluster=cluster, typed_clients=typed_clients, ports=ports or (PORTS[0],), file=from_snapshot, fresh=fresh
+        cluster=cluster, typed_clients=typed_clients, ports=ports or (PORTS[0],), file=from_snapshot
     )
     clients = _clients(session, typed_clients, "", local=local)
     if from_snapshot:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime
 from enum import StrEnum
 
 JsonObject = Mapping[str, object]
@@ -43,23 +43,6 @@ class NetworkKind(StrEnum):
     DX_ASSOCIATIONS = "DxAssociations"
     DX_ATTACHMENTS = "DxAttachments"
     DX_CONNECTIONS = "DxConnections"
-
-
-TELEMETRY = frozenset(
-    {
-        NetworkKind.TRANSIT_ROUTES,
-        NetworkKind.VPNS,
-        NetworkKind.VIRTUAL_INTERFACES,
-        NetworkKind.VIRTUAL_INTERFACE_ROUTES,
-    }
-)
-"""Data that changes by itself: tunnels, BGP sessions and their routes."""
-
-MAX_AGE = timedelta(seconds=60)
-"""Maximum age of a cached answer about configuration."""
-
-MAX_TELEMETRY_AGE = timedelta(seconds=15)
-"""Maximum age of a cached answer about `TELEMETRY`."""
 
 
 READ_ONE_BY_ONE = frozenset(

@@ -14,7 +14,7 @@ from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding
 from hsmctl.net.rules.json_row import Row
 from hsmctl.net.rules.security_group import GroupReferences
 
-NEXT_STEPS = " After the fix, check again with --fresh for the commands that accept the new peering and route to it."
+NEXT_STEPS = " After the fix, check again for the commands that accept the new peering and route to it."
 _COMING = frozenset({"initiating-request", "pending-acceptance", "provisioning"})
 
 

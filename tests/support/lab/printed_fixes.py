@@ -11,7 +11,7 @@ from support.forked_runs import hsmctl, shell
 
 def run_printed_fixes() -> None:
     """Run every line of the answer that begins with `fix`, in turn; each must succeed."""
-    lines = hsmctl("net explain --fresh -o wide", (1,)).out.splitlines()
+    lines = hsmctl("net explain -o wide", (1,)).out.splitlines()
     fixes = [line.removeprefix("   fix  ") for line in lines if line.startswith("   fix  ")]
     assert fixes
     for fix in fixes:

@@ -11,14 +11,13 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from support.world import FakeClock, NoCache, connected
+from support.world import FakeClock, connected
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm
 from hsmctl.base.clock import Clock
 from hsmctl.net.collect import Collection, NetCollector
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.explain import load
-from hsmctl.net.io.answer_cache import NetworkCache, network_cache
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.rules.aws_query import JsonObject, NetworkAnswer, NetworkFailure, NetworkKind, NetworkQuery, SelectBy
 
@@ -147,9 +146,9 @@ def cluster_of(document: Mapping[str, Any], hsms: tuple[Hsm, ...] = ()) -> Clust
     )
 
 
-def collector(reader: AwsNetwork, cache: NetworkCache | None = None, clock: Clock | None = None) -> NetCollector:
+def collector(reader: AwsNetwork, clock: Clock | None = None) -> NetCollector:
     """The service with this reader."""
-    outside = {AwsNetwork: reader, network_cache: cache or NoCache()}
+    outside = {AwsNetwork: reader}
     return connected(outside, clock=clock or FakeClock()).use(NetCollector)
 
 
