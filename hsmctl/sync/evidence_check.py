@@ -19,6 +19,7 @@ from hsmctl.base.fanout import each
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.replaced_passwords import source_text
 from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_together, recent
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
@@ -38,7 +39,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
-from hsmctl.sync.rules.evidence.count_gaps import SETTLED, latest, latest_together, recent
 from hsmctl.sync.rules.evidence.key_ages import key_ages, key_listing
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.known_problems import (

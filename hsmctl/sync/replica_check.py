@@ -19,9 +19,9 @@ from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import FanOut, each, late
 from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import counted
+from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Service
 from hsmctl.sync.key_coverage import KeyCoverage
-from hsmctl.sync.rules.evidence.count_gaps import SETTLED
 from hsmctl.sync.rules.history import past, scope
 from hsmctl.sync.rules.replicas.comparison import Report, compare
 from hsmctl.sync.rules.replicas.confirmation import (

@@ -17,13 +17,13 @@ from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.fanout import each, within
 from hsmctl.base.settings_hints import ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted, shell_word
+from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.state.known_problems import recall
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
-from hsmctl.sync.rules.evidence.count_gaps import SETTLED
 from hsmctl.sync.rules.evidence.key_ages import key_ages
 from hsmctl.sync.rules.evidence.key_events import logged_keys
 from hsmctl.sync.rules.known_problems import last_listing

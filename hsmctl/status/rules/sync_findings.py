@@ -10,6 +10,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import brief as shortened
+from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.host.rules.user import Trouble
 from hsmctl.state.rules.past_check import ADDRESSES, KEYS, POLICIES, PROBE, USERS, KnownProblem
 from hsmctl.status.rules.facts import Facts, LastCheck
@@ -26,7 +27,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.evidence.count_gaps import SETTLED
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING, is_newer_than_gap
 from hsmctl.sync.rules.known_problems import CLIENT, RECENT, gaps_of, is_itemized, seen_in, stored_finding
 from hsmctl.sync.rules.verdict import SyncVerdict

@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 from support.sync.counts import lasting
 
 from hsmctl.base.evidence import Grade
+from hsmctl.cluster.rules.count_gaps import odd_ones
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel, EvidenceSeverity
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
-from hsmctl.sync.rules.evidence.count_gaps import odd_ones
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 USER = HsmUser(name="ops_cu", role="crypto-user", locked="false", coverage="full")

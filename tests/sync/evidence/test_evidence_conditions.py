@@ -11,6 +11,8 @@ from support.world import NOW
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.cluster.rules.count_gaps import recent
+from hsmctl.cluster.rules.lasting_gaps import gap_trend
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -21,8 +23,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceLevel,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
-from hsmctl.sync.rules.evidence.count_gaps import recent
-from hsmctl.sync.rules.evidence.lasting_gaps import gap_trend
 from hsmctl.sync.rules.known_problems import USERS, check_notes, gaps_of, is_itemized, seen_in
 
 USER = HsmUser(name="ops_cu", role="crypto-user", locked="false", coverage="full")

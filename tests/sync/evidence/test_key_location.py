@@ -13,6 +13,7 @@ from support.world import NOW
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.cluster.rules.count_gaps import latest
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -23,7 +24,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceKind,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
-from hsmctl.sync.rules.evidence.count_gaps import latest
 
 MINUTE = timedelta(minutes=1)
 GENERATE, INSERT, DELETE = "CN_GENERATE_KEY", "CN_INSERT_MASKED_OBJECT_USER", "CN_TOMBSTONE_OBJECT"

@@ -9,7 +9,7 @@ from itertools import accumulate
 import pytest
 from support.world import NOW
 
-from hsmctl.sync.rules.evidence.lasting_gaps import gap_trend
+from hsmctl.cluster.rules.lasting_gaps import gap_trend
 
 MINUTE = timedelta(minutes=1)
 AGES = range(60, 0, -1)

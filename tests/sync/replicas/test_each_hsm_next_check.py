@@ -7,8 +7,8 @@ from support.command_run import hsmctl
 from support.sync.readings import NOW, key, reading
 from support.world import CLUSTER, HSMS, World
 
+from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.sync.replica_cli_check import ReplicaCliChecks
-from hsmctl.sync.rules.evidence.count_gaps import SETTLED
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.sync.rules.replicas.confirmation import with_new_keys
 

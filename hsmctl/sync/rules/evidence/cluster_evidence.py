@@ -20,11 +20,11 @@ from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Level, Scale
 from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, QuorumValues
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser, Role
-from hsmctl.sync.rules.evidence.count_gaps import SETTLED
 
 KEY_METRIC = "HsmKeysTokenOccupied"
 USER_METRIC = "HsmUsersAvailable"

@@ -12,6 +12,8 @@ from datetime import datetime
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.text_format import counted, user_names
+from hsmctl.cluster.rules.count_gaps import gap_series
+from hsmctl.cluster.rules.lasting_gaps import GapTrend
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     KEY_METRIC,
@@ -22,9 +24,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_findings import cluster_findings
-from hsmctl.sync.rules.evidence.count_gaps import gap_series
 from hsmctl.sync.rules.evidence.count_history import CountHistory
-from hsmctl.sync.rules.evidence.lasting_gaps import GapTrend
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.hsm_limits import limits
 

@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from hsmctl.base.evidence import Grade
+from hsmctl.cluster.rules.count_gaps import odd_ones
+from hsmctl.cluster.rules.lasting_gaps import LastingGap
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     LASTING_GAP,
@@ -19,11 +21,9 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     NextStep,
     StepAction,
 )
-from hsmctl.sync.rules.evidence.count_gaps import odd_ones
 from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.key_findings import protecting_steps
 from hsmctl.sync.rules.evidence.key_location import KeyLocator
-from hsmctl.sync.rules.evidence.lasting_gaps import LastingGap
 from hsmctl.sync.rules.evidence.replacement_steps import replacement_steps
 from hsmctl.sync.rules.evidence.user_findings import explains_user_counts
 

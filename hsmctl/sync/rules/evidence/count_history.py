@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hsmctl.sync.rules.evidence.cluster_evidence import USER_METRIC, ClusterEvidence
-from hsmctl.sync.rules.evidence.count_gaps import (
+from hsmctl.cluster.rules.count_gaps import (
     SETTLED,
     CountGaps,
     behind,
@@ -14,7 +13,8 @@ from hsmctl.sync.rules.evidence.count_gaps import (
     count_gaps,
     is_quiet,
 )
-from hsmctl.sync.rules.evidence.lasting_gaps import gap_trend
+from hsmctl.cluster.rules.lasting_gaps import gap_trend
+from hsmctl.sync.rules.evidence.cluster_evidence import USER_METRIC, ClusterEvidence
 
 _BUSY_MINUTES = 3
 """For how many minutes an HSM of a busy cluster must be behind before it is suspected of lacking a listed key."""

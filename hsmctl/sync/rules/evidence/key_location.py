@@ -14,12 +14,12 @@ from datetime import datetime, timedelta
 
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.audit_log import OPCODES, gaps
+from hsmctl.cluster.rules.count_gaps import SETTLED, CountGaps, odd_ones
+from hsmctl.cluster.rules.lasting_gaps import LastingGap
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.sync.rules.evidence.cluster_evidence import Certainty, Clue, ClusterEvidence, KeyAge, minute
-from hsmctl.sync.rules.evidence.count_gaps import SETTLED, CountGaps, odd_ones
 from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.key_events import LoggedKey, handle_of, logged_keys
-from hsmctl.sync.rules.evidence.lasting_gaps import LastingGap
 
 MISSING = "missing"
 LOST = "lost"

@@ -8,6 +8,7 @@ from datetime import datetime
 
 from hsmctl.base.text_format import shell_word
 from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, MissedChange, gaps, missed
+from hsmctl.cluster.rules.count_gaps import odd_ones
 from hsmctl.host.rules.user import HsmUser, Role, Trouble
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     USER_METRIC,
@@ -23,7 +24,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     minute,
     some_hsms,
 )
-from hsmctl.sync.rules.evidence.count_gaps import odd_ones
 
 _ATTEMPTS = 5
 """Failed logins that lock a user (user guide, cloudhsm_cli-login)."""

@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 from itertools import pairwise
 from math import sqrt
 
-from hsmctl.sync.rules.evidence.count_gaps import SETTLED, CountsByMinute
+from hsmctl.cluster.rules.count_gaps import SETTLED, CountsByMinute
 
 _MINUTE = timedelta(minutes=1)
 _PERIOD = SETTLED // _MINUTE
