@@ -15,6 +15,8 @@ host name that may be published: it sets up a web server, and works in /srv/hsmc
     passwords/    that file, and the pending password beside it; the lab's AWS has the other two
     lab.tar.gz    the lab, which is down
     up/           the state folder of an interrupted `cluster up`, and its own lab with the passwords that it saved
+    incident/     a lab whose faults are still there, and the machines that found them: `alone`, and `ann` and `bob`,
+                  who share checks in the lab's bucket; beside each, what its `status` and `sync history` said
     config.toml   a configuration with every key
 """
 
@@ -46,6 +48,10 @@ ENVIRONMENT = {
 }
 MEMBER = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "member"), "HSMCTL_SHARED_STATE": lab_bucket.URL}
 UP = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "up" / "state"), "HSMCTL_LAB_HOME": str(HOME / "up" / "lab")}
+INCIDENT = ENVIRONMENT | {
+    "HSMCTL_STATE_HOME": str(HOME / "incident" / "alone"),
+    "HSMCTL_LAB_HOME": str(HOME / "incident" / "lab"),
+}
 UP_COMMAND = (
     "cluster up orders --hsms 2 --allow-single-az cheaper --retention 30 --tag owner=payments"
     " --sink secretsmanager:hsm/admin --second-sink ssm:/hsm/admin2 --confirm orders"
@@ -66,6 +72,7 @@ def main() -> None:
     HOME.mkdir(mode=0o700)
     try:
         shutil.copy(CONFIG, HOME)
+        leave_incident(program)
         use(program)
         run(program, "lab", "down")
         begin_cluster_up(program)
@@ -73,6 +80,7 @@ def main() -> None:
     finally:
         run(program, "lab", "reset", "--yes", codes=range(256))
         run(program, "lab", "reset", "--yes", codes=range(256), env=UP)
+        run(program, "lab", "reset", "--yes", codes=range(256), env=INCIDENT)
         shutil.rmtree(HOME)
 
 
@@ -117,9 +125,9 @@ def integrate(program: list[str]) -> None:
     (HOME / "integration" / "shown.json").write_text(run(program, "integration", "show", "web", "-o", "json"))
 
 
-def name_password(user: str, place: str) -> None:
+def name_password(user: str, place: str, folder: Path = HOME) -> None:
     """Say in the lab's context where a password is kept. The lab forgets that when it starts again."""
-    context = HOME / "lab" / "context.toml"
+    context = folder / "lab" / "context.toml"
     kind, _, name = place.partition(":")
     setting = f'passwords.{user} = {{ {kind} = "{name}" }}'
     context.write_text(context.read_text().replace("[context.lab]\n", f"[context.lab]\n{setting}\n"))
@@ -134,6 +142,33 @@ def find_problems(program: list[str]) -> None:
     run(program, "lab", "fault", "inject", "user-missing", "--hsm", hsm, "--user", "sam")
     run(program, "sync", "check", "--via", "login", codes=(1,), env=machine)
     run(program, "lab", "fault", "clear", "--all")
+
+
+def leave_incident(program: list[str]) -> None:
+    """Leave open problems of keys, a user and a client host, on a machine by itself and in a team."""
+    folder = HOME / "incident"
+    team = INCIDENT | {"HSMCTL_SHARED_STATE": lab_bucket.URL}
+    ann = team | {"HSMCTL_STATE_HOME": str(folder / "ann")}
+    bob = team | {"HSMCTL_STATE_HOME": str(folder / "bob")}
+    run(program, "lab", "up", "--hsms", "2", "--azs", "2", "--seed-keys", "2", env=INCIDENT)
+    hsm = run(program, "hsm", "list", "-o", "name", env=INCIDENT).split()[-1]
+    run(program, "sync", "check", "--via", "login", env=bob)
+    run(program, "lab", "fault", "inject", "key-missing", "--hsm", hsm, "--key", "db-kek-000", env=INCIDENT)
+    name_password("admin", f"file:{folder}/lab/secrets/admin", folder)
+    run(program, "user", "create", "sam", "--role", "crypto-user", "--sink", "ssm:/hsm/sam", env=INCIDENT)
+    run(program, "lab", "fault", "inject", "user-missing", "--hsm", hsm, "--user", "sam", env=INCIDENT)
+    run(program, "sync", "check", "--via", "lab-node", codes=(1,), env=INCIDENT)
+    run(program, "sync", "check", "--via", "login", codes=(1,), env=INCIDENT)
+    run(program, "sync", "check", "--via", "login", codes=(1,), env=ann)
+    run(program, "lab", "fault", "inject", "client-stale", env=INCIDENT)
+    run(program, "client", "check", codes=range(7), env=INCIDENT)
+    run(program, "net", "probe", codes=range(7), env=INCIDENT)
+    for name, machine in {"alone": INCIDENT, "ann": ann, "bob": bob}.items():
+        status = run(program, "status", "--no-reach", "-o", "json", codes=range(7), env=machine)
+        (folder / f"{name}-status.json").write_text(status)
+        (folder / f"{name}-history.json").write_text(run(program, "sync", "history", "-o", "json", env=machine))
+    lab_bucket.LabBucket(run(program, "lab", "env", env=INCIDENT)).save(folder / "bucket")
+    run(program, "lab", "down", env=INCIDENT)
 
 
 def begin_password_changes(program: list[str]) -> None:
@@ -186,7 +221,7 @@ def remember(program: list[str]) -> None:
         os.execve(program[0], [*program, "ui", "--lab"], ENVIRONMENT)
     for typed in ("", ":theme nord\r", ":every 60\r", "o", ":sync\r", "q"):
         os.write(terminal, typed.encode())
-        until = time.monotonic() + 4
+        until = time.monotonic() + 10
         while select.select([terminal], [], [], max(0, until - time.monotonic()))[0]:
             try:
                 os.read(terminal, 1 << 16)
@@ -209,7 +244,7 @@ def interrupt(command: list[str], env: Mapping[str, str], journal: Callable[[], 
 
 def keep(target: Path, *ours: str) -> None:
     """Copy what was written, with neutral paths of the program; each lab as an archive, which keeps modes."""
-    left = shutil.ignore_patterns("*.lock", "lock", "*.log", "known_hosts", "signer.pem", "ui-last-*")
+    left = shutil.ignore_patterns("*.lock", "lock", "*.log", "known_hosts", "signer.pem", "ui-last-*", "network-*")
     shutil.rmtree(target, ignore_errors=True)
     shutil.copytree(HOME, target, ignore=left)
     for path in (path for path in target.rglob("*") if path.is_file()):
@@ -217,7 +252,7 @@ def keep(target: Path, *ours: str) -> None:
         for name in ours:
             content = content.replace(name.encode(), b"/opt/hsmctl")
         path.write_bytes(content)
-    for folder in (target, target / "up"):
+    for folder in (target, target / "up", target / "incident"):
         shutil.make_archive(str(folder / "lab"), "gztar", folder, "lab")
         shutil.rmtree(folder / "lab")
 
