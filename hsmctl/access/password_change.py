@@ -36,7 +36,7 @@ from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import admin_uses
 from hsmctl.cluster.cluster_table import own_table
-from hsmctl.cluster.replaced_passwords import OldPassword, source_text
+from hsmctl.cluster.replaced_passwords import OldPassword, ReplacedPasswords, source_text
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.quorum import QuorumTopic
@@ -85,6 +85,38 @@ class PasswordChanges(Service):
         if is_contexts_storage and is_filled(passwords.storage(place, user.name)):
             return self._plan_rotation(cluster, access, RoleInputs.of(setting_steps[0].inputs), setting_steps, place)
         return self._plan_given(cluster, access, user, setting_steps, place)
+
+    def check_stored_is_current(self, cluster: Cluster, name: str) -> tuple[str, ...]:
+        """Check the context's password before a repair sets it again; returns a warning if it may be outdated.
+
+        Raises:
+            Conflict: hsmctl has replaced it with another one.
+        """
+        passwords = self.use(Passwords)
+        source = self.connection.context_of(cluster).password_source(name)
+        password = self._readable(passwords.place_of(source, name), name, cluster)
+        if password is None:
+            return ()
+        stored = self.use(ReplacedPasswords).stored_password(cluster.cluster_id, name, source)
+        was_refused = self.connection.breaker.has_refused(cluster.cluster_id, Login(name, password))
+        change = stored.change
+        was_left = change and (
+            stored.moved_to or change.is_pending or (stored.place and change.left_in == stored.place)
+        )
+        newer_password = self._readable(stored.moved_to, name, cluster)
+        if newer_password == password:
+            return ()
+        if was_left and (newer_password is not None or was_refused):
+            raise Conflict(f"the context has an old password of {name}", stored.history, str(stored.fix))
+        if was_left or was_refused:
+            return (f"this sets the stored password of {name}, which may be an old one. {stored.history}",)
+        return ()
+
+    def _readable(self, place: str, name: str, cluster: Cluster) -> Secret | None:
+        if place:
+            with suppress(HsmctlError):
+                return self.use(Passwords).saved(place, name, cluster)
+        return None
 
     def runners(self) -> Mapping[str, Runner]:
         """How the steps are run."""

@@ -171,7 +171,7 @@ class UserAccounts(AdminPlans):
         )
 
     def plan_unlock(self, cluster: Cluster, access: AdminAccess, name: str) -> Plan:
-        """Plan to unlock a user by setting a password. It may be the old one.
+        """Plan to unlock a user by setting a password. It may be the current one.
 
         Raises:
             Conflict: there is no such user, or it is not locked.
@@ -179,7 +179,7 @@ class UserAccounts(AdminPlans):
         user = self._find(cluster, access, name)
         if user.locked == "false":
             raise Conflict(f"user {user.name}", "it is not locked", "hsmctl user list")
-        return self._user_plan(
+        return self._repair_plan(
             cluster, access, f"unlock {user.name}", _password_steps(access, user), _effects_on_approver(user)
         )
 
@@ -211,7 +211,7 @@ class UserAccounts(AdminPlans):
         if not user.mfa:
             raise Conflict(f"user {user.name}", "MFA is not enabled", "hsmctl user list")
         steps = (_remove_mfa_step(access, user), _check_step(access, user.name))
-        return self._user_plan(cluster, access, f"disable MFA for {user.name}", steps, _effects_on_approver(user))
+        return self._repair_plan(cluster, access, f"disable MFA for {user.name}", steps, _effects_on_approver(user))
 
     def plan_repair(self, cluster: Cluster, access: AdminAccess, name: str, role: Role | None = None) -> Plan:
         """Plan to repair a user who differs between HSMs, in AWS's order (user guide, inconsistent values).
@@ -226,7 +226,7 @@ class UserAccounts(AdminPlans):
         if Trouble.ROLE in user.troubles and role is None:
             raise UsageError(f"user {user.name}", "its role differs between HSMs", "give the correct role with --role")
         steps = (*_repair_steps(access, user, role), _check_step(access, user.name))
-        return self._user_plan(cluster, access, f"repair user {user.name}", steps, _effects_on_approver(user))
+        return self._repair_plan(cluster, access, f"repair user {user.name}", steps, _effects_on_approver(user))
 
     def plan_replicate(self, cluster: Cluster, access: AdminAccess, name: str) -> Plan:
         """Plan to create a user on the HSMs that lack it. Nothing changes on the other HSMs.
@@ -241,10 +241,18 @@ class UserAccounts(AdminPlans):
             raise Conflict(f"user {user.name}", "every connected HSM has it", "hsmctl user list")
         _check_order(users, access.admin)
         steps = (_replicate_step(access, user.name, _role(user)), _check_step(access, user.name))
-        return self._user_plan(cluster, access, f"replicate user {user.name}", steps, ChangeEffects(user=user.name))
+        return self._repair_plan(cluster, access, f"replicate user {user.name}", steps, ChangeEffects(user=user.name))
 
     def _find(self, cluster: Cluster, access: AdminAccess, name: str) -> HsmUser:
         return find(self.list(cluster, access.host).users, name)
+
+    def _repair_plan(
+        self, cluster: Cluster, access: AdminAccess, title: str, steps: tuple[Step, ...], effects: ChangeEffects
+    ) -> Plan:
+        """A plan that sets the user's stored password again, which must not undo a change of it."""
+        warnings = self.use(PasswordChanges).check_stored_is_current(cluster, effects.user)
+        plan = self._user_plan(cluster, access, title, steps, effects)
+        return replace(plan, warnings=(*plan.warnings, *warnings))
 
     def _user_plan(
         self,

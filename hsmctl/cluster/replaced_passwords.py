@@ -1,17 +1,24 @@
-"""Where the passwords are that a backup still has, after they were changed on its cluster."""
+"""Where passwords are after a change: the current ones, and the old ones that a backup still has."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Backup
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.secret import REPLACED_SUFFIX, Source, SourceKind
 from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.operation import OperationState
+from hsmctl.cluster.cluster_table import own_table
+from hsmctl.cluster.rules.stored_password import LastChange, StoredPassword
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import ADMIN_NAME
+
+_SETTING_ACTIONS = ("create-user", "change-password", "remove-mfa")
+"""The steps that set a password, as the journal names them."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,7 +34,7 @@ class OldPassword(Inputs):
 
 
 class ReplacedPasswords(Service):
-    """Finds old passwords by the changes in the journal."""
+    """Finds passwords by the changes in the journal."""
 
     def of_backup(self, backup: Backup) -> Iterator[str]:
         """For each user, a sentence about where the password is that a cluster restored from the backup has."""
@@ -48,6 +55,45 @@ class ReplacedPasswords(Service):
                     f"the password of {name} at the time of the backup was in {source}; if hsmctl has replaced it "
                     f"there since, use the first copy after that time, named {REPLACED_SUFFIX.lstrip('.')}TIME"
                 )
+
+    def stored_password(self, cluster_id: str, user: str, source: Source | None) -> StoredPassword:
+        """A source of the context with the last change of its password, if the journal and the cluster can be read."""
+        stored = StoredPassword(user=user, place=_place(source_text(source)))
+        with suppress(HsmctlError):
+            if change := self._last_change(cluster_id, user):
+                table, setting = self._setting(cluster_id, user, source)
+                return replace(stored, change=change, table=table, setting=setting)
+        return stored
+
+    def _setting(self, cluster_id: str, user: str, source: Source | None) -> tuple[str, str]:
+        """The table and the key that replace this source for one cluster."""
+        context = self.connection.context_of(cluster_id)
+        for token in context.tokens:
+            if not context.user and (token.cluster, token.user.lower(), token.password) == (cluster_id, user, source):
+                return f"the table of token {token.name}", "password"
+        table = own_table(self.context, self.account.cluster(cluster_id), self.account.described)
+        if user == context.user.lower() and source == context.password:
+            return table, "password"
+        return table, f"passwords.{user}"
+
+    def _last_change(self, cluster_id: str, user: str) -> LastChange | None:
+        for operation in reversed(self.connection.operations.all()):
+            for record in operation.steps:
+                inputs = record.step.inputs
+                sets_password = record.changed and record.step.action in _SETTING_ACTIONS and "current" not in inputs
+                if not sets_password or operation.target != cluster_id or inputs.get("name") != user:
+                    continue
+                is_rotation = "rotate" in inputs
+                is_pending = is_rotation and any("rotate" in left.step.inputs for left in operation.left)
+                is_open = operation.state is OperationState.OPEN and (is_pending or record in operation.left)
+                return LastChange(
+                    at=operation.updated_at or operation.plan.made_at,
+                    place=_place(inputs.get("sink", "")),
+                    left_in="" if is_rotation else _place(inputs.get("old_source", "")),
+                    open_operation=operation.operation_id if is_open else "",
+                    is_pending=is_pending,
+                )
+        return None
 
     def _changes_since(self, backup: Backup) -> list[OldPassword]:
         """The changes of stored passwords, on any cluster, oldest first."""
@@ -72,3 +118,11 @@ def source_text(source: Source | None) -> str:
     if source is None or source.kind in (SourceKind.PROMPT, SourceKind.FD, SourceKind.COMMAND):
         return ""
     return f"{source.kind}:{'/'.join(source.where)}"
+
+
+def _place(text: str) -> str:
+    """One spelling for each store; empty if the text names none."""
+    kind, _, where = text.partition(":")
+    if kind == SourceKind.FILE:
+        return f"{kind}:{os.path.realpath(where)}"
+    return text if where else ""

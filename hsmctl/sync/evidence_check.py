@@ -17,7 +17,7 @@ from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.cluster.io.audit_log import AwsAuditLog
-from hsmctl.cluster.replaced_passwords import source_text
+from hsmctl.cluster.replaced_passwords import ReplacedPasswords
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_together, recent
 from hsmctl.cluster.safety_checks import UNHEALTHY
@@ -315,11 +315,12 @@ class EvidenceChecks(Service):
 
     def _denied(self, evidence: ClusterEvidence, user: str, error: Denied) -> ClusterEvidence:
         """Add the reason why a crypto user could not log in, and where its password is stored."""
-        location = source_text(self.connection.checking_source(evidence.cluster_id, user))
+        source = self.connection.checking_source(evidence.cluster_id, user)
+        stored = self.use(ReplacedPasswords).stored_password(evidence.cluster_id, user.lower(), source)
         return replace(
             _failed(evidence, EvidenceLevel.LOGIN, error),
             failed_logins={**evidence.failed_logins, user.lower(): error},
-            password_locations={**evidence.password_locations, user.lower(): location},
+            stored_passwords={**evidence.stored_passwords, user.lower(): stored},
         )
 
 

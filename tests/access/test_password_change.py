@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tomllib
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -27,6 +28,15 @@ from hsmctl.cluster.password_policy import password_statements
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.user import Role
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    CoverageFinding,
+    EvidenceKind,
+    EvidenceLevel,
+    EvidenceSeverity,
+    NextStep,
+    StepAction,
+)
+from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 from hsmctl.token.rules.replica import Replica
 
 STORES = ("file", "keyring", "secretsmanager", "ssm")
@@ -570,7 +580,7 @@ def test_nothing_is_written_without_the_password_of_the_admin(tmp_path: Path, li
 
 @pytest.mark.parametrize("kind", ["file", "secretsmanager"])
 @pytest.mark.parametrize("is_shared", [False, True])
-def test_the_advice_after_a_refused_password_works_and_keeps_the_stored_one(tmp_path: Path, kind, is_shared) -> None:
+def test_a_refused_password_can_be_set_again_as_the_manual_says(tmp_path: Path, kind, is_shared) -> None:
     vault = Vault(tmp_path, kind)
     clients = (ClientEntry(name="app1", host="app1"),)
     passwords = {"admin": vault.source("admin")}
@@ -581,6 +591,91 @@ def test_the_advice_after_a_refused_password_works_and_keeps_the_stored_one(tmp_
         users["crypto_user"] = replace(users["crypto_user"], password=LEAKED)
     check = f"sync check {world.CLUSTER} --via login -o json"
     (finding,) = vault.run(check, 6).document["data"]["findings"]
-    vault.run(finding["next_steps"][0]["command"].removeprefix("hsmctl "))
+    assert "hsmctl help troubleshooting" in finding["effect"]
+    vault.change("crypto_user", f"--sink {vault.sink('crypto_user')}")
     assert vault.storage("crypto_user").read() == vault.password("crypto_user") == Secret(ADMIN_PASSWORD)
     vault.run(check)
+
+
+def advice_after_a_refusal(vault: Vault, status_code: int = 6) -> tuple[str, str]:
+    """What `sync check` prints, and the next step of `status`."""
+    clients = (ClientEntry(name="app1", host="app1.internal"),)
+    passwords = vault.context.passwords
+    vault.context = replace(
+        world.aws_context(), clients=clients, passwords=passwords, password=passwords["crypto_user"]
+    )
+    checked = vault.run("sync check --via login", 6).out
+    findings = vault.run("status --no-reach -o json", status_code).document["data"]["clusters"][0]["findings"]
+    (next_step,) = (finding["way_out"] for finding in findings if "was refused" in finding["says"])
+    assert "change-password" not in checked + next_step
+    return " ".join(checked.split()), next_step
+
+
+def test_after_a_change_to_another_place_the_advice_corrects_the_context(any_vault: Vault) -> None:
+    any_vault.change("crypto_user", f"--sink {any_vault.sink('new')}")
+    checked, next_step = advice_after_a_refusal(any_vault)
+    assert f"hsmctl set this password on {world.NOW:%Y-%m-%d}" in checked
+    table, setting = next_step.removeprefix("In ").split(", set ")
+    advised = tomllib.loads(f"{table}\n{setting}")["context"]["prod"]["cluster"][world.CLUSTER]["password"]
+    where = any_vault.source("new").where
+    assert advised == {any_vault.kind: list(where) if any_vault.kind == "keyring" else where[0]}
+
+
+def test_after_a_change_by_someone_else_the_advice_corrects_the_stored_copy(vault: Vault) -> None:
+    vault.change("crypto_user", "--sink ssm:/hsm/new")
+    vault.journal.written.clear()
+    vault.change("admin", "--sink ssm:/hsm/unrelated")
+    _, next_step = advice_after_a_refusal(vault)
+    assert next_step == "Store the current password of crypto_user in ssm:/hsm/crypto_user"
+
+
+def test_after_an_interrupted_change_the_advice_resumes_it(vault: Vault) -> None:
+    vault.consoles.loses_answers = True
+    vault.change("crypto_user", code=3)
+    _, next_step = advice_after_a_refusal(vault, status_code=1)
+    assert f"hsmctl operation resume {vault.operation.operation_id}" in next_step
+
+
+def test_the_advice_that_ee147d6c_stored_is_replaced() -> None:
+    command = "hsmctl user change-password ann --sink ssm:/hsm/ann"
+    step = NextStep(StepAction.REPAIR, "Set the configured password on every HSM", "", command)
+    finding = CoverageFinding(EvidenceKind.CONNECTION, "login", "refused", EvidenceSeverity.UNSEEN, EvidenceLevel.LOGIN)
+    fix = from_details(to_details(replace(finding, steps=(step,), listed_by="ann"))).fix
+    assert not fix.command
+    assert "current password of ann" in fix.says
+
+
+def lock(vault: Vault, user: str) -> None:
+    for users in vault.hsms.users.values():
+        users[user] = replace(users[user], failures=5)
+
+
+@pytest.mark.parametrize("verb", ["unlock", "repair", "replicate"])
+def test_a_repair_does_not_bring_back_the_old_password(tmp_path: Path, verb: str) -> None:
+    vault = Vault(tmp_path, "file")
+    vault.change("crypto_user", f"--sink {vault.sink('new')}")
+    new_password = vault.password("crypto_user")
+    if verb == "replicate":
+        del vault.hsms.users[world.HSMS[1]]["crypto_user"]
+    else:
+        lock(vault, "crypto_user")
+    assert "set passwords.crypto_user = " in vault.run(f"user {verb} crypto_user", 5).err
+    (tmp_path / "crypto_user").write_text(new_password.reveal())
+    vault.run(f"user {verb} crypto_user")
+    assert vault.password("crypto_user") == new_password
+
+
+@pytest.mark.parametrize(
+    ("in_journal", "was_refused", "code", "says"),
+    [(True, True, 5, "has an old password"), (True, False, 0, "may be an old"), (False, True, 0, "may be an old")],
+)
+def test_an_unlock_without_the_new_password_at_hand(tmp_path: Path, in_journal, was_refused, code, says) -> None:
+    vault = Vault(tmp_path, "file")
+    vault.change("crypto_user", f"--sink {vault.sink('new')}")
+    (tmp_path / "new").unlink()
+    if not in_journal:
+        vault.journal.written.clear()
+    if was_refused:
+        advice_after_a_refusal(vault)
+    lock(vault, "crypto_user")
+    assert says in vault.run("user unlock crypto_user", code).err

@@ -20,7 +20,6 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinRefused, Unreachable, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.base.text_format import shell_word
 from hsmctl.host.approval import LoginGate, SigningKey
 from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_answers import CliAnswer
@@ -175,7 +174,7 @@ class CliConsole:
                 replica = Replica(name=self.host, cluster_id=self._cluster_id)
                 with self._gate(replica, login, self._clock.monotonic() + SECONDS):
                     why = "an HSM rejected the login; the password may differ between HSMs"
-                    fix = f"hsmctl user change-password {shell_word(login.user)}"
+                    fix = "find out which password is the current one; see hsmctl help troubleshooting"
                     raise PinRefused(f"user {login.user}", why, fix) from error
 
     def join(self, session: CliSession, login: Login, role: Role) -> None:

@@ -21,6 +21,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Level, Scale
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.count_gaps import SETTLED
+from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, QuorumValues
 from hsmctl.host.rules.reported import ReportedKey
@@ -207,11 +208,20 @@ class CoverageFinding:
 
 
 def first_open_step(steps: Sequence[NextStep]) -> Fix:
-    """The first step that has a command and is not done."""
+    """The first step that has a command and is not done, or a repair that is made by hand."""
     for step in steps:
         if step.command and not step.done:
             return Fix(command=step.command, title=step.title)
+        if step.action is StepAction.REPAIR and not step.done:
+            return Fix(says=step.says)
     return NO_FIX
+
+
+def password_step(stored: StoredPassword) -> NextStep:
+    """The step for a password that was refused."""
+    fix = stored.fix
+    says = fix.says[:1].upper() + fix.says[1:]
+    return NextStep(StepAction.REPAIR, "Use the current password", says, fix.command)
 
 
 def some_hsms(hsm_ids: Sequence[str]) -> str:
@@ -287,8 +297,8 @@ class ClusterEvidence:
     """Which of these listed a key that the first does not see, by its reference."""
     failed_logins: Mapping[str, HsmctlError] = field(default_factory=dict)
     """Why the login of a crypto user was denied."""
-    password_locations: Mapping[str, str] = field(default_factory=dict)
-    """Where the passwords of those users are stored, in the form of --sink; empty for a prompt or a command."""
+    stored_passwords: Mapping[str, StoredPassword] = field(default_factory=dict)
+    """Where the passwords of those users are stored, and when hsmctl last changed them."""
     enforcement: str = ""
     """none, cluster, or another word of the service; empty without a login."""
     keys: tuple[ReportedKey, ...] | None = None

@@ -8,6 +8,7 @@ from dataclasses import replace
 from hsmctl.base.errors import LoginBlocked, PinRefused
 from hsmctl.base.text_format import shell_word
 from hsmctl.cluster.rules.audit_log import missed
+from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumValues, approvers, disputed, largest
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser, Role
@@ -21,6 +22,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceSeverity,
     NextStep,
     StepAction,
+    password_step,
 )
 from hsmctl.sync.rules.evidence.count_findings import COUNTED, key_count_finding, user_count_finding
 from hsmctl.sync.rules.evidence.count_history import CountHistory
@@ -61,7 +63,6 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     for user, error in evidence.failed_logins.items():
         if user in troubled:
             continue
-        name = shell_word(user)
         finding = CoverageFinding(
             EvidenceKind.CONNECTION,
             level,
@@ -72,17 +73,15 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             effect="Its keys were not checked.",
         )
         if isinstance(error, PinRefused | LoginBlocked):
-            says = "If the configured password is correct, it differs on at least one HSM."
-            change = f"hsmctl user change-password {name} --cluster {cluster}"
-            if location := evidence.password_locations.get(user):
-                # Without --sink a new password would replace the stored one, which other clusters may read.
-                change += f" --sink {shell_word(location)}"
+            stored = evidence.stored_passwords.get(user, StoredPassword(user=user))
             steps = (
-                NextStep(StepAction.REPAIR, "Set the configured password on every HSM", says, change),
+                password_step(stored),
                 NextStep(StepAction.CHECK, "Check again", "", f"hsmctl sync check {cluster}"),
             )
             headline = f"The password of {user} was refused; hsmctl will not retry it"
-            effect = f"{finding.effect} If the configured password is wrong, correct it and check again."
+            effect = f"{finding.effect} {stored.history}"
+            if not stored.moved_to:
+                effect += " If the configured one is current, it differs between HSMs; see hsmctl help troubleshooting."
             finding = replace(finding, headline=headline, effect=effect, steps=steps, listed_by=user)
         elif error.hint:
             finding = replace(finding, effect=f"{finding.effect} Next: {error.hint}")

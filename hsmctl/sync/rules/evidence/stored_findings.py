@@ -12,6 +12,7 @@ from typing import Any
 
 from hsmctl.base.evidence import Grade
 from hsmctl.base.json_encoding import encoded
+from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.host.rules.user import Trouble
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     Certainty,
@@ -22,6 +23,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceSeverity,
     NextStep,
     StepAction,
+    password_step,
 )
 
 _TROUBLES = {trouble.lower(): trouble for trouble in Trouble}
@@ -80,7 +82,7 @@ def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
             references=tuple(details["references"]),
             facts=tuple((name, value) for name, value in details["facts"]),
             clues=tuple(_clue(clue) for clue in details["clues"]),
-            steps=tuple(_step(step) for step in details["steps"]),
+            steps=tuple(_step(step, details["listed_by"]) for step in details["steps"]),
             caution=details["caution"],
             listed_by=details["listed_by"],
             made_after=_time(details.get("made_after")),
@@ -115,7 +117,9 @@ def _step_details(step: NextStep) -> dict[str, object]:
     return {"action": step.action, "title": step.title, "says": step.says, "command": step.command, "done": step.done}
 
 
-def _step(details: Mapping[str, Any]) -> NextStep:
+def _step(details: Mapping[str, Any], user: str) -> NextStep:
+    if details["title"] == "Set the configured password on every HSM":  # up to ee147d6c; it can undo a rotation
+        return password_step(StoredPassword(user=user))
     return NextStep(
         action=StepAction(details["action"]),
         title=details["title"],

@@ -177,7 +177,7 @@ def _repairs(user: HsmUser, cluster_id: str) -> Iterator[NextStep]:
     elif troubles <= {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE}:
         command = f"hsmctl user unlock {name} --cluster {cluster_id}"
         yield NextStep(
-            StepAction.REPAIR, "Unlock the user", "An admin sets its password; the old one can be reused.", command
+            StepAction.REPAIR, "Unlock the user", "An admin sets its password; the current one can be reused.", command
         )
     elif troubles == {Trouble.QUORUM}:
         command = f"hsmctl quorum register {name} --cluster {cluster_id} --key {name}.pem"

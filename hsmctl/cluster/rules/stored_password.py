@@ -1,0 +1,81 @@
+"""What to do about a stored password that may be outdated.
+
+The advice never sets that password on the HSMs: it may have been replaced because it leaked, and applications that
+have the new one would lock the user.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from datetime import datetime
+
+from hsmctl.base.fix import Fix
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LastChange:
+    """The last time that hsmctl set a user's password, according to the journal."""
+
+    at: datetime
+    place: str
+    """Where that password was stored, in the form of --sink; empty if hsmctl did not store it."""
+    left_in: str = ""
+    """The store of the context that kept the old password."""
+    open_operation: str = ""
+    """The id of the operation, if it can be resumed."""
+    is_pending: bool = False
+    """Whether the new password is still beside the place, which holds the old one."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoredPassword:
+    """Where the context reads a user's password."""
+
+    user: str
+    place: str = ""
+    """In the form of --sink; empty for a prompt or a command."""
+    table: str = ""
+    """The table of the configuration that can name another place."""
+    setting: str = ""
+    change: LastChange | None = None
+
+    @property
+    def moved_to(self) -> str:
+        """Where hsmctl stored the password last, if the context does not read it there."""
+        if self.change and self.change.place != self.place:
+            return self.change.place
+        return ""
+
+    @property
+    def history(self) -> str:
+        """What the journal knows."""
+        if self.change is None:
+            return "Someone may have changed this password."
+        changed = f"hsmctl set this password on {self.change.at:%Y-%m-%d at %H:%M} UTC"
+        if self.change.open_operation or self.change.is_pending:
+            return f"{changed}, or began to: that operation did not finish."
+        if self.moved_to:
+            return f"{changed}, and it is in {self.moved_to}. The context reads {self.place or 'another source'}."
+        if self.change.place:
+            return f"{changed} from {self.place}; it may have been changed since."
+        return f"{changed}, and did not store it."
+
+    @property
+    def fix(self) -> Fix:
+        """How the context gets the current password."""
+        if self.change and self.change.open_operation:
+            return Fix.run("operation", "resume", self.change.open_operation)
+        if self.change and self.change.is_pending:
+            return Fix(says=f"replace the password in {self.change.place} with the pending one beside it")
+        if self.moved_to:
+            return Fix(says=f"in {self.table}, set {self.setting} = {_as_toml(self.moved_to)}")
+        if self.place:
+            return Fix(says=f"store the current password of {self.user} in {self.place}")
+        return Fix(says=f"enter the current password of {self.user} in the source that the context names")
+
+
+def _as_toml(place: str) -> str:
+    kind, _, where = place.partition(":")
+    value = where.split("/", 1) if kind == "keyring" else where
+    return f"{{ {kind} = {json.dumps(value, ensure_ascii=False)} }}"
