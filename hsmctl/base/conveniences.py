@@ -17,8 +17,8 @@ class Conveniences:
 
     AWS accepts a request until five minutes after it was signed; one more minute is for its listing.
     """
-    counts_span: timedelta = timedelta(minutes=15)
-    """How long the counts of keys must have been equal before an HSM is deleted."""
+    counts_span: timedelta = timedelta(hours=1)
+    """The period whose counts of keys are compared before an HSM is deleted."""
     replication_grace: timedelta = timedelta(minutes=15)
     """How long a new key may take to reach every HSM."""
     free_reads: bool = False

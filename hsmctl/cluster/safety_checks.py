@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from datetime import timedelta
 from typing import TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, Hsm, HsmState
@@ -19,7 +18,8 @@ from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules import safety_checks
-from hsmctl.cluster.rules.safety_checks import Removal, removal_of
+from hsmctl.cluster.rules.count_gaps import latest, latest_together, recent
+from hsmctl.cluster.rules.safety_checks import LAST_COPY_WAIVER, Removal, removal_of
 from hsmctl.connection import Service
 
 T = TypeVar("T")
@@ -38,11 +38,6 @@ _BEFORE_LAST_HSM = (SafetyCheck.CUSTOMER_CA, SafetyCheck.BACKUP)
 
 class SafetyChecks(Service):
     """The safety checks of one region."""
-
-    @property
-    def span(self) -> timedelta:
-        """How long the counts of keys must have been equal."""
-        return self.context.conveniences.counts_span
 
     def before_removal(self, cluster: Cluster, leaving: Removal, waivers: Waivers) -> tuple[Precondition, ...]:
         """Run the checks for deleting HSMs."""
@@ -70,23 +65,23 @@ class SafetyChecks(Service):
         return {str(key): self._recheck for key in SafetyCheck if key is not SafetyCheck.LAST_COPY}
 
     def counts(self, cluster: Cluster) -> Precondition:
-        """Check that all ACTIVE HSMs have held the same number of token keys for some time."""
+        """Check that all ACTIVE HSMs hold the same number of token keys, apart from those on their way."""
         active_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
-        return safety_checks.equal_counts(active_ids, self._key_counts(cluster), self.span)
+        return safety_checks.equal_counts(active_ids, self._key_counts(cluster), self.clock.now())
 
     def caught_up(self, cluster: Cluster, replaced: str, remaining: Sequence[str]) -> Precondition:
         """Check that the HSMs which joined hold as many token keys as those that remain."""
         active_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         new_ids = [hsm_id for hsm_id in active_ids if hsm_id not in (replaced, *remaining)]
         old_ids = [hsm_id for hsm_id in active_ids if hsm_id in remaining]
-        return safety_checks.caught_up(new_ids, old_ids, self._key_counts(cluster))
+        return safety_checks.caught_up(new_ids, old_ids, self._key_counts(cluster), self.clock.now())
 
     def last_counts(self, cluster: Cluster) -> Mapping[str, float]:
         """The last token key count of each HSM in CloudWatch; empty if CloudWatch cannot be read."""
         samples = self._key_counts(cluster)
         if isinstance(samples, Failed):
             return {}
-        return {hsm_id: values[-1].value for hsm_id, values in samples.value.items() if values}
+        return latest_together(recent(samples.value, self.clock.now()))
 
     def has_failed(self, cluster: Cluster, hsm: Hsm) -> bool:
         """Whether AWS reports the HSM as DEGRADED or unhealthy."""
@@ -108,6 +103,8 @@ class SafetyChecks(Service):
         if key in _WITH_KEYS:
             samples = self._key_counts(clusters[0])
         rechecked = self._checked(key, clusters[0], removal, samples, {})
+        if rechecked.waiver == LAST_COPY_WAIVER and precondition.waiver != LAST_COPY_WAIVER:
+            return rechecked  # the reason was given for unknown counts
         return rechecked.waived_by(precondition.waived)
 
     def _checked(
@@ -122,8 +119,8 @@ class SafetyChecks(Service):
             SafetyCheck.KEY_STORE: lambda: safety_checks.no_key_store(
                 cluster, removal, _outcome(self.use(AwsKeyStores).all)
             ),
-            SafetyCheck.COUNTS: lambda: safety_checks.equal_counts(active_ids, samples, self.span),
-            SafetyCheck.MOST_KEYS: lambda: safety_checks.most_keys_remain(cluster, removal, samples),
+            SafetyCheck.COUNTS: lambda: safety_checks.equal_counts(active_ids, samples, self.clock.now()),
+            SafetyCheck.MOST_KEYS: lambda: safety_checks.most_keys_remain(cluster, removal, samples, self.clock.now()),
             SafetyCheck.SIZE: lambda: safety_checks.enough_left(cluster, removal),
             SafetyCheck.ZONES: lambda: safety_checks.zones_left(cluster, removal),
             SafetyCheck.BACKUP: lambda: safety_checks.recent_backup(cluster, self._backups(cluster), self.clock.now()),
@@ -133,7 +130,10 @@ class SafetyChecks(Service):
             ),
             SafetyCheck.HEALTHY: lambda: safety_checks.healthy(cluster, removal, self._unhealthy(cluster)),
         }
-        return checks[key]().waived_by(waivers.get(key, ""))
+        check = checks[key]()
+        if check.waiver == LAST_COPY_WAIVER:
+            return check.waived_by(waivers.get(SafetyCheck.LAST_COPY, ""))
+        return check.waived_by(waivers.get(key, ""))
 
     def _key_counts(self, cluster: Cluster) -> Outcome[Samples]:
         return self._metric(cluster, KEY_COUNT_METRIC)
@@ -142,13 +142,15 @@ class SafetyChecks(Service):
         ids = [hsm.hsm_id for hsm in cluster.hsms]
         if not ids:
             return Ok({})
-        return _outcome(lambda: self.use(AwsMetrics).samples(cluster.cluster_id, ids, name, self.span))
+        span = self.context.conveniences.counts_span
+        return _outcome(lambda: self.use(AwsMetrics).samples(cluster.cluster_id, ids, name, span))
 
     def _unhealthy(self, cluster: Cluster) -> Outcome[frozenset[str]]:
         samples = self._metric(cluster, UNHEALTHY)
         if isinstance(samples, Failed):
             return samples
-        return Ok(frozenset(name for name, values in samples.value.items() if values and values[-1].value > 0))
+        last_values = latest(recent(samples.value, self.clock.now()))
+        return Ok(frozenset(hsm_id for hsm_id, value in last_values.items() if value > 0))
 
     def _backups(self, cluster: Cluster) -> Outcome[Sequence[Backup]]:
         return _outcome(lambda: self.use(Backups).usable(cluster.cluster_id))

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_tokens import is_cluster_token, names_aws
+from hsmctl.base.settings_tokens import has_only_tokens, is_cluster_token, names_aws
 
 
 def has_evidence(context: Context) -> bool:
@@ -18,6 +18,8 @@ def has_evidence(context: Context) -> bool:
         return False
     if not context.tokens or names_aws(context):
         return True
+    if len(context.tokens) == 1 and (context.tokens[0].user or not has_only_tokens(context)):
+        return True  # the library may be a cluster's under any name, and one token has nothing to be compared with
     return any(map(is_cluster_token, context.tokens))
 
 

@@ -107,7 +107,6 @@ TRIPS = (
     Trip(held, SafetyCheck.HOLD, "key lost", "hold release"),
     Trip(hold_unreadable, SafetyCheck.HOLD, "unknown: the hold", "hold release"),
     Trip(unequal, SafetyCheck.COUNTS, f"{HSMS[1]} 4", "sync check"),
-    Trip(unequal_a_while_ago, SafetyCheck.COUNTS, "within the last 15 min", "sync check"),
     Trip(joining, SafetyCheck.SETTLED, "create_in_progress", "hsm wait"),
     Trip(
         lambda _: None,
@@ -153,6 +152,29 @@ def test_unknown_key_counts_refuse_unless_waived(bend: Callable[[World], None], 
     assert unknown == {SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS}
     told = {SafetyCheck.COUNTS: "CloudWatch is down", SafetyCheck.MOST_KEYS: "CloudWatch is down"}
     assert removal(connection, "hsm-ddddddddddd", waivers=told).unmet == ()
+
+
+def test_a_copy_that_has_arrived_needs_no_waiver(tmp_path: Path) -> None:
+    outside, connection = opened(four(), tmp_path)
+    unequal_a_while_ago(outside)
+    assert removal(connection, "hsm-ddddddddddd").unmet == ()
+
+
+def test_a_reason_for_unknown_counts_does_not_cover_a_last_copy_that_they_show_later(tmp_path: Path) -> None:
+    outside, connection = opened(four(), tmp_path)
+    uncounted(outside)
+    waivers = {SafetyCheck.COUNTS: "no counts", SafetyCheck.MOST_KEYS: "no counts"}
+    plan = removal(connection, "hsm-ddddddddddd", waivers=waivers)
+    outside.estate.keys["hsm-ddddddddddd"] = (9.0,)
+    with pytest.raises(Conflict, match="more token keys"):
+        run(connection, plan)
+
+
+def test_only_allow_last_copy_removes_the_fullest_hsm(tmp_path: Path) -> None:
+    outside, connection = opened(four(), tmp_path)
+    outside.estate.keys["hsm-ddddddddddd"] = (9.0,)
+    waivers = {SafetyCheck.COUNTS: "test keys", SafetyCheck.LAST_COPY: "test keys"}
+    assert ClusterAction.DELETE_HSM in run(connection, removal(connection, "hsm-ddddddddddd", waivers=waivers))
 
 
 def test_a_removal_that_leaves_one_zone_is_refused(tmp_path: Path) -> None:

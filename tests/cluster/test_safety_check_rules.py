@@ -171,7 +171,7 @@ def test_a_cluster_can_have_keys_in_every_state_after_its_activation():
 @pytest.mark.parametrize(("count", "equal"), [(5, True), (4, False)])
 def test_two_hsms_that_report_in_different_minutes_are_compared(count, equal):
     samples = {HSMS[0]: [Sample(NOW, 5)], HSMS[1]: [Sample(NOW - timedelta(minutes=1), count)]}
-    assert equal_counts(HSMS[:2], Ok(samples), SPAN).holds is equal
+    assert equal_counts(HSMS[:2], Ok(samples), NOW).holds is equal
 
 
 @pytest.mark.parametrize(("clusters", "documented", "allowed"), [(3, False, True), (4, False, False), (4, True, True)])

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from datetime import timedelta
 from pathlib import Path
 from typing import Any, cast
 
@@ -15,10 +14,8 @@ from support.world import CLUSTER, World, three_hsms
 from textual.widgets import Button, Input
 
 from hsmctl.aws.cluster import HsmState
-from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Ok
-from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan, plan_from_record
 from hsmctl.cli.change import OPTIONS
 from hsmctl.cluster.commands import cluster, hsm
@@ -127,8 +124,8 @@ def test_every_option_that_waives_is_the_one_that_its_interlock_names() -> None:
     seen = [
         safety_checks.enough_left(cluster_now, leaving),
         safety_checks.zones_left(cluster_now, leaving),
-        key_count_checks.equal_counts(every, Ok({}), timedelta(minutes=15)),
-        key_count_checks.most_keys_remain(cluster_now, leaving, Ok({})),
+        key_count_checks.equal_counts(every, Ok({}), now),
+        key_count_checks.most_keys_remain(cluster_now, leaving, Ok({}), now),
         safety_checks.healthy(cluster_now, leaving, Ok(frozenset())),
         safety_checks.recent_backup(cluster_now, Ok(()), now),
         safety_checks.restorable(cluster_now, Ok(())),
@@ -145,17 +142,6 @@ def test_every_option_that_waives_is_the_one_that_its_interlock_names() -> None:
         if isinstance(option, click.Option)
     }
     assert set(OPTIONS) <= offered
-
-
-def test_the_last_copy_of_a_key_is_waived_only_while_nobody_could_count(tmp_path: Path) -> None:
-    world, going = World(), three_hsms().hsms[0].hsm_id
-    leaving = Removal(hsm_ids=frozenset({going}), keep={})
-    unseen = key_count_checks.most_keys_remain(three_hsms(), leaving, Ok({})).waived_by("nobody counts here")
-    assert unseen.met
-    counts = {hsm.hsm_id: [Sample(world.clock.now(), 9 if hsm.hsm_id == going else 5)] for hsm in three_hsms().hsms}
-    seen = key_count_checks.most_keys_remain(three_hsms(), leaving, Ok(counts)).waived_by(unseen.waived)
-    assert seen.key is SafetyCheck.MOST_KEYS
-    assert not seen.met
 
 
 def _degraded(folder: Path) -> tuple[World, Connection]:

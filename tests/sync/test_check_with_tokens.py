@@ -104,3 +104,13 @@ async def test_the_sync_screen_shows_the_finding(context: Context) -> None:
         await stage.sees("NOT CHECKED")
         await stage.press("c")
         await stage.sees("NOT IN SYNC", "admin")
+
+
+@pytest.mark.parametrize("words", [("check",), ("watch", "--count", "1")])
+def test_one_token_does_not_pass_while_the_client_host_does_not_answer(words: tuple[str, ...]) -> None:
+    world = World()
+    world.consoles.cluster.down["app1"] = Unreachable("app1", "no answer")
+    context = Context(name="prod", clients=CLIENTS, tokens=OTHERS[:1], user="crypto_user", password=TYPED)
+    ran = hsmctl(world, "sync", *words, context=context)
+    assert ran.code != ExitCode.OK
+    assert "no answer" in ran.out

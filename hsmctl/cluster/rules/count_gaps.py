@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from itertools import pairwise
@@ -91,9 +91,9 @@ def latest_together(samples: Samples) -> Mapping[str, int]:
     return counts
 
 
-def is_quiet(counts: Mapping[str, CountsByMinute]) -> bool:
+def is_quiet(counts: Iterable[CountsByMinute]) -> bool:
     """Whether the counts change so rarely that the gaps of a single minute mean something."""
-    changes = (sum(earlier != later for earlier, later in pairwise(values.values())) for values in counts.values())
+    changes = (sum(earlier != later for earlier, later in pairwise(values.values())) for values in counts)
     return max(changes, default=0) <= _QUIET_CHANGES
 
 
@@ -118,7 +118,7 @@ def by_minute(samples: Samples, hsm_ids: Sequence[str]) -> Mapping[str, CountsBy
 
 
 def common_minutes(counts: Mapping[str, CountsByMinute]) -> list[Minute]:
-    """Values arrive late, and not at once. Only those of the same minute can be compared."""
+    """The minutes for which every HSM has a value; values arrive late, and not at once."""
     if not counts:
         return []
     minutes = sorted(set.intersection(*map(set, counts.values())))

@@ -1,8 +1,11 @@
 """Which HSMs have been behind the fullest one for 15 minutes, while applications create and delete keys.
 
-Only values of the same minute are compared. Even those differ on a healthy cluster: a key can be on its way, and AWS
+Values of the same minute are compared. Even those differ on a healthy cluster: a key can be on its way, and AWS
 does not say that it counts all HSMs at the same second. Such gaps come and go, and the gap of a lost key stays. So the
 gap must stay above what its own movement from minute to minute, and the growth of the cluster, can explain.
+
+Nor does AWS say that HSMs report in the same minute. Where two do not, each count is compared with the other HSM's
+values before and after it. The sync check and the safety checks of changes both judge counts by this module.
 """
 
 from __future__ import annotations
@@ -10,10 +13,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from math import sqrt
+from statistics import median_low
 
-from hsmctl.cluster.rules.count_gaps import SETTLED, CountsByMinute
+from hsmctl.cluster.rules.count_gaps import SETTLED, CountsByMinute, is_quiet
 
 _MINUTE = timedelta(minutes=1)
 _PERIOD = SETTLED // _MINUTE
@@ -26,6 +30,8 @@ _LONGEST_DELAY = 3
 """The most minutes of growth by which a healthy HSM is taken to be behind."""
 _ALARM_DEVIATIONS = 2.0
 """By how many standard deviations of its movement a gap must exceed what growth explains."""
+BUSY_MINUTES = 3
+"""For how many values an HSM of a busy cluster must be behind before it is suspected of lacking a key."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,6 +58,33 @@ class GapTrend:
     """The smallest loss that these counts would show."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PresentGap:
+    """How far one HSM is behind another now, however long that has lasted."""
+
+    size: int
+    """0 if it is no more than what comes and goes on this cluster."""
+    smallest: int
+    """The smallest gap that these counts would show."""
+    is_doubtful: bool
+    """Whether it was behind in every value, but they are too few to say what that means."""
+
+
+def present_gap(ahead: CountsByMinute, counts: CountsByMinute, now: datetime) -> PresentGap:
+    """Compare the counts of one HSM with those of another, which may be ahead."""
+    return _comparison(ahead, counts, _Growth(ahead)).present_gap(now)
+
+
+def present_gaps(counts: Mapping[str, CountsByMinute], now: datetime) -> list[tuple[str, PresentGap]]:
+    """The gap of each HSM to the fullest one, and those of the fullest: another may just have overtaken it."""
+    fullest_id = _fullest(counts)
+    gaps = []
+    for hsm_id in sorted(counts.keys() - {fullest_id}):
+        gaps.append((hsm_id, present_gap(counts[fullest_id], counts[hsm_id], now)))
+        gaps.append((fullest_id, present_gap(counts[hsm_id], counts[fullest_id], now)))
+    return gaps
+
+
 def gap_trend(counts: Mapping[str, CountsByMinute], now: datetime | None) -> GapTrend:
     """Compare each HSM with the fullest one."""
     counts = {hsm_id: values for hsm_id, values in counts.items() if values}
@@ -59,7 +92,7 @@ def gap_trend(counts: Mapping[str, CountsByMinute], now: datetime | None) -> Gap
         return GapTrend()
     fullest = counts.pop(_fullest(counts))
     growth = _Growth(fullest)
-    comparisons = {hsm_id: _Comparison(fullest, values, growth) for hsm_id, values in counts.items()}
+    comparisons = {hsm_id: _comparison(fullest, values, growth) for hsm_id, values in counts.items()}
     overshoots = sum(comparison.overshoots for comparison in comparisons.values())
     now = now or max(fullest)
     lasting = {}
@@ -69,7 +102,36 @@ def gap_trend(counts: Mapping[str, CountsByMinute], now: datetime | None) -> Gap
     return GapTrend(lasting=lasting, smallest=max(comparison.smallest_loss for comparison in comparisons.values()))
 
 
+def _comparison(fullest: CountsByMinute, counts: CountsByMinute, growth: _Growth) -> _Comparison | _NeighborComparison:
+    if _share_minutes(fullest, counts):
+        return _Comparison(fullest, counts, growth)
+    return _NeighborComparison(fullest, counts)
+
+
+def _share_minutes(first: CountsByMinute, second: CountsByMinute) -> bool:
+    """Whether most recent values of one of the HSMs have a value of the same minute in the other."""
+    end = min(max(first), max(second))
+    start = end - SETTLED
+    first_minutes = {minute for minute in first if start <= minute <= end}
+    second_minutes = {minute for minute in second if start <= minute <= end}
+    return 2 * len(first_minutes & second_minutes) > min(len(first_minutes), len(second_minutes))
+
+
 def _fullest(counts: Mapping[str, CountsByMinute]) -> str:
+    """The HSM with which the others are compared."""
+    start = max(max(values) for values in counts.values()) - SETTLED
+    reporting = {hsm_id: values for hsm_id, values in counts.items() if max(values) >= start}
+    established = {hsm_id: values for hsm_id, values in reporting.items() if min(values) <= start} or reporting
+    if all(_share_minutes(first, second) for first, second in pairwise(established.values())):
+        return _least_behind(counts)
+    recent_means = {
+        hsm_id: _mean([count for minute, count in values.items() if minute >= start])
+        for hsm_id, values in established.items()
+    }
+    return max(recent_means, key=recent_means.__getitem__)
+
+
+def _least_behind(counts: Mapping[str, CountsByMinute]) -> str:
     """The HSM that was least behind recently, among those that have been counted for long enough."""
     recent_minutes = sorted({minute for values in counts.values() for minute in values})[-_PERIOD:]
     highest = {
@@ -118,11 +180,12 @@ class _Comparison:
     """The gap of one HSM in each minute for which it and the fullest HSM have a value."""
 
     def __init__(self, fullest: CountsByMinute, counts: CountsByMinute, growth: _Growth) -> None:
+        self._pair = (fullest, counts)
         self._minutes = [minute for minute in counts if minute in fullest]
         self._gaps = [fullest[minute] - counts[minute] for minute in self._minutes]
         self._medians = _medians(self._gaps)
         self._is_static = len({*fullest.values()}) == len({*counts.values()}) == 1
-        self._is_all_there_is = max(max(fullest), max(counts)) - min(min(fullest), min(counts)) < SETTLED - _MINUTE
+        self._is_all_there_is = _is_short(fullest, counts)
         variance = max(_movement(self._gaps, without=2), _movement(self._gaps[-_PERIOD:], without=1))
         by_growth = growth.explains(variance)
         margin = _ALARM_DEVIATIONS * sqrt(variance)
@@ -164,6 +227,27 @@ class _Comparison:
             is_single_minute=len(self._gaps) == 1,
         )
 
+    def present_gap(self, now: datetime) -> PresentGap:
+        """A lasting gap, or that of the last values if changes on their way do not explain it."""
+        if lasting := self.lasting_gap(now, self.overshoots):
+            return PresentGap(size=lasting.size, smallest=self.smallest_loss, is_doubtful=False)
+        if is_quiet(self._pair):
+            return PresentGap(size=max(0, self._gaps[-1]), smallest=1, is_doubtful=False)
+        largest_steps = [max(_steps(counts), default=0) for counts in self._pair]
+        if len(self._gaps) < _FEWEST_VALUES:
+            # How much the gap moves is not known yet; it can be all that changes in a minute.
+            size = min(self._gaps[-BUSY_MINUTES:])
+            smallest = max(largest_steps) + 1
+            if size >= smallest:
+                return PresentGap(size=size, smallest=smallest, is_doubtful=False)
+            return PresentGap(size=0, smallest=smallest, is_doubtful=min(self._gaps) > 0)
+        size = self._gaps[-1]
+        if size <= self._least_alarming + 2 * min(largest_steps):
+            size = min(self._gaps[-BUSY_MINUTES:])
+        if size < self._least_alarming:
+            size = 0
+        return PresentGap(size=size, smallest=self.smallest_loss, is_doubtful=False)
+
     def _has_lasted(self, start: int) -> bool:
         if self._is_static and self._is_all_there_is:
             return True
@@ -179,6 +263,78 @@ class _Comparison:
             if self._gaps[index] >= size:
                 start = index
         return start
+
+
+class _NeighborComparison:
+    """The gaps between the values of two HSMs that follow one another.
+
+    A change between two values widens one gap and not the next, and growth widens every other one. A loss widens all.
+    """
+
+    overshoots = 0
+
+    def __init__(self, fullest: CountsByMinute, counts: CountsByMinute) -> None:
+        self._pair = (fullest, counts)
+        reports = sorted([(minute, True) for minute in fullest] + [(minute, False) for minute in counts])
+        self._minutes: list[datetime] = []
+        self._gaps: list[int] = []
+        for (earlier, is_earlier_fullest), (later, is_later_fullest) in pairwise(reports):
+            if is_earlier_fullest == is_later_fullest:
+                continue
+            self._minutes.append(later)
+            if is_earlier_fullest:
+                self._gaps.append(fullest[earlier] - counts[later])
+            else:
+                self._gaps.append(fullest[later] - counts[earlier])
+        # Applications move the counts of both HSMs, a loss only those of one.
+        moving = [values for values in self._pair if len(values) > 1]
+        usual_step = min((_usual_step(values) for values in moving), default=0.0)
+        recent_step = min((_largest_recent_step(values) for values in moving), default=0)
+        self._least_alarming = round(usual_step) + 1
+        self.smallest_loss = self._least_alarming + max(recent_step, round(3 * usual_step))
+        self._run = list(takewhile(lambda gap: gap >= self._least_alarming, reversed(self._gaps)))
+
+    def lasting_gap(self, now: datetime, _overshoots: int) -> LastingGap | None:
+        """The gap, if every value of 15 minutes shows it, or every value since the counts began."""
+        if not self._run or now - min(map(max, self._pair)) > SETTLED:
+            return None
+        since = self._minutes[-len(self._run)]
+        is_all_there_is = len(self._run) == len(self._gaps) and _is_short(*self._pair, period=2 * SETTLED)
+        has_lasted = self._minutes[-1] - since >= SETTLED - _MINUTE
+        is_static = not any(step for counts in self._pair for step in _steps(counts))
+        if not (has_lasted or (is_all_there_is and is_static)):
+            return None
+        size = median_low(self._run[:_NEIGHBORS])
+        steady_run = list(takewhile(lambda gap: gap >= size, self._run))
+        steady_since = self._minutes[-max(len(steady_run), 1)]
+        return LastingGap(size=size, since=since, steady_since=steady_since, is_single_minute=len(self._gaps) == 1)
+
+    def present_gap(self, now: datetime) -> PresentGap:
+        """A lasting gap, or one that a count has to both of its neighbors; on a busy cluster, several counts."""
+        needed_values = 2 if is_quiet(self._pair) else BUSY_MINUTES + 1
+        size = 0
+        if len(self._run) >= needed_values or (len(self._run) > 1 and self.lasting_gap(now, 0)):
+            size = min(self._run[:needed_values])
+        return PresentGap(size=size, smallest=self.smallest_loss, is_doubtful=not size and min(self._gaps) > 0)
+
+
+def _is_short(first: CountsByMinute, second: CountsByMinute, period: timedelta = SETTLED) -> bool:
+    """Whether all values of the two HSMs are of less than this period."""
+    return max(max(first), max(second)) - min(min(first), min(second)) < period - _MINUTE
+
+
+def _steps(counts: CountsByMinute) -> list[int]:
+    return [abs(later - earlier) for earlier, later in pairwise(counts.values())]
+
+
+def _usual_step(counts: CountsByMinute) -> float:
+    """The root mean square of the changes from one value to the next, without the largest: that can be an import."""
+    return sqrt(_mean([step**2 for step in sorted(_steps(counts))[:-1]]))
+
+
+def _largest_recent_step(counts: CountsByMinute) -> int:
+    start = max(counts) - SETTLED
+    return max(step for minute, step in zip(list(counts)[1:], _steps(counts), strict=True) if minute >= start)
 
 
 def _medians(gaps: Sequence[int]) -> Sequence[int]:

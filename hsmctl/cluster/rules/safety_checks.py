@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
+from itertools import product
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, HsmState
 from hsmctl.aws.key_store import KeyStore
@@ -20,6 +21,10 @@ from hsmctl.base.text_format import counted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.change.storage import Hold, HoldsUnread
+from hsmctl.cluster.rules.count_gaps import CountsByMinute, by_minute, latest, latest_together, recent
+from hsmctl.cluster.rules.lasting_gaps import present_gap, present_gaps
+
+LAST_COPY_WAIVER = "--allow-last-copy"
 
 MOST_FRESH = timedelta(hours=26)
 """Maximum age of the newest backup: AWS takes one at least every 24 hours (user guide, backups)."""
@@ -274,8 +279,8 @@ def unreadable(base: Precondition, failed: Failed) -> Precondition:
     return replace(base, holds=False, unknown=True, why=f"unknown: {failed.error}")
 
 
-def equal_counts(active_ids: Collection[str], samples: Outcome[Samples], span: timedelta) -> Precondition:
-    """All ACTIVE HSMs reported the same number of token keys during `span`."""
+def equal_counts(active_ids: Sequence[str], samples: Outcome[Samples], now: datetime) -> Precondition:
+    """No ACTIVE HSM is behind another by more token keys than those on their way explain."""
     base = Precondition(
         key=SafetyCheck.COUNTS,
         what="all ACTIVE HSMs hold the same number of token keys",
@@ -289,11 +294,28 @@ def equal_counts(active_ids: Collection[str], samples: Outcome[Samples], span: t
         return replace(base, holds=True, why="there is only one HSM")
     if isinstance(samples, Failed):
         return unreadable(base, samples)
-    return _compared(base, active_ids, samples.value, span)
+    counts = _current_counts(samples.value, active_ids, now)
+    if uncounted_ids := {*active_ids} - counts.keys():
+        return _uncounted(base, uncounted_ids)
+    gaps = present_gaps(counts, now)
+    last_counts = latest_together(recent({hsm_id: samples.value[hsm_id] for hsm_id in active_ids}, now))
+    counts_text = ", ".join(f"{hsm_id} {count}" for hsm_id, count in sorted(last_counts.items()))
+    if any(gap.size for _, gap in gaps):
+        return replace(base, why=counts_text)
+    if any(gap.is_doubtful for _, gap in gaps):
+        return replace(base, unknown=True, why=f"unknown: CloudWatch has too few counts to compare: {counts_text}")
+    smallest = max(gap.smallest for _, gap in gaps)
+    most_keys = max(last_counts.values())
+    if smallest == 1 and min(last_counts.values()) == most_keys:
+        return replace(base, holds=True, why=f"{most_keys} each")
+    why = f"about {most_keys} each"
+    if smallest > 1:
+        why += f"; the counts can miss a gap of fewer than {smallest:,} keys"
+    return replace(base, what="no ACTIVE HSM stays behind in its number of token keys", holds=True, why=why)
 
 
-def caught_up(new_ids: Sequence[str], old_ids: Sequence[str], samples: Outcome[Samples]) -> Precondition:
-    """In some minute, the new HSMs held as many token keys as the fullest old one; on a busy cluster not in every."""
+def caught_up(new_ids: Sequence[str], old_ids: Sequence[str], samples: Outcome[Samples], now: datetime) -> Precondition:
+    """No new HSM is behind one of the old ones."""
     base = Precondition(
         key=SafetyCheck.COUNTS,
         what="the new HSM holds as many token keys as the others",
@@ -302,33 +324,25 @@ def caught_up(new_ids: Sequence[str], old_ids: Sequence[str], samples: Outcome[S
     )
     if isinstance(samples, Failed):
         return unreadable(base, samples)
-    minutes = _shared_minutes(samples.value, (*new_ids, *old_ids))
-    if not new_ids or not minutes:
+    counts = _current_counts(samples.value, (*new_ids, *old_ids), now)
+    if not new_ids or counts.keys() != {*new_ids, *old_ids}:
         return replace(base, unknown=True, why="CloudWatch has no key counts of the new HSM and the others yet")
-    if any(min(counts[hsm_id] for hsm_id in new_ids) == max(counts.values()) for counts in minutes):
-        return replace(base, holds=True)
-    counts = minutes[-1]
-    emptiest = min(new_ids, key=lambda hsm_id: counts[hsm_id])
-    why = (
-        f"{emptiest} holds {counts[emptiest]:.0f} token keys, another HSM {max(counts.values()):.0f}; "
-        "if that lasts, it was restored from a faulty HSM: see hsmctl help sync"
-    )
-    return replace(base, why=why)
+    last_counts = latest(samples.value)
+    for new_id, old_id in product(new_ids, old_ids):
+        gap = present_gap(counts[old_id], counts[new_id], now)
+        if gap.size or gap.is_doubtful:
+            why = (
+                f"{new_id} holds {last_counts[new_id]} token keys, another HSM {last_counts[old_id]}; "
+                "if that lasts, it was restored from a faulty HSM: see hsmctl help sync"
+            )
+            return replace(base, why=why)
+    return replace(base, holds=True)
 
 
-def _shared_minutes(samples: Samples, hsm_ids: Collection[str]) -> list[Mapping[str, float]]:
-    """The counts of each minute for which all of these HSMs have one, oldest first."""
-    minutes: dict[datetime, dict[str, float]] = {}
-    for hsm_id in hsm_ids:
-        for sample in samples.get(hsm_id, ()):
-            minutes.setdefault(sample.at.replace(second=0, microsecond=0), {})[hsm_id] = sample.value
-    return [minutes[at] for at in sorted(minutes) if len(minutes[at]) == len(hsm_ids)]
+def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Samples], now: datetime) -> Precondition:
+    """No removed HSM is ahead of all remaining ones: it would hold the last copy of some keys.
 
-
-def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Samples]) -> Precondition:
-    """No removed HSM holds more token keys than the remaining ones: it would hold the last copy of some keys.
-
-    This can be waived only if the keys could not be counted, never if the counts show a last copy.
+    --allow-unequal waives this only if the keys could not be counted, never if the counts show a last copy.
     """
     base = Precondition(
         key=SafetyCheck.MOST_KEYS,
@@ -337,51 +351,44 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
         holds=False,
         grade=Grade.INFERRED,
         inputs=leaving.inputs,
-        fix="remove another HSM first: hsmctl hsm list",
     )
     ids_with_keys = {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
     # If only DEGRADED HSMs remain, the cluster goes on with their keys and is not restored from a backup.
-    remaining = remaining_hsms(cluster, leaving.hsm_ids) or sorted(ids_with_keys - leaving.hsm_ids)
+    remaining = {*remaining_hsms(cluster, leaving.hsm_ids)} or ids_with_keys - leaving.hsm_ids
     if not remaining:
         return replace(base, holds=True, why="no HSM remains")
     uncounted = replace(base, waiver="--allow-unequal", fix="wait for the metrics, or --allow-unequal REASON")
     if isinstance(samples, Failed):
         return unreadable(uncounted, samples)
-    last_counts = {hsm_id: values[-1].value for hsm_id, values in samples.value.items() if values}
-    removed = sorted(ids_with_keys & leaving.hsm_ids)
+    removed = ids_with_keys & leaving.hsm_ids
     if not removed:
         return replace(base, holds=True, why="AWS could not create it, so it holds no keys")
-    uncounted_ids = [hsm_id for hsm_id in (*removed, *remaining) if hsm_id not in last_counts]
-    if uncounted_ids:
-        return replace(
-            uncounted, unknown=True, why=f"unknown: CloudWatch has no key count for {', '.join(uncounted_ids)}"
-        )
-    most_remaining = max(last_counts[hsm_id] for hsm_id in remaining)
-    fuller_hsms = [
-        f"{hsm_id} holds {last_counts[hsm_id]:.0f}" for hsm_id in removed if last_counts[hsm_id] > most_remaining
-    ]
+    counts = _current_counts(samples.value, removed | remaining, now)
+    uncounted_ids = (removed | remaining) - counts.keys()
+    fuller_hsms = []
+    for hsm_id in sorted(removed - uncounted_ids):
+        gaps = [present_gap(counts[hsm_id], counts[other_id], now) for other_id in remaining & counts.keys()]
+        if lead := min((gap.size for gap in gaps), default=0):
+            count = latest(samples.value)[hsm_id]
+            fuller_hsms.append(f"{hsm_id} holds {count}, the others {count - lead}")
+        elif gaps and all(gap.size or gap.is_doubtful for gap in gaps):
+            uncounted_ids.add(hsm_id)
     if fuller_hsms:
-        return replace(base, why=f"{', '.join(fuller_hsms)}, the others {most_remaining:.0f}")
+        fix = (
+            f"remove another HSM, follow the steps of hsmctl sync check {cluster.cluster_id}, "
+            f"or {LAST_COPY_WAIVER} REASON if you accept losing keys"
+        )
+        return replace(base, why="; ".join(fuller_hsms), fix=fix, waiver=LAST_COPY_WAIVER)
+    if uncounted_ids:
+        return _uncounted(uncounted, uncounted_ids)
     return replace(base, holds=True)
 
 
-def _compared(base: Precondition, active_ids: Collection[str], samples: Samples, span: timedelta) -> Precondition:
-    uncounted_ids = sorted(hsm_id for hsm_id in active_ids if not samples.get(hsm_id))
-    if uncounted_ids:
-        return replace(base, unknown=True, why=f"unknown: CloudWatch has no key count for {', '.join(uncounted_ids)}")
-    counts_by_time: dict[datetime, set[float]] = {}
-    for hsm_id in active_ids:
-        for sample in samples[hsm_id]:
-            counts_by_time.setdefault(sample.at, set()).add(sample.value)
-    ever_differed = any(len(counts_at_once) > 1 for counts_at_once in counts_by_time.values())
-    last_counts = {hsm_id: samples[hsm_id][-1].value for hsm_id in sorted(active_ids)}
-    if not ever_differed and len(set(last_counts.values())) == 1:
-        return replace(
-            base, holds=True, why=f"{next(iter(last_counts.values())):.0f} each over the last {_minutes(span)}"
-        )
-    counts = ", ".join(f"{hsm_id} {count:.0f}" for hsm_id, count in last_counts.items())
-    return replace(base, why=f"the counts differed within the last {_minutes(span)}: {counts}")
+def _current_counts(samples: Samples, hsm_ids: Collection[str], now: datetime) -> Mapping[str, CountsByMinute]:
+    """All counts of those of these HSMs that still report."""
+    reporting = latest(recent(samples, now))
+    return by_minute(samples, sorted(hsm_id for hsm_id in hsm_ids if hsm_id in reporting))
 
 
-def _minutes(span: timedelta) -> str:
-    return f"{span.total_seconds() / 60:.0f} min"
+def _uncounted(base: Precondition, hsm_ids: Collection[str]) -> Precondition:
+    return replace(base, unknown=True, why=f"unknown: CloudWatch has no key count for {', '.join(sorted(hsm_ids))}")

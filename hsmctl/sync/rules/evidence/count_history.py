@@ -13,11 +13,8 @@ from hsmctl.cluster.rules.count_gaps import (
     count_gaps,
     is_quiet,
 )
-from hsmctl.cluster.rules.lasting_gaps import gap_trend
+from hsmctl.cluster.rules.lasting_gaps import BUSY_MINUTES, gap_trend, present_gaps
 from hsmctl.sync.rules.evidence.cluster_evidence import USER_METRIC, ClusterEvidence
-
-_BUSY_MINUTES = 3
-"""For how many minutes an HSM of a busy cluster must be behind before it is suspected of lacking a listed key."""
 
 
 class CountHistory:
@@ -32,14 +29,20 @@ class CountHistory:
             self._latest = {hsm_id: -slots for hsm_id, slots in self._latest.items()}
             counts = {hsm_id: {at: -slots for at, slots in values.items()} for hsm_id, values in counts.items()}
         self.trend = gap_trend(counts, evidence.at)
-        self._minutes = common_minutes({hsm_id: counts[hsm_id] for hsm_id in counts if hsm_id in self._latest})
-        self.is_quiet = is_quiet(counts)
+        self._counts = {hsm_id: counts[hsm_id] for hsm_id in counts if hsm_id in self._latest}
+        self._minutes = common_minutes(self._counts)
+        self.is_quiet = is_quiet(counts.values())
 
     @property
     def latest_gaps(self) -> dict[str, int]:
-        """The HSMs that are behind in the latest counts; none if those are of different minutes."""
-        if not self._latest or (self._has_series and not self._is_recent):
+        """The HSMs that are behind in the latest counts; without a common minute, behind their neighbors."""
+        if not self._latest:
             return {}
+        if self._has_series and not self._is_recent:
+            now = self._evidence.at
+            if now is None or not all(self._counts.values()):
+                return {}
+            return {hsm_id: gap.size for hsm_id, gap in present_gaps(self._counts, now) if gap.size}
         return {hsm_id: gap for hsm_id, gap in behind(self._latest).items() if gap}
 
     @property
@@ -63,7 +66,7 @@ class CountHistory:
             return None
         if self.is_quiet:
             return last
-        last_minutes = self._minutes[-_BUSY_MINUTES:]
+        last_minutes = self._minutes[-BUSY_MINUTES:]
         first_minute, _ = last_minutes[0]
         gaps = dict.fromkeys(last.gaps, 0)
         beginnings = []
