@@ -201,6 +201,7 @@ def verb(
     formats: Sequence[Format] = (),
     limit: str = "5m",
     repeats: bool = False,
+    chooses_context: bool = False,
     aliases: Sequence[str] = (),
     rare: bool = False,
 ) -> Callable[[Command[P]], Verb]:
@@ -209,6 +210,7 @@ def verb(
     `checks` says that it gives a verdict, which `-o nagios` needs; `formats` are those it has beside the usual ones.
     `limit` is the time after which it is ended, unless it has `timeout_option` or `@changes`; empty for none. A command
     that `repeats` asks AWS again and again, and its own time limit counts for each round.
+    For a command that `chooses_context`, no connection is made in advance; it asks for MFA codes itself.
     `aliases` are other names of the command. Only --help-all of its noun describes a command that is `rare`.
     An option of the command replaces a shared option of the same name.
     """
@@ -228,7 +230,7 @@ def verb(
             progress: AbstractContextManager[None] = nullcontext()
             if not is_quiet:
                 progress = session.out.progress(context.command_path.partition(" ")[2])
-            if repeats or session.time_limit is not None:
+            if (repeats or session.time_limit is not None) and not chooses_context:
                 _ask_for_mfa(session, command.params, named)
             with _whole_limit(session, usual_limit), checked_files(context, session), progress:
                 _name_clusters(session, command.params, named)

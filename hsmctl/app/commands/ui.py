@@ -15,6 +15,7 @@ from typing import Any, TextIO
 
 import click
 
+from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.base.errors import Denied, ExitCode, UsageError
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.private_files import private_folder
@@ -52,6 +53,7 @@ class Size(click.ParamType[tuple[int, int]]):
     "hsmctl ui --lab --screenshot 'sync lab' --out sync.svg --size 120x40",
     limit="",
     repeats=True,
+    chooses_context=True,
 )
 @click.argument("words", nargs=-1, metavar="[SCREEN [NAME]]")
 @click.option(
@@ -111,6 +113,7 @@ def noun(
     # Imported by name: commands must stay free of Textual.
     screens: Any = import_module("hsmctl.screens")
     if line is not None and file is not None:
+        _sign_in(session, contexts)
         picture = partial(screens.screenshot, session, ui, line, size=size, keys=split_names(keys), **shown)
         return _draw(session, file, picture)
     if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout)):
@@ -119,12 +122,20 @@ def noun(
     with _log(folders(session.environ).state_folder) as stream:
         session.log_to(stream)
         if callable(signal.getsignal(signal.SIGINT)):
-            signal.signal(signal.SIGINT, signal.default_int_handler)  # asyncio reshown only this handler by its own
+            signal.signal(signal.SIGINT, signal.default_int_handler)  # asyncio replaces only this handler by its own
         if not (contexts or regions) and _is_first_start(session):
             code = screens.welcome(session, ui)
             if code is not None:
                 return int(code)
+        _sign_in(session, contexts)
         return int(screens.run(session, ui, words=words, **shown))
+
+
+def _sign_in(session: Session, contexts: str) -> None:
+    """Ask for MFA codes at the terminal. This connects the session, so its context must have been chosen."""
+    if os.isatty(0):
+        session.ask_for_mfa(split_names(contexts))
+        MFA_CODES.raise_if_interrupted()
 
 
 def start_missing_lab(session: Session) -> None:
