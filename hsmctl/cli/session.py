@@ -268,6 +268,13 @@ class Session:
         deadline = clock.monotonic() + (seconds or _NAME_LOOKUP_SECONDS)
         return called(text, within(self.account().clusters, "AWS", clock=clock, deadline=deadline)).cluster_id
 
+    def trailing_cluster(self, names: Sequence[str], seconds: float | None = None) -> str | None:
+        """The id of the cluster, if the names that a command takes can be read as `NAME CLUSTER`."""
+        if len(names) == 2:
+            with suppress(HsmctlError):
+                return self.cluster_id(names[1], seconds)
+        return None
+
     def place(self, name: str) -> str:
         """The id of the lab cluster with this name; any other name is returned unchanged."""
         context = self.connection.context

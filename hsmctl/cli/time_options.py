@@ -11,6 +11,8 @@ import click
 _UNITS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0, "": 1.0}
 _LONGEST = 50 * 365 * 86_400.0
 """Longer times overflow dates and timers."""
+_EARLIEST = datetime(1, 1, 2, tzinfo=UTC)
+_LATEST = datetime(9999, 12, 31, tzinfo=UTC)
 
 
 class Seconds(click.ParamType[float]):
@@ -56,6 +58,18 @@ class TimeOption(click.ParamType["TimeOption.Value"]):
                 return TimeOption.Value(ago=timedelta(seconds=Seconds().convert(text, param, ctx)))
             except click.BadParameter:
                 self.fail(f"{text} is not a time such as 24h or 2026-11-28T02:10", param, ctx)
-        if moment.tzinfo is None:
-            moment = moment.replace(tzinfo=UTC)
-        return TimeOption.Value(moment=moment.astimezone(UTC))
+        try:
+            return TimeOption.Value(moment=in_utc(moment))
+        except OverflowError:
+            self.fail(f"the year of {text} is out of range", param, ctx)
+
+
+def in_utc(moment: datetime) -> datetime:
+    """A typed time in UTC, a day or more from the ends of the calendar, so that a margin can be added.
+
+    Raises:
+        OverflowError: in UTC it is outside the calendar.
+    """
+    if moment.tzinfo is None:
+        moment = moment.replace(tzinfo=UTC)
+    return max(_EARLIEST, min(moment.astimezone(UTC), _LATEST))

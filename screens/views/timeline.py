@@ -6,7 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import MAXYEAR, MINYEAR, UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from typing import ClassVar
 
@@ -31,6 +31,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant, shortened
+from hsmctl.cli.time_options import in_utc
 from hsmctl.status.rules.event_groups import EventGroup, folded, where
 from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
 
@@ -369,8 +370,7 @@ def parse_time(text: str, now: datetime) -> datetime:
         moment = datetime.fromisoformat(text.strip())
     except ValueError:
         raise UsageError(text, "it is not a time; use 24h or 2026-11-28T02:10", ":since 24h") from None
-    if moment.year in (MINYEAR, MAXYEAR):  # in UTC, or with a margin, it may be outside the calendar
-        raise UsageError(text, "the year is out of range", ":since 24h")
-    if moment.tzinfo:
-        return moment
-    return moment.replace(tzinfo=UTC)
+    try:
+        return in_utc(moment)
+    except OverflowError:
+        raise UsageError(text, "the year is out of range", ":since 24h") from None

@@ -111,6 +111,17 @@ async def test_an_event_of_ours_leads_to_its_operation(tmp_path: Path) -> None:
         await stage.sees_line("Add 1 HSM", "finished")
 
 
+async def test_a_period_can_reach_to_the_ends_of_the_calendar(tmp_path: Path) -> None:
+    world = World()
+    world.audit.logs[HSMS[0]] = [logged(1, "CN_CREATE_USER", user="visitor")]
+    async with staged(world.hsmctl(folder=tmp_path), (120, 40)) as stage:
+        await stage.press("enter", "t")
+        for line in ("until 9999-12-31", "until 9999-12-31T23:59:59", "since 0001-01-01"):
+            await stage.enter(line)
+            assert "out of range" not in stage.messages
+            await stage.sees("to 12-31 00:00", "visitor")
+
+
 def test_a_time_is_how_long_ago_or_a_moment() -> None:
     assert parse_time("24h", NOW) == NOW - timedelta(days=1)
     assert parse_time("2026-11-23T02:00", NOW) == NOW - timedelta(minutes=10)

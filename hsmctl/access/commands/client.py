@@ -293,7 +293,12 @@ def _plan_for_hosts(
     verb_name: str,
     plan_one: Callable[[Cluster, str], Plan],
 ) -> Plan:
-    """The plan for one host, for several, or without names for all."""
+    """The plan for one host, for several, or without names for all. A single host may be followed by its cluster."""
+    known_hosts = {client.name for client in session.connection.context.clients}
+    if cluster is None and not known_hosts.issuperset(hosts[1:]):
+        cluster = session.trailing_cluster(hosts)
+        if cluster:
+            hosts = hosts[:1]
     target = _selected(session, cluster)
     if len(hosts) == 1:
         return plan_one(target, hosts[0])

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import functools
 import json
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 import click
 
-from hsmctl.base.errors import UsageError
+from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.cli.parameters import Completed, Rare
@@ -38,12 +39,14 @@ from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.sync.key_coverage import Coverage
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported
+from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_purpose import Purpose, attribute_warnings, parse_attributes, with_secret_defaults
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)
 _KINDS = ("auto", "aes", "generic", "ed25519", "x25519", "private", "public", "certificate")
 _REFERENCE = "reference-pem"
+_CLUSTER_ID = re.compile("cluster-[2-7a-zA-Z]{11,16}")
 _WEB_FORMATS = ("jwk", "jwks")
 passphrase_option = click.option(
     "--passphrase-file",
@@ -222,6 +225,9 @@ def export_key(
     """
     if (kid or alg) and encoding not in _WEB_FORMATS:
         raise UsageError("--kid, --alg", "they apply only to JSON Web Keys", "add --format jwk, or omit them")
+    if cluster_id := _trailing_cluster(choice, key):
+        choice = replace(choice, cluster=cluster_id)
+        key = key[:1]
     if len(key) > 1 and encoding in ("der", _REFERENCE):
         raise UsageError(f"--format {encoding}", "such a file holds one key", "export each key by itself")
     names = [choice.key_name(text) for text in key]
@@ -245,6 +251,27 @@ def export_key(
     else:
         written = write_or_return(uri, encoding, out, data)
     return session.show(EXPORTED, replace(written, other_keys=key[1:]))
+
+
+def _trailing_cluster(choice: TokenChoice, words: Sequence[str]) -> str | None:
+    """The cluster of `KEY CLUSTER`. A name that another exportable key has too means that key."""
+    if choice.cluster is not None or len(words) != 2:
+        return None
+    first, last = words
+    if last != first and not _CLUSTER_ID.fullmatch(last) and _is_exportable(choice.of(KeyName.parse(first).uri), last):
+        return None
+    return choice.session.trailing_cluster(words, choice.seconds)
+
+
+def _is_exportable(choice: TokenChoice, text: str) -> bool:
+    choice = replace(choice, names=[])  # hints must not take it for a key of the command
+    try:
+        name = choice.key_name(text)
+        replicas = choice.single_token(name.uri)
+        choice.session.connection.use(KeyExport).public(replicas, [name], "pem", seconds=choice.seconds)
+    except (Conflict, UsageError):
+        return False
+    return True
 
 
 def passphrase_of(session: Session, file: str, passphrase_file: Path | None) -> Callable[[], Secret]:
