@@ -147,3 +147,19 @@ async def test_a_plan_is_checked_again_with_a_key(tmp_path: Path) -> None:
 )
 def test_only_a_command_that_is_offered_is_a_fix(hint, command) -> None:
     assert suggested_command(hint) == command
+
+
+async def test_a_plan_is_not_applied_after_the_ten_minutes_have_ended(tmp_path: Path) -> None:
+    world = World()
+    async with staged(world.hsmctl(folder=tmp_path), (120, 40)) as stage:
+        await stage.enter("arm")
+        await stage.press("enter")
+        await stage.enter("add")
+        await stage.sees("Create an HSM")
+        world.clock.sleep(601)
+        await stage.pilot.press("ctrl+j")
+        await stage.sees("Allow changes for 10 min?")
+        await stage.press("escape")
+        await stage.settle()
+        assert world.journal.written == []
+        assert len(world.plane.held[CLUSTER].hsms) == len(HSMS)

@@ -4,17 +4,19 @@ import json
 import re
 import subprocess
 from dataclasses import replace
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
 from support.command_run import hsmctl
-from support.world import CLUSTER, HSMS, World
+from support.world import ACCOUNT, CLUSTER, HSMS, NOW, World
 
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.status.periodic_sync import PeriodicSyncChecks
 
 KEYS = tuple(
     ReportedKey(reference=f"0x{number:016x}", label=f"key-{number}", coverage="full", owners={"crypto_user": "full"})
@@ -125,3 +127,11 @@ def test_the_kubernetes_job_fails_unless_the_check_passes_or_warns(tmp_path, che
 
 def test_a_schedule_that_is_not_cron_is_refused():
     assert hsmctl(World(), "metrics", "cronjob", "--schedule", "5m").code == ExitCode.USAGE
+
+
+@pytest.mark.parametrize(("account", "checks"), [(ACCOUNT, 1), ("444455556666", 0)])
+def test_only_the_account_of_the_context_is_checked(world, prod, account, checks):
+    connection = world.hsmctl(replace(prod, account_id=account))
+    reasons = list(connection.use(PeriodicSyncChecks).run_due(timedelta(minutes=5), until=3600))
+    assert len(connection.history.checks(CLUSTER, NOW - timedelta(days=1))) == checks
+    assert any(account in reason for reason in reasons) == (not checks)
