@@ -7,8 +7,9 @@ is first used, because boto3, paramiko and SQLite take long to load. Tests put f
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
+from contextlib import AbstractContextManager
 from copy import copy
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -45,6 +46,7 @@ if TYPE_CHECKING:
     from hsmctl.host.io.client_hosts import HostConnections
     from hsmctl.host.io.client_setup import HostClients
     from hsmctl.host.io.console_chooser import ConsoleChooser
+    from hsmctl.host.library_check import LibraryCheck
     from hsmctl.state.io.history_file import History
     from hsmctl.state.io.initialization_files import InitializationStore
     from hsmctl.state.io.s3_bucket import Bucket
@@ -100,7 +102,7 @@ class Connection:
         """Go on with settings that have other client hosts; what was made from the old ones is made again."""
         self.settings = settings
         self._parts = {}
-        for name in ("surroundings", "hosts", "consoles", "console", "clients"):
+        for name in ("surroundings", "hosts", "consoles", "console", "clients", "libraries"):
             vars(self).pop(name, None)
 
     def as_user(self, user: Login) -> Connection:
@@ -341,32 +343,43 @@ class Connection:
         return HostClients(self.hosts, self.context.clients, self.clock)
 
     @cached_property
+    def libraries(self) -> LibraryCheck:
+        """Knows which cluster CloudHSM's PKCS#11 library serves on each host."""
+        from hsmctl.host.library_check import LibraryCheck
+
+        return LibraryCheck(self.context, lambda: self.hosts, lambda: self.account, self.host_names, self.clock)
+
+    @cached_property
     def tokens(self) -> Tokens:
         """Opens tokens over every transport.
 
         A cluster's library must be configured for that cluster. The client hosts are then asked whether the user is
         locked.
         """
+        from hsmctl.host.login_check import LockedUserCheck
         from hsmctl.token.io.agent_tokens import Tokens
 
-        context = self.context
-        gate = self.breaker.gate
-        has_client_host = any(entry.remote or entry.name == "local" for entry in context.clients)
-        if has_client_host:
-            from hsmctl.host.login_check import LockedUserCheck
+        user_check = LockedUserCheck(lambda: self.console, self.breaker.gate, self.clock)
 
-            gate = LockedUserCheck(lambda: self.console, gate, self.clock).gate
-        if context.tokens:
-            from hsmctl.host.library_check import LibraryCheck
-
-            gate = LibraryCheck(context, lambda: self.hosts, lambda: self.account, gate, self.clock).gate
+        def gate(replica: Replica, login: Login, deadline: float) -> AbstractContextManager[None]:
+            if replica.is_single_hsm or not (replica.cluster_id or replica.expected_cluster):
+                return self.breaker.gate(replica, login, deadline)
+            self.libraries.check(replica, deadline)
+            if any(entry.remote or entry.name == "local" for entry in self.context.clients):
+                return user_check.gate(replica, login, deadline)
+            return self.breaker.gate(replica, login, deadline)
 
         def remote(name: str, deadline: float) -> Host:  # SSH takes long to import, and most tokens need none
             return self.hosts.remote(name, deadline)
 
         locks = self.settings.state_folder / "locks"
         return Tokens(
-            self.clock, locks, lambda cluster_id: self.context_of(cluster_id).customer_ca, gate=gate, hosts=remote
+            self.clock,
+            locks,
+            lambda cluster_id: self.context_of(cluster_id).customer_ca,
+            gate=gate,
+            hosts=remote,
+            locate=lambda replica, deadline: self.libraries.locate(replica, deadline),
         )
 
     @property
@@ -424,10 +437,12 @@ class Connection:
         """A connection to the lab, whose context a started lab has written."""
         return Connection(load_lab_context(self.settings), self.ask)
 
-    def replica(self, name: str, cluster_id: str | None) -> Replica:
-        """The replica of this name, among the context's tokens or in a cluster."""
+    def replica(self, name: str, cluster_id: str | None, user: str = "") -> Replica:
+        """The replica of this name, among the context's tokens or in a cluster; `user` is a chosen crypto user."""
         if cluster_id is None or any(entry.name == name for entry in self.context.tokens):
             replicas = self.token_replicas()
+        elif name == cluster_id:
+            replicas = (self._implied_token(cluster_id, user),)
         else:
             replicas = self.replicas(self.account.cluster(cluster_id))
         replica = next((replica for replica in replicas if replica.name == name), None)
@@ -438,7 +453,7 @@ class Connection:
             current_cluster = replica.cluster_id or "no cluster"
             why = f"the plan was made for {planned_cluster}, but it is now {current_cluster}"
             raise Conflict(f"{name} now refers to a different token", why, "hsmctl config show")
-        return replica
+        return replace(replica, user=user)
 
     def stored_login(self, cluster: Cluster | str | None) -> Login | None:
         """The crypto user that checks keys; None if its password would have to be typed."""
@@ -447,17 +462,44 @@ class Connection:
         return None
 
     def replicas(self, cluster: Cluster) -> tuple[Replica, ...]:
-        """Where the keys of a cluster can be asked: its HSMs in the lab, elsewhere the tokens of no other cluster.
+        """What a sync check reads of a cluster: its HSMs in the lab, elsewhere its entries among the tokens.
 
         Raises:
             UsageError: the context names no token; SDK 5 cannot address one HSM of a real cluster.
-            Unreachable: all its tokens belong to other clusters.
+            Unreachable: none of its tokens is this cluster's.
         """
-        from hsmctl.token.replicas import cluster_tokens, lab_replicas
+        from hsmctl.token.replicas import cluster_tokens, lab_replicas, no_entry, no_token_error
 
         if self.context.conveniences.hsms_are_tokens:
             return lab_replicas(cluster)
-        return cluster_tokens(self.context, cluster.cluster_id)
+        if entries := cluster_tokens(self.context, cluster.cluster_id):
+            return entries
+        raise no_token_error(self.context, cluster.cluster_id, no_entry(cluster.cluster_id))
+
+    def key_replicas(self, cluster: Cluster, user: str = "") -> tuple[Replica, ...]:
+        """Where key work on a cluster is done: as `replicas`, but a cluster without an entry has its implied token.
+
+        `user` is a crypto user that was chosen instead of the cluster's; the caller gives it to the replicas.
+
+        Raises:
+            HsmctlError: the cluster has no entry, and no client host or no crypto user.
+        """
+        from hsmctl.token.replicas import cluster_tokens, missing_setting
+
+        if self.context.conveniences.hsms_are_tokens:
+            return self.replicas(cluster)
+        entries = cluster_tokens(self.context, cluster.cluster_id)
+        if missing_setting(self.context_of(cluster), user) is None:
+            entries = tuple(entry for entry in entries if entry.cluster_id or self.libraries.may_serve(entry))
+        return entries or (self._implied_token(cluster.cluster_id, user),)
+
+    def _implied_token(self, cluster_id: str, user: str) -> Replica:
+        from hsmctl.token.replicas import missing_setting, no_token_error
+        from hsmctl.token.rules.replica import Replica
+
+        if missing := missing_setting(self.context_of(cluster_id), user):
+            raise no_token_error(self.context, cluster_id, missing)
+        return Replica.implied(cluster_id)
 
     def token_replicas(self) -> tuple[Replica, ...]:
         """The context's PKCS#11 tokens.
@@ -478,7 +520,10 @@ class Connection:
         return by_name | by_label
 
     def token(self, name: str) -> Replica:
-        """The context's token of this name."""
+        """The context's token of this name, or the token of the cluster with this id."""
+        if name.startswith(ID_PREFIX) and all(entry.name != name for entry in self.context.tokens):
+            for replica in self.key_replicas(self.account.anywhere(name)):
+                return replica
         for replica in self.token_replicas():
             if replica.name == name:
                 return replica
@@ -488,8 +533,8 @@ class Connection:
         """The crypto user of a replica, its password read from where the context says."""
         if self._user is not None:
             return self._user
-        if replica.cli_user:
-            return self._cluster_login(replica.cli_user, replica.cluster_id)
+        if replica.user:
+            return self._cluster_login(replica.user, replica.cluster_id)
         owner = self.login_entry(replica)
         source = owner.password or Source(SourceKind.PROMPT)
         if owner.user and source.in_aws:  # the username in a secret is compared with this name
@@ -502,6 +547,9 @@ class Connection:
         """Any crypto user of a cluster; a password that its settings do not name is asked for."""
         context = self.context_of(cluster_id)
         source = context.passwords.get(user, Source(SourceKind.PROMPT))
+        for entry in context.tokens:
+            if entry.cluster == cluster_id and entry.user.lower() == user and not is_stored(source):
+                source = entry.password or source
         if user == context.user.lower() and context.password:
             source = context.password
         return _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user), cluster_id))

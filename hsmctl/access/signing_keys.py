@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from hsmctl.access.io.signing_key_file import BITS, open_key_file
+from hsmctl.aws.cluster import is_id
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.connection import Service
@@ -57,6 +58,8 @@ class SigningKeyOpener(Service):
     def _token(self, uri: Uri) -> Replica:
         tokens = self._tokens()
         name = (uri.token or b"").decode(errors="replace")
+        if name not in tokens and is_id(name):
+            return self.connection.token(name)
         if name not in tokens:
             what = f"no token {name}" if name else "no token in the URI"
             raise Conflict(what, f"the context has: {', '.join(tokens) or 'none'}", "'pkcs11:token=…;object=…'")

@@ -137,3 +137,20 @@ def has_option(words: Iterable[str], option: str) -> bool:
         if word == option or word.startswith(f"{option}="):
             return True
     return False
+
+
+def _user_name(_context: click.Context, _option: click.Parameter, text: str | None) -> str:
+    if text is None:
+        return ""
+    from hsmctl.host.rules.user import check_name
+
+    return check_name(text)
+
+
+crypto_user_option = click.option(
+    "--crypto-user",
+    cls=Rare,
+    metavar="NAME",
+    callback=_user_name,
+    help="Crypto user of the cluster to log in as. Default: the context's, or the token's.",
+)

@@ -275,7 +275,7 @@ class KeyChange(Service):
             changed_token = ChangedToken(name=replica.name, identity=identity, inputs=inputs)
             return ChosenKeys(replica, changed_token, keys, ())
 
-        if scope.replicas[0].cli_user:
+        if scope.replicas[0].is_cli_only:
             listed = self._listed_by_cli(scope.replicas[0], seconds)
         else:
             listed = self.connection.token_opener.look(scope.replicas, seconds, look)

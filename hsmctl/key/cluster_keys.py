@@ -18,6 +18,7 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
+from hsmctl.key.keys import Keys
 from hsmctl.key.rules.sharing import Reports, reported_identity, reports_of
 from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
@@ -54,9 +55,13 @@ class ClusterKeys(Service):
 
     def listed(self, replica: Replica, seconds: float) -> tuple[Key, ...]:
         """The token keys of a cluster without a token, as cloudhsm-cli lists them."""
+        return tuple(key for key, _ in self.listed_with_reports(replica, seconds))
+
+    def listed_with_reports(self, replica: Replica, seconds: float) -> list[tuple[Key, ReportedKey]]:
+        """As `listed`, each key with its report."""
         with self.session(replica, seconds) as (_console, session):
             reports, _ = session.keys()
-        return tuple(as_key(report) for report in reports if report.token)
+        return [(as_key(report), report) for report in reports if report.token]
 
     def reports(self, replica: Replica, keys: Sequence[Key], seconds: float) -> list[ReportedKey | None]:
         """The report of each key; None if cloudhsm-cli lists none for it, or several."""
@@ -73,13 +78,13 @@ class ClusterKeys(Service):
         """
         if not name.reference or not replicas or not replicas[0].cluster_id:
             return name
-        if replicas[0].cli_user:
+        if replicas[0].is_cli_only:
             replica = replicas[0]
             keys = self.listed(replica, seconds)
         else:
-            replica, keys = self.connection.token_opener.look(
-                replicas, seconds, lambda replica, token: (replica, token.inventory().keys)
-            )
+            listing = self.use(Keys).list_or_ask_cli(replicas, seconds=seconds)
+            replica = listing.replica
+            keys = listing.inventory.keys
         if any(map(name.fits, keys)):
             return name
         try:
@@ -125,6 +130,15 @@ class ClusterKeys(Service):
                 f"host (key-reference {report.reference})"
             )
             raise DeviceError(error.what, why, fix, ckr=error.ckr) from error
+
+
+def public_values(report: ReportedKey) -> dict[str, bytes]:
+    """The public values in a report, named as PKCS#11 names them."""
+    values = {}
+    for name in ("modulus", "public-exponent", "ec-point"):
+        if value := from_hex(str(report.attributes.get(name, ""))):
+            values[name.replace("-", "_")] = value
+    return values
 
 
 def by_reference(session: CliSession, reference: str) -> ReportedKey:

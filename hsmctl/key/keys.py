@@ -13,6 +13,7 @@ from hsmctl.key.refusals import generate_or_explain
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.sync.key_coverage import Coverage, KeyCoverage
 from hsmctl.token.login import Login
+from hsmctl.token.replicas import NoLibrary
 from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, check_spec, text
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
@@ -25,6 +26,8 @@ class Listing:
 
     replica: Replica
     inventory: Inventory
+    no_library: NoLibrary | None = None
+    """Why cloudhsm-cli has listed them instead."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,6 +82,18 @@ class Keys(Service):
                 if replica.absent:
                     error = Unreachable(replica.name, replica.absent, "hsmctl hsm list")
         raise error
+
+    def list_or_ask_cli(self, replicas: Sequence[Replica], *, seconds: float) -> Listing:
+        """As `list`; if no client host has the cluster's PKCS#11 library, cloudhsm-cli lists the keys."""
+        try:
+            return self.list(replicas, seconds=seconds)
+        except NoLibrary as no_library:
+            from hsmctl.key.cluster_keys import ClusterKeys  # slow to import, and rarely needed
+
+            replica = replicas[0]
+            keys = self.use(ClusterKeys).listed(replica, seconds)
+            inventory = Inventory(keys=keys, taken_at=self.clock.now(), user=self.connection.login(replica).user)
+            return Listing(replica=replica, inventory=inventory, no_library=no_library)
 
     def generate(
         self,

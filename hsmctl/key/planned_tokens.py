@@ -35,11 +35,14 @@ class PlannedTokens(Service):
     def inputs(self, replica: Replica, token: Token, end: str = "on") -> dict[str, str]:
         """The inputs by which a step recognizes this token and its user."""
         user = self.connection.login(replica).user
-        return TokenInputs(name=replica.name, token=exact_identity(replica, token), user=user).stored_as(end)
+        identity = exact_identity(replica, token)
+        return TokenInputs(name=replica.name, token=identity, user=user, chosen_user=replica.user or None).stored_as(
+            end
+        )
 
     def cli_inputs(self, replica: Replica) -> dict[str, str]:
         """The same for a cluster without a token."""
-        return TokenInputs(name=replica.name, token=CLI_ADDRESS, user=replica.cli_user).stored_as("on")
+        return TokenInputs(name=replica.name, token=CLI_ADDRESS, user=replica.user).stored_as("on")
 
     def replica(self, inputs: Mapping[str, str], cluster_id: str | None, end: str = "on") -> Replica:
         """The replica of a step; it is not contacted.
@@ -50,7 +53,7 @@ class PlannedTokens(Service):
         planned = TokenInputs.at(inputs, end)
         if planned.token == CLI_ADDRESS:
             return Replica.through_cli(planned.name, planned.user or "")
-        replica = self.connection.replica(planned.name, cluster_id or None)
+        replica = self.connection.replica(planned.name, cluster_id or None, planned.chosen_user or "")
         user = self.connection.login(replica).user
         if planned.user not in (None, user):
             why = f"the plan was made as user {planned.user or 'no user'}, but the context now uses {user or 'no user'}"

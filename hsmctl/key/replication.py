@@ -63,6 +63,8 @@ class Replication(Inputs):
     host: str
     admin: str
     """The admin who logs in; empty in a step that the crypto user runs."""
+    crypto_user: str | None = None
+    """The crypto user, if the command named one instead of the source's."""
     items: tuple[str, ...] = ()
     """User names or key references."""
 
@@ -259,6 +261,8 @@ class KeyReplication(Service):
         Raises:
             UsageError: The context names no crypto user.
         """
+        if route.crypto_user:
+            return self.connection.login(Replica.through_cli(cluster_id, route.crypto_user))
         tokens = {entry.cluster: entry for entry in reversed(self.context.tokens) if entry.user}
         owner = tokens.get(route.source)
         if owner:
@@ -290,7 +294,8 @@ def _left_out(blocked: Mapping[str, Precondition], source: ClusterContent, user:
     ]
     crypto_users = {name for name, account in source.users.items() if account.role == Role.CRYPTO_USER}
     if others := sorted(crypto_users - {user}):
-        warnings.append(f"private and secret keys of {some(others)} are not visible unless shared with {user}")
+        unseen = f"private and secret keys of {some(others)} are not visible unless shared with {user}"
+        warnings.append(f"{unseen}; repeat with --crypto-user {others[0]}")
     return warnings
 
 

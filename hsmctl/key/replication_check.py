@@ -15,6 +15,7 @@ from hsmctl.connection import Service
 from hsmctl.key.keys import Keys
 from hsmctl.key.planned_tokens import token_uses
 from hsmctl.key.rules.change_steps import KeyAction
+from hsmctl.token.replicas import as_crypto_user
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 from hsmctl.token.rules.replica import Replica
 
@@ -30,6 +31,7 @@ class _CheckInputs(Inputs):
     """Each is class:id:label, with id and label in hex."""
     to: str
     to_cluster: str
+    to_chosen_user: str | None = None
     needed_for: str | None = None
     """The next change, if it must not happen without evidence that every HSM has the keys."""
 
@@ -51,7 +53,9 @@ def replication_check(
     names = tuple(
         f"{identity.object_class.value}:{identity.key_id.hex()}:{identity.label.hex()}" for identity in identities
     )
-    inputs = _CheckInputs(keys=names, to=target.name, to_cluster=cluster_id, needed_for=needed_for)
+    inputs = _CheckInputs(
+        keys=names, to=target.name, to_cluster=cluster_id, to_chosen_user=target.user or None, needed_for=needed_for
+    )
     noun = "key" if len(keys) == 1 else "keys"
     says = f"check that every HSM of {cluster_id} lists the {noun}"
     return (Step(action=KeyAction.WAIT_KEYS, says=says, effect=Effect.WAIT, inputs=inputs.stored()),)
@@ -75,9 +79,10 @@ class ReplicationCheck(Service):
         inputs = _CheckInputs.of(step.inputs)
         service = self.use(Keys)
         cluster_id = inputs.to_cluster
-        first = self.connection.replica(inputs.to, cluster_id)
-        replicas = self.connection.replicas(self.account.cluster(cluster_id))
-        others = [replica for replica in replicas if replica.cluster_id == cluster_id and replica != first]
+        first = self.connection.replica(inputs.to, cluster_id, inputs.to_chosen_user or "")
+        replicas = self.connection.key_replicas(self.account.cluster(cluster_id), first.user)
+        of_cluster = [replica for replica in replicas if replica.cluster_id == cluster_id]
+        others = [replica for replica in as_crypto_user(of_cluster, first.user) if replica != first]
         yield f"checking {', '.join(replica.name for replica in (first, *others))}"
         keys = _find_keys(inputs.identities, service.list([first], seconds=_SECONDS).inventory.keys, first)
         created = service.seen(keys, (first, *others), seconds=_SECONDS)

@@ -99,7 +99,7 @@ class Canaries(Service):
             raise Denied(
                 f"no test key created as {inventory.user}",
                 f"this user can see {counted(other_objects, 'other object')}",
-                "configure a crypto user that is used only for sync canary",
+                "create a crypto user that is used only for sync canary, and give --crypto-user NAME",
             )
 
     def _test_key(self, maker: Replica, replicas: Sequence[Replica], seconds: float) -> Canary:
@@ -108,7 +108,7 @@ class Canaries(Service):
         spec = KeySpec(kind=KeyKind.AES, size="256", label=identity.label, key_id=identity.key_id)
         login = self.connection.login(maker)
         began = self.clock.monotonic()
-        where = {"on": maker.name, "place": maker.cluster_id or maker.name}
+        where = {"on": maker.name, "place": maker.cluster_id or maker.name, "crypto_user": login.user.lower()}
         self.journal.append(_INTENDED, {"label": identity.label.hex(), "id": identity.key_id.hex(), **where})
         try:
             with self.connection.tokens.open(maker, login, began + seconds) as token:
@@ -148,11 +148,14 @@ class Canaries(Service):
 
     def _leftovers(self, replicas: Sequence[Replica]) -> list[Identity]:
         """The journaled test keys that may still exist on these replicas, oldest first."""
-        # Older records have no place.
+        # Older records have no place and no user. Another user does not see the key, and would call it gone.
+        users = {None, *(self.connection.login(replica).user.lower() for replica in replicas)}
         places = {None, *(replica.cluster_id or replica.name for replica in replicas)}
         leftovers: dict[Identity, None] = {}
         for record in self.journal.records():
-            if record.get("kind") in (_INTENDED, _GONE) and record.get("place") in places:
+            if record.get("kind") not in (_INTENDED, _GONE):
+                continue
+            if record.get("place") in places and record.get("crypto_user") in users:
                 identity = _journaled_identity(record)
                 if record["kind"] == _INTENDED:
                     leftovers[identity] = None

@@ -2,19 +2,32 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
+from typing import NamedTuple
 from urllib.parse import quote
 
 from hsmctl.aws.cluster import Cluster, HsmState
-from hsmctl.base.errors import Unreachable, UsageError
+from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
-from hsmctl.base.settings_hints import toml_hint
-from hsmctl.base.settings_tokens import is_cloudhsm_library
+from hsmctl.base.settings_hints import ADD_CRYPTO_USER, SET_TOKEN_CLUSTER, client_host_hint, toml_hint
+from hsmctl.base.settings_tokens import is_cloudhsm_library, names_aws
 from hsmctl.token.rules.replica import Replica
 
 LAB_PORT = 2223
 """Where an HSM listens (user guide, security groups: 2223 to 2225)."""
+
+
+class MissingSetting(NamedTuple):
+    """Why a cluster has no token, and the setting that comes next."""
+
+    why: str
+    fix: str
+
+
+class NoLibrary(Unreachable):
+    """A client host serves the cluster, but not with a PKCS#11 library; cloudhsm-cli can still list its keys."""
 
 
 def lab_replicas(cluster: Cluster) -> tuple[Replica, ...]:
@@ -43,33 +56,71 @@ def token_replicas(context: Context) -> tuple[Replica, ...]:
     if not context.tokens:
         raise UsageError(
             f"context {context.name or 'without a name'} has no tokens",
-            "key commands need a PKCS#11 module",
+            "this command needs an entry for a PKCS#11 library",
             toml_hint("add a token, such as the cluster's PKCS#11 library", table="tokens"),
         )
-    return tuple(
-        Replica(name=entry.name, group=entry.site or entry.host, address=_address(entry), cluster_id=entry.cluster)
-        for entry in context.tokens
-    )
+    return tuple(map(entry_replica, context.tokens))
 
 
 def cluster_tokens(context: Context, cluster_id: str) -> tuple[Replica, ...]:
-    """The context's tokens, without those of other clusters.
+    """The entries that name the cluster, and CloudHSM's libraries that name none: those are checked before a login."""
+    replicas = []
+    for entry in context.tokens:
+        if entry.cluster == cluster_id:
+            replicas.append(entry_replica(entry))
+        elif not entry.cluster and is_cloudhsm_library(entry.module):
+            replicas.append(replace(entry_replica(entry), expected_cluster=cluster_id))
+    return tuple(replicas)
+
+
+def as_crypto_user(replicas: Sequence[Replica], user: str) -> tuple[Replica, ...]:
+    """The replicas with this crypto user instead of their own, if one is given.
 
     Raises:
-        UsageError: the context names none.
-        Unreachable: all belong to other clusters.
+        UsageError: one of them names no cluster, so that it must not get the password of a cluster's user.
     """
-    replicas = []
-    for entry, replica in zip(context.tokens, token_replicas(context), strict=True):
-        if not entry.cluster and is_cloudhsm_library(entry.module):
-            replicas.append(replace(replica, expected_cluster=cluster_id))
-        elif entry.cluster in ("", cluster_id):
-            replicas.append(replica)
-    if not replicas:
-        why = "; ".join(f"token {entry.name} belongs to {entry.cluster}" for entry in context.tokens)
-        hint = toml_hint("add a token for it", "name", "module", f'cluster = "{cluster_id}"', table="tokens")
-        raise Unreachable(f"cannot read the keys of {cluster_id}", why, hint)
-    return tuple(replicas)
+    if not user:
+        return tuple(replicas)
+    chosen = []
+    for replica in replicas:
+        if not replica.cluster_id:
+            fix = f"name a cluster with --cluster; or, if this token is one, {SET_TOKEN_CLUSTER}"
+            raise UsageError(f"cannot log in as {user}", f"token {replica.name} names no cluster", fix)
+        chosen.append(replace(replica, user=user))
+    return tuple(chosen)
+
+
+def entry_replica(entry: TokenEntry) -> Replica:
+    """The token of an entry."""
+    return Replica(name=entry.name, group=entry.site or entry.host, address=_address(entry), cluster_id=entry.cluster)
+
+
+def missing_setting(context: Context, user: str = "") -> MissingSetting | None:
+    """What the settings of a cluster lack for a token without an entry; `user` replaces their crypto user."""
+    if not any(entry.remote or entry.name == "local" for entry in context.clients):
+        why = "AWS's API does not reach keys, and the context has no client host to log in to"
+        return MissingSetting(why, client_host_hint([entry.name for entry in context.clients]))
+    if not (user or context.user):
+        return MissingSetting("keys need a login, and the context has no crypto user", ADD_CRYPTO_USER)
+    return None
+
+
+def no_token_error(context: Context, cluster_id: str | None, missing: MissingSetting) -> HsmctlError:
+    """The error for a cluster that none of the context's tokens belongs to."""
+    reasons = [f"token {entry.name} belongs to {entry.cluster or 'no cluster'}" for entry in context.tokens]
+    reasons.append(missing.why)
+    if not cluster_id:
+        if not (names_aws(context) or context.clients):
+            reasons.append("for a token outside AWS, see hsmctl help keys")
+        return UsageError("cannot read keys", "; ".join(reasons), missing.fix)
+    kind = Unreachable if context.tokens else UsageError
+    return kind(f"cannot read the keys of {cluster_id}", "; ".join(reasons), missing.fix)
+
+
+def no_entry(cluster_id: str) -> MissingSetting:
+    """What a comparison of tokens lacks, which reads only those with an entry."""
+    settings = ("name", "module", "host", f'cluster = "{cluster_id}"', "user", "password")
+    return MissingSetting("this check needs an entry for its token", toml_hint("add it", *settings, table="tokens"))
 
 
 def _address(entry: TokenEntry) -> str:

@@ -163,16 +163,13 @@ def list_keys(connection: Connection, cluster: Cluster, check: SyncCheck) -> Lis
     Raises:
         HsmctlError: no token answered.
     """
-    replicas = connection.replicas(cluster)
+    replicas = connection.key_replicas(cluster)
     troubled = check.judgement.reasons if check.judgement else ()
     candidates = [replica for replica in replicas if replica.cluster_id == cluster.cluster_id]
     candidates = candidates or [replica for replica in replicas if not replica.cluster_id]
-    if replicas and not candidates:
-        fix = f'add a token with cluster = "{cluster.cluster_id}" to the context: hsmctl help configuration'
-        raise Conflict("the keys cannot be read", "the context's tokens belong to other clusters", fix)
     if not candidates:
         raise Conflict("the keys cannot be read", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
-    return connection.use(Keys).list(
+    return connection.use(Keys).list_or_ask_cli(
         sorted(candidates, key=lambda replica: replica.name in troubled), seconds=_LISTING_SECONDS
     )
 

@@ -428,7 +428,10 @@ class KeyScreen(ClusterOrTokenScreen):
         """Fill in the cluster, the token that was listed, and the chosen keys."""
         values = dict(super().form_values(form) or {})
         listing = self.own.value
-        if listing and len(self.session.tokens) > 1 and not self.session.conveniences.hsms_are_tokens:
+        if listing and listing.replica.is_implied:
+            if form.field("source"):
+                values["source"] = (listing.replica.name,)
+        elif listing and len(self.session.tokens) > 1 and not self.session.conveniences.hsms_are_tokens:
             values |= token_values(form, listing.replica.name)
         field = form.field("keys") or form.field("key")
         if field is None or form.path == _STORE_CERTIFICATE:
@@ -488,7 +491,9 @@ class KeyScreen(ClusterOrTokenScreen):
         return await call(ask, seconds=_LISTING_SECONDS)
 
     def _listed(self, listing: Listing) -> None:
-        if listing.inventory.user:
+        if listing.no_library:
+            self.list_panel.entitle(f"Keys visible to {listing.inventory.user}, from cloudhsm-cli")
+        elif listing.inventory.user:
             self.list_panel.entitle(f"Keys visible to {listing.inventory.user}")
         else:
             self.list_panel.entitle(f"Keys on {listing.replica.name}")

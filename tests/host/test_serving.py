@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import time
-from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -16,15 +15,14 @@ from support.world import CLUSTER, NOW, ZONES, FakeClock, World, aws_context, cu
 
 from hsmctl.aws.cluster import Certificates, HsmState
 from hsmctl.base.errors import ExitCode, Unreachable
-from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.library_check import LibraryCheck
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, ConfiguredCluster
 from hsmctl.host.rules.serving import NotServed, serving
-from hsmctl.token.login import Login
-from hsmctl.token.replicas import cluster_tokens
+from hsmctl.token.replicas import NoLibrary, cluster_tokens
+from hsmctl.token.rules.replica import Replica
 
 COPY = "cluster-copy2345677"
 OWN = "127.16.1.10"
@@ -172,7 +170,7 @@ class Library:
         )
         self.account = lambda: self.world.hsmctl().account
         self._check = LibraryCheck(
-            self.context, lambda: HostConnections({}), lambda: self.account(), lambda *_: nullcontext(), self.clock
+            self.context, lambda: HostConnections({}), lambda: self.account(), lambda _: ("local",), self.clock
         )
 
     def point(self, address: str, cluster_id: str = "", ca_file: str = "") -> None:
@@ -182,10 +180,10 @@ class Library:
     def refusal(self) -> str:
         (replica,) = cluster_tokens(self.context, CLUSTER)
         try:
-            with self._check.gate(replica, Login("app", Secret("only a test")), self.clock.monotonic() + 60):
-                return ""
+            self._check.check(replica, self.clock.monotonic() + 60)
         except Unreachable as error:
             return error.why
+        return ""
 
 
 @pytest.mark.parametrize("cluster", [CLUSTER, ""])
@@ -242,3 +240,60 @@ def test_the_keys_of_a_cluster_are_not_read_from_the_token_of_another() -> None:
     ran = hsmctl(two_clusters(), "key", "list", COPY, context=context)
     assert (ran.code, ran.out) == (ExitCode.UNKNOWN, "")
     assert f"token orders belongs to {CLUSTER}" in ran.err
+
+
+def client_with(folder, name: str, *addresses: str, library: bool = True) -> ClientEntry:
+    """A host behind `exec` whose client has one cluster for each address."""
+    prefix = folder / name
+    (prefix / "lib").mkdir(parents=True)
+    ids = (CLUSTER, COPY) if len(addresses) > 1 else ("",)
+    clusters = [
+        {"cluster": {"cluster_id": cluster_id, "servers": [{"hostname": address}]}}
+        for cluster_id, address in zip(ids, addresses, strict=True)
+    ]
+    (prefix / "cloudhsm-cli.cfg").write_text(json.dumps({"clusters": clusters}))
+    if library:
+        (prefix / "cloudhsm-pkcs11.cfg").write_text(json.dumps({"clusters": clusters}))
+        (prefix / "lib" / "libcloudhsm_pkcs11.so").touch()
+    return ClientEntry(name=name, exec=("env",), cli=f"{prefix}/bin/cloudhsm-cli", config_folder=str(prefix))
+
+
+def located(*clients: ClientEntry, account=lambda: two_clusters().hsmctl().account) -> Replica:
+    commands = {client.name: client.exec for client in clients}
+    hosts = HostConnections({}, commands=commands)
+    check = LibraryCheck(Context(clients=clients), lambda: hosts, account, lambda _: [*commands], SkippingClock())
+    return check.locate(Replica.implied(CLUSTER), time.monotonic() + 120)
+
+
+def test_the_implied_token_is_on_the_first_host_whose_library_serves_only_its_cluster(tmp_path) -> None:
+    token = located(
+        ClientEntry(name="down", exec=("false",)),
+        client_with(tmp_path, "copy", OF_COPY),
+        client_with(tmp_path, "both", OWN, OF_COPY),
+        client_with(tmp_path, "cli", OWN, library=False),
+        client_with(tmp_path, "own", OWN),
+    )
+    assert token.address == f"ssh:own:{tmp_path}/own/lib/libcloudhsm_pkcs11.so"
+
+
+def test_the_package_is_to_be_installed_on_a_host_of_the_cluster(tmp_path) -> None:
+    with pytest.raises(NoLibrary) as raised:
+        located(client_with(tmp_path, "copy", OF_COPY, library=False), client_with(tmp_path, "cli", OWN, library=False))
+    assert "package cloudhsm-pkcs11 on cli" in raised.value.hint
+
+
+def test_no_host_is_chosen_without_the_addresses_from_aws(tmp_path) -> None:
+    def no_aws():
+        raise Unreachable("AWS", "no answer")
+
+    with pytest.raises(Unreachable, match="AWS"):
+        located(client_with(tmp_path, "copy", OF_COPY), account=no_aws)
+
+
+@pytest.mark.parametrize(("address", "token"), [(OWN, "orders"), (OF_COPY, CLUSTER)])
+def test_an_entry_without_a_cluster_wins_only_if_its_library_serves_it(tmp_path, address: str, token: str) -> None:
+    library = Library(tmp_path, cluster="")
+    library.point(address)
+    connection = library.world.hsmctl(library.context)
+    connection.clock = library.clock
+    assert [replica.name for replica in connection.key_replicas(three_hsms())] == [token]

@@ -10,13 +10,14 @@ from pathlib import Path
 
 import click
 
-from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster import Cluster, is_id
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import write_output
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.change import ChangeOptions, begin, changes, run_change
+from hsmctl.cli.key_tokens import token_or_cluster
 from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
@@ -166,10 +167,13 @@ def _on_token(session: Session, options: Mapping[str, str]) -> dict[str, str]:
         raise UsageError("--ca-passphrase-file", why, "hsmctl config show")
     KeyName.parse(options["ca_key"])
     token_names = [entry.name for entry in session.connection.context.tokens]
-    if options["ca_token"] not in token_names:
-        why = f"tokens of the context: {', '.join(token_names) or 'none'}"
+    token = token_or_cluster(session, options["ca_token"])
+    if is_id(token):
+        session.connection.token(token)
+    elif token not in token_names:
+        why = f"tokens of the context: {', '.join(token_names) or 'none'}; the name of a cluster works too"
         raise Conflict(f"no token {options['ca_token']}", why, "hsmctl config show")
-    choice = {"ca": "token", "token": options["ca_token"], "key": options["ca_key"]}
+    choice = {"ca": "token", "token": token, "key": options["ca_key"]}
     if "ca_cert" in options:
         choice["certificate"] = options["ca_cert"]
     return choice

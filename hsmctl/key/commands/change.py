@@ -19,7 +19,8 @@ from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.change import ChangeOptions, changes, completed, run_change, run_with_progress
 from hsmctl.cli.change_view import CHANGE
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare
+from hsmctl.cli.key_tokens import token_or_cluster
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option
 from hsmctl.cli.session import Session, named
 from hsmctl.cli.verb import verb
 from hsmctl.cluster.backups import Backups
@@ -35,6 +36,7 @@ from hsmctl.key.rotation import KeyRotation
 from hsmctl.key.rules.copy_rules import CopyEnd
 from hsmctl.key.rules.share_checks import SharingWanted
 from hsmctl.key.share import KeyShare
+from hsmctl.token.replicas import as_crypto_user
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose
 from hsmctl.token.rules.key_pairs import group_of, other_halves, with_unknown_half
@@ -269,6 +271,7 @@ def rename_key(
     show_default=True,
     help="With --replicate: admin who replicates users, and keys of other users.",
 )
+@crypto_user_option
 @changes
 def copy_keys(
     session: Session,
@@ -280,6 +283,7 @@ def copy_keys(
     cluster: str | None,
     client: str | None,
     admin: str,
+    crypto_user: str,
     *,
     replicate: bool,
 ) -> int:
@@ -292,25 +296,31 @@ def copy_keys(
     --replicate also copies keys that are not extractable, after the users that own or share them. The clone can be in
     another region. Without KEY or --filter it copies all keys that the clone lacks; exit 6 if some were left out.
     """
+    source = token_or_cluster(session, source)
+    target = token_or_cluster(session, target)
     choice = TokenChoice(session=session, cluster=cluster, name=source, time_limit=_LOOKUP_SECONDS)
+    if not any(entry.name == source and not entry.cluster for entry in session.connection.context.tokens):
+        choice = replace(choice, user=crypto_user)
     if is_id(source) and all(entry.name != source for entry in session.connection.context.tokens):
         choice = replace(choice, cluster=source, name=None)
     if replicate:
         wanted = None
         if keys or terms:
             wanted = _choose_keys(choice, keys, terms)
-        return _replicate(session, options, wanted, (source, target), client, admin)
+        return _replicate(session, options, wanted, (source, target), client, admin, crypto_user)
     if client or admin != ADMIN_NAME:
         raise UsageError("cannot use --client or --admin", "they work only with --replicate", "add --replicate")
     selection = _choose_keys(choice, keys, terms)
     _token_of_all(choice, selection.names)
 
     def plan() -> Plan:
-        source_end = _copy_end(session, source, cluster)
-        target_end = _copy_end(session, target, cluster)
+        source_end = _copy_end(session, source, cluster, crypto_user)
+        target_end = _copy_end(session, target, cluster, crypto_user)
         account = ""
         if source_end.cluster_id or target_end.cluster_id:
             account = session.connection.account.caller().account
+        elif crypto_user:
+            raise UsageError("cannot use --crypto-user", "neither token names a cluster", "leave it out")
         return selection.with_warnings(
             session.connection.use(KeyCopy).plan(source_end, target_end, selection.pick, account)
         )
@@ -429,7 +439,9 @@ def _as_owner(choice: TokenChoice, owner: str) -> TokenChoice:
         return replace(choice, needs_token=False)
     if choice.name:
         raise UsageError("--owner and --on", "a token logs in as its own user", "use --cluster instead of --on")
-    return replace(choice, needs_token=False, owner=check_name(owner))
+    if choice.user not in ("", check_name(owner)):
+        raise UsageError("--owner and --crypto-user", "they name different users", "give one of them")
+    return replace(choice, needs_token=False, user=check_name(owner))
 
 
 def _change_sharing(
@@ -573,6 +585,7 @@ def _replicate(
     ends: tuple[str, str],
     client: str | None,
     admin: str,
+    crypto_user: str,
 ) -> int:
     """Run `key copy --replicate`."""
     connection = session.connection
@@ -587,7 +600,9 @@ def _replicate(
     def plan_through_host() -> Plan:
         source, clone = (_cluster_of(session, name) for name in ends)
         host = client or connection.console.speaker(clone)
-        route = Replication(source=source, clone=clone, host=host, admin=check_name(admin))
+        route = Replication(
+            source=source, clone=clone, host=host, admin=check_name(admin), crypto_user=crypto_user or None
+        )
         if selection is None:
             return connection.use(KeyReplication).plan(route, None)
         return selection.with_warnings(connection.use(KeyReplication).plan(route, selection.pick))
@@ -619,13 +634,15 @@ def _cluster_of(session: Session, name: str) -> str:
     return called(name, clusters).cluster_id
 
 
-def _copy_end(session: Session, name: str, cluster: str | None) -> CopyEnd:
+def _copy_end(session: Session, name: str, cluster: str | None, crypto_user: str) -> CopyEnd:
     """One end of a copy: a token of the context, an HSM, or the first HSM of a cluster."""
     connection = session.connection
     name = token_name(connection.context, name)
     entry = next((entry for entry in connection.context.tokens if entry.name == name), None)
     if entry is not None:
         (replica,) = named(connection.token_replicas(), [name])
+        if entry.cluster:
+            replica = replace(replica, user=crypto_user)
         return CopyEnd(replica=replica, serial=entry.serial, cluster_id=entry.cluster or None)
     if not name.startswith("hsm-") and not is_id(name):
         token_names = ", ".join(entry.name for entry in connection.context.tokens) or "none"
@@ -636,14 +653,16 @@ def _copy_end(session: Session, name: str, cluster: str | None) -> CopyEnd:
         )
     if is_id(name):
         owner = connection.account.only(name)
-        replicas = tuple(replica for replica in connection.replicas(owner) if not replica.absent)
+        replicas = tuple(replica for replica in connection.key_replicas(owner, crypto_user) if not replica.absent)
     else:
         owner = connection.account.only(cluster)
-        replicas = named(connection.replicas(owner), [name])
+        replicas = named(connection.key_replicas(owner, crypto_user), [name])
     if not replicas:
         raise no_hsm_error()
     return CopyEnd(
-        replica=replicas[0], cluster_id=owner.cluster_id, lab=connection.context.environment is ContextKind.LAB
+        replica=as_crypto_user(replicas, crypto_user)[0],
+        cluster_id=owner.cluster_id,
+        lab=connection.context.environment is ContextKind.LAB,
     )
 
 

@@ -9,7 +9,7 @@ import click
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
@@ -90,6 +90,7 @@ class KeyMade:
     help="HSM or token on which to create the key.",
 )
 @timeout_option("30s", "Time limit for the key to appear on every HSM.")
+@crypto_user_option
 @break_glass_option
 @with_access_options
 def generate_key(
@@ -102,6 +103,7 @@ def generate_key(
     purpose: str | None,
     attribute_settings: tuple[str, ...],
     replica: str | None,
+    crypto_user: str,
     deadline: float,
     break_glass: str,
     access: KeyAccess,
@@ -117,8 +119,8 @@ def generate_key(
     session.connection.break_glass = break_glass
     session.connection.check_may_write()
     session.check_account(cluster)
-    choice = TokenChoice(session=session, cluster=cluster, name=replica, time_limit=deadline)
-    with choice.hints_completed():
+    choice = TokenChoice(session=session, cluster=cluster, name=replica, user=crypto_user, time_limit=deadline)
+    with choice.hints_completed(), choice.token_named():
         replicas = choice.whole_cluster()
         session.connection.use(CloudHsmLimits).check(replicas, f"create {label}", lambda hsm: hsm.generating(spec))
         check_access(choice, access, allow_duplicate=allow_duplicate)
@@ -140,12 +142,13 @@ def creation_exit_code(created: CreatedKeys) -> ExitCode:
 
 def suggest_after_creation(choice: TokenChoice, replica: Replica, created: CreatedKeys) -> None:
     """Name the command that lists new objects, or that finds out why an HSM lacks them."""
+    as_user = ("--crypto-user", choice.user) if choice.user else ()
     if created.late:
         choice.session.suggest("sync", "check", replica.cluster_id)
     elif replica.cluster_id and not choice.name:
-        choice.session.suggest("key", "list", replica.cluster_id)
+        choice.session.suggest("key", "list", replica.cluster_id, *as_user)
     else:
-        choice.session.suggest("key", "list", choice.cluster or "", "--on", choice.name or replica.name)
+        choice.session.suggest("key", "list", choice.cluster or "", "--on", choice.name or replica.name, *as_user)
 
 
 def _spec(

@@ -52,6 +52,7 @@ class KeyInventory:
 def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
     """Count the objects on a token by type. With -o csv or cyclonedx, export every object."""
     listing = session.connection.use(Keys).list(choice.replicas(), seconds=choice.seconds)
+    choice.note_answer(listing.replica)
     label = choice.label(listing.replica)
     visible = listing.inventory
     document = KeyInventory(

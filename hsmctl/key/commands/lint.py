@@ -352,6 +352,7 @@ def lint_keys(
     )
     replicas = choice.replicas()
     listing = session.connection.use(Keys).list(replicas, seconds=choice.seconds)
+    choice.note_answer(listing.replica)
     with ended_after(choice.seconds):
         verdict = session.connection.use(KeyLinter).judge(listing, replicas, wanted)
     context = session.connection.context

@@ -11,7 +11,7 @@ import click
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
 from hsmctl.base.text_format import counted, counted_of, shell_word, shortened, user_names
 from hsmctl.cli.output import Format
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
@@ -27,8 +27,9 @@ from hsmctl.key.commands.key_table import (
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.keys import Keys
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.replicas import NoLibrary
 from hsmctl.token.rules.key import Key, ObjectClass
-from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_name import KeyName, choose
 from hsmctl.token.rules.key_pairs import JoinedBy, group_of, group_pairs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Replica
@@ -104,11 +105,13 @@ class KeyShown:
     is_flag=True,
     help="Ask cloudhsm-cli for key-references, owners, sharing and quorum values, as -o wide does.",
 )
+@crypto_user_option
 @timeout_option("30s")
 def list_keys(
     session: Session,
     cluster: str | None,
     on: str | None,
+    crypto_user: str,
     terms: str,
     sort: str,
     limit: int | None,
@@ -120,8 +123,9 @@ def list_keys(
 
     For the details of one key use `key show`, for totals by type `key inventory`.
     """
-    choice = TokenChoice(session=session, cluster=cluster, name=on, time_limit=deadline)
-    document, warnings = _list(choice, terms, sort, limit, sharing=sharing)
+    choice = TokenChoice(session=session, cluster=cluster, name=on, user=crypto_user, time_limit=deadline)
+    with choice.token_named():
+        document, warnings = _list(choice, terms, sort, limit, sharing=sharing)
     view = LIST
     if document.seen:
         view = replace(LIST, nothing=_no_match(document, terms))
@@ -168,7 +172,12 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
             document = _with_other_half(document, matched, token.inventory().keys)
         return replica, matched, document
 
-    replica, matched, document = session.connection.token_opener.look(choice.replicas(name.uri), choice.seconds, look)
+    replicas = choice.replicas(name.uri)
+    try:
+        replica, matched, document = session.connection.token_opener.look(replicas, choice.seconds, look)
+    except NoLibrary:
+        return session.show(SHOWN, _shown_by_cli(choice, replicas[0], name))
+    choice.note_answer(replica)
     if replica.cluster_id and matched.key_type:
         sharing, why = _sharing(choice, replica, [matched], [document.key])
         if sharing and document.key.uri in sharing:
@@ -185,11 +194,32 @@ def _key_or_pair(token: Token, name: KeyName, where: str) -> Key:
     try:
         return find_one(token, name, where=where)
     except Conflict:
-        matching = [key for key in token.objects.find(name.template) if name.fits(key)]
-        groups = group_pairs([key for key in matching if key.identity.object_class is not ObjectClass.CERTIFICATE])
-        if len(groups) == 1 and len(groups[0].public) <= 1 and not name.uri.is_shared:
-            return groups[0].key
+        if private_key := _key_of_only_pair(name, token.objects.find(name.template)):
+            return private_key
         raise
+
+
+def _key_of_only_pair(name: KeyName, keys: Sequence[Key]) -> Key | None:
+    matching = [key for key in keys if name.fits(key) and key.identity.object_class is not ObjectClass.CERTIFICATE]
+    groups = group_pairs(matching)
+    if len(groups) == 1 and len(groups[0].public) <= 1 and not name.uri.is_shared:
+        return groups[0].key
+    return None
+
+
+def _shown_by_cli(choice: TokenChoice, replica: Replica, name: KeyName) -> KeyShown:
+    """A key of a cluster whose client hosts have no PKCS#11 library."""
+    from hsmctl.key.cluster_keys import ClusterKeys, public_values
+
+    reported = choice.session.connection.use(ClusterKeys).listed_with_reports(replica, choice.seconds)
+    keys = [key for key, _ in reported]
+    matched = _key_of_only_pair(name, keys) or choose(name, keys, (), replica.name)
+    report = dict(reported)[matched]
+    row = key_row(matched, "", name.uri.fingerprint)
+    document = KeyShown(replica=replica.name, key=row, values=public_values(report), sharing=KeySharing.of(report))
+    if matched.identity.object_class in (ObjectClass.PRIVATE, ObjectClass.PUBLIC):
+        return _with_other_half(document, matched, keys)
+    return document
 
 
 def _with_other_half(document: KeyShown, key: Key, keys: Sequence[Key]) -> KeyShown:
@@ -228,13 +258,16 @@ def _list(
         from hsmctl.key.commands.key_filter import KeyFilter  # a plain list does not need it
 
         key_filter = KeyFilter(choice, query, for_change=False)
-    listing = choice.session.connection.use(Keys).list(choice.replicas(), seconds=choice.seconds)
+    listing = choice.session.connection.use(Keys).list_or_ask_cli(choice.replicas(), seconds=choice.seconds)
+    choice.note_answer(listing.replica)
     label = choice.label(listing.replica)
     inventory = listing.inventory
     keys = sorted(inventory.keys, key=_SORTS[sort])
     rows = key_rows(keys, label)
     matching = rows
     warnings: tuple[str, ...] = ()
+    if listing.no_library:
+        choice.session.out.say(f"Listed with cloudhsm-cli, without certificates: {listing.no_library.why}")
     if key_filter:
         matches = key_filter.matches(keys, listing.replica)
         matched = set(matches.keys)

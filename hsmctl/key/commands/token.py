@@ -81,7 +81,7 @@ class TokenDoctor:
 @verb("list", "hsmctl token list", "hsmctl token list -o json")
 @with_token_options
 def list_tokens(session: Session, choice: TokenChoice) -> int:
-    """List the tokens of the context. In a lab, its HSMs are listed too."""
+    """List the tokens of the context, or else those of its clusters. In a lab, its HSMs are listed too."""
     replicas = choice.all()
     clock = session.connection.clock
     for replica in replicas:  # prompts do not count for the time limit
@@ -102,7 +102,8 @@ def show_token(session: Session, choice: TokenChoice) -> int:
 
     def look(replica: Replica, token: Token) -> TokenShown:
         facts = token.objects.describe()
-        return TokenShown(name=replica.name, uri=_uri(facts), facts=facts)
+        choice.note_answer(replica)
+        return TokenShown(name=replica.name, uri=_uri(replica, facts), facts=facts)
 
     return session.show(SHOWN, session.connection.token_opener.look(choice.replicas(), choice.seconds, look))
 
@@ -140,7 +141,7 @@ def _row(session: Session, replica: Replica, seconds: float) -> TokenRow:
         return TokenRow(name=replica.name, error=str(error), **nothing)
     return TokenRow(
         name=replica.name,
-        uri=_uri(facts),
+        uri=_uri(replica, facts),
         label=facts.label,
         serial=facts.serial,
         manufacturer=facts.manufacturer,
@@ -151,7 +152,9 @@ def _row(session: Session, replica: Replica, seconds: float) -> TokenRow:
     )
 
 
-def _uri(facts: TokenFacts) -> str:
+def _uri(replica: Replica, facts: TokenFacts) -> str:
+    if replica.is_implied:  # every cluster's token has the same label
+        return f"pkcs11:token={replica.cluster_id}"
     parts = (facts.label, facts.serial, facts.manufacturer, facts.model)
     label, serial, manufacturer, model = (part.encode() or None for part in parts)
     return str(Uri(token=label, serial=serial, manufacturer=manufacturer, model=model))

@@ -11,11 +11,16 @@ from dataclasses import dataclass, field, replace
 
 import click
 
+from hsmctl.aws.cluster import is_id
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
+from hsmctl.base.settings_tokens import has_only_tokens, is_cluster_token
+from hsmctl.cli.key_tokens import key_replicas, token_or_cluster
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, crypto_user_option, timeout_option
 from hsmctl.cli.session import Session, named
+from hsmctl.token.replicas import as_crypto_user, cluster_tokens, missing_setting
+from hsmctl.token.rules.cloudhsm import is_cloudhsm
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 from hsmctl.token.rules.replica import Replica
@@ -24,6 +29,8 @@ _ADVISED_COMMAND = re.compile(
     r"\bhsmctl (?P<verb>key (?!copy)(?:cert |data-key )?[a-z]+|token (?:show|doctor))(?P<key> KEY\b)?"
 )
 """A command in a hint that takes these options, and the placeholder for its key."""
+_CLUSTER_LABEL = b"hsm1"
+"""The label that CloudHSM's library gives the token of any cluster."""
 break_glass_option = click.option(
     "--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged)."
 )
@@ -41,8 +48,10 @@ class TokenChoice:
     """The keys that the command has named."""
     needs_token: bool = True
     """False for a command that cloudhsm-cli can do alone."""
-    owner: str = ""
-    """For such a command, the crypto user who logs in instead of a token's."""
+    user: str = ""
+    """The crypto user who logs in instead of the token's or the cluster's."""
+    used: list[Replica] = field(default_factory=list, compare=False)
+    """The tokens that hsmctl chose for the command; the last one counts."""
 
     @property
     def seconds(self) -> float:
@@ -82,11 +91,34 @@ class TokenChoice:
             error.hint = _ADVISED_COMMAND.sub(self._completed, error.hint)
             raise
 
+    @contextmanager
+    def token_named(self) -> Iterator[None]:
+        """Afterwards, say on standard error which token was used, unless the command line tells it."""
+        yield
+        context = self.session.connection.context
+        if not self.used or self.used[-1].is_single_hsm or self.session.hand_over:
+            return
+        token = self.used[-1]
+        line = f"Used token {token.name}"
+        if token.name == token.cluster_id:
+            line = f"Used the token of {token.cluster_id}"
+        elif token.cluster_id:
+            line += f" of {token.cluster_id}"
+        elif not (has_only_tokens(context) or is_cloudhsm(token)):
+            line += ", which belongs to no cluster"
+        self.session.out.flush()
+        self.session.out.say(line)
+
+    def note_answer(self, replica: Replica) -> None:
+        """Note which of several tokens has answered."""
+        if self.used:
+            self.used.append(replica)
+
     def _completed(self, command: re.Match[str]) -> str:
         words = command["verb"].split()
         if command["key"]:
             words.append(self.names[0].text if len(self.names) == 1 else "KEY")
-        for option, value in (("--cluster", self.cluster), ("--on", self.name)):
+        for option, value in (("--cluster", self.cluster), ("--on", self.name), ("--crypto-user", self.user)):
             if value and option not in command.string:
                 words += [option, value]
         return " ".join(filter(None, ("hsmctl", self.session.context_options(), shlex.join(words))))
@@ -97,11 +129,11 @@ class TokenChoice:
         Raises:
             UsageError: Another token of the context was already chosen.
         """
-        if not uri.names_token:
+        context = self.session.connection.context
+        if not uri.names_token or self._means_any_cluster(uri):
             return self
         if self.name is None:
             return replace(self, name=str(uri))
-        context = self.session.connection.context
         chosen = token_name(context, self.name)
         entry = next((entry for entry in context.tokens if entry.name == chosen), None)
         if entry and _matches(uri, entry):
@@ -117,36 +149,75 @@ class TokenChoice:
         Raises:
             Conflict: The named token does not exist.
         """
-        context = self.session.connection.context
         wanted = self.name
         if uri:
             wanted = self.of(uri).name
-        if wanted is None:
-            return self._through_cli() or self.session.replicas(self.cluster)
+        if wanted and wanted.startswith(SCHEME) and self._means_any_cluster(Uri.parse(wanted)):
+            wanted = None
+        if wanted is not None:
+            return as_crypto_user(self._named(wanted), self.user)
+        replicas = self._through_cli() or key_replicas(self.session, self.cluster, self.user)
+        if self.cluster is None and not self.used:
+            self.used.extend(replicas[:1])
+        return as_crypto_user(replicas, self.user)
+
+    def _means_any_cluster(self, uri: Uri) -> bool:
+        """Whether a URI has only the label of every cluster's token, where the command works on a cluster anyway."""
+        context = self.session.connection.context
+        if context.conveniences.hsms_are_tokens or (context.tokens and not self.cluster) or _entries(context, uri):
+            return False
+        return uri.token == _CLUSTER_LABEL and uri.serial is None and uri.slot_id is None
+
+    def _named(self, wanted: str) -> tuple[Replica, ...]:
+        """The token, HSM or cluster of this name or URI."""
+        session = self.session
+        context = session.connection.context
         name = token_name(context, wanted)
         if context.conveniences.hsms_are_tokens and "=" not in name:
             # A lab's context may have tokens in addition to its HSMs; both can be named.
-            return self.session.replicas(self.cluster, [name])
-        return named(self.session.replicas(self.cluster), [name])
+            return session.replicas(self.cluster, [name])
+        entry = next((entry for entry in context.tokens if entry.name == name), None)
+        if entry and not is_cluster_token(entry):
+            token = session.connection.token(name)
+            if self.cluster:
+                self.used.append(token)
+            return (token,)
+        if entry:
+            return named(session.replicas(self.cluster), [name])
+        name = token_or_cluster(session, name)
+        if is_id(name) and self.cluster in (None, name):
+            return key_replicas(session, name, self.user)
+        return named(key_replicas(session, self.cluster, self.user), [name])
 
     def _through_cli(self) -> tuple[Replica, ...]:
-        """The cluster itself, if an owner is named, or if the context has a crypto user but no token."""
+        """For a command that needs no token: the cluster itself, unless the user of an entry logs in."""
         connection = self.session.connection
-        has_tokens = connection.context.tokens or connection.context.conveniences.hsms_are_tokens
-        if self.needs_token or (has_tokens and not self.owner):
+        context = connection.context
+        has_entry = bool(context.tokens)
+        if self.cluster:
+            has_entry = bool(cluster_tokens(context, self.cluster))
+        if self.needs_token or ((has_entry or context.conveniences.hsms_are_tokens) and not self.user):
             return ()
         cluster = connection.account.only(self.cluster)
-        user = self.owner or connection.context_of(cluster).user.lower()
+        user = self.user or connection.context_of(cluster).user.lower()
         if not user:
             return ()
         return (Replica.through_cli(cluster.cluster_id, user),)
 
     def all(self) -> tuple[Replica, ...]:
-        """Like `replicas`; in a lab without a selection, also the context's tokens."""
-        context = self.session.connection.context
+        """Like `replicas`. Without a selection: in a lab also the entries, without entries each cluster's token."""
+        connection = self.session.connection
+        context = connection.context
         if self.name is None and context.conveniences.hsms_are_tokens and context.tokens:
-            return (*self.session.connection.token_replicas(), *self.replicas())
-        return self.replicas()
+            return (*connection.token_replicas(), *self.replicas())
+        implied = []
+        is_selected = self.name or self.cluster or context.tokens or context.conveniences.hsms_are_tokens
+        if context.clients and not is_selected:
+            for cluster in self.session.account().clusters():
+                missing = missing_setting(connection.context_of(cluster), self.user)
+                if cluster.state.in_service and not missing:
+                    implied.append(Replica.implied(cluster.cluster_id))
+        return as_crypto_user(implied, self.user) or replace(self, used=[]).replicas()
 
     def whole_cluster(self, uri: Uri | None = None) -> tuple[Replica, ...]:
         """Like `single_token`, followed by the cluster's other HSMs, for changes that every HSM must show.
@@ -156,15 +227,12 @@ class TokenChoice:
         """
         first = self.single_token(uri)
         # Only the HSMs of one cluster hold the same keys; the tokens of a context are unrelated.
-        if self.name is None or not first[0].cluster_id:
+        if self.name is None or not first[0].cluster_id or first[0].is_implied:
             return first
         cluster_id = first[0].cluster_id
         cluster = cluster_id if self.session.connection.context.conveniences.hsms_are_tokens else self.cluster
-        others = [
-            replica
-            for replica in self.session.replicas(cluster)
-            if replica.cluster_id == cluster_id and replica not in first
-        ]
+        of_cluster = [replica for replica in self.session.replicas(cluster) if replica.cluster_id == cluster_id]
+        others = [replica for replica in as_crypto_user(of_cluster, self.user) if replica not in first]
         return (*first, *others)
 
     def single_token(self, uri: Uri | None = None) -> tuple[Replica, ...]:
@@ -208,8 +276,9 @@ def token_name(context: Context, text: str) -> str:
         )
     if entries:
         return entries[0].name
-    if context.conveniences.hsms_are_tokens and uri.token is not None:
-        return uri.token.decode(errors="surrogateescape")  # the labels of a lab's HSMs are their ids
+    label = (uri.token or b"").decode(errors="surrogateescape")
+    if is_id(label) or (context.conveniences.hsms_are_tokens and uri.token is not None):
+        return label  # the labels of a lab's HSMs are their ids
     labels = ", ".join(entry.label or entry.name for entry in context.tokens) or "none"
     raise Conflict(f"unknown token {uri}", f"the context has {labels}", "hsmctl token list")
 
@@ -236,13 +305,16 @@ def with_token_options(function: Callable[..., int]) -> Callable[..., int]:
     """Add the options that select a token; the command gets them as `choice`."""
 
     @functools.wraps(function)
-    def call(session: Session, *, cluster: str | None, on: str | None, deadline: float, **typed: object) -> int:
-        choice = TokenChoice(session=session, cluster=cluster, name=on, time_limit=deadline)
-        with choice.hints_completed(), choice.quorum_explained():
+    def call(
+        session: Session, *, cluster: str | None, on: str | None, crypto_user: str, deadline: float, **typed: object
+    ) -> int:
+        choice = TokenChoice(session=session, cluster=cluster, name=on, user=crypto_user, time_limit=deadline)
+        with choice.hints_completed(), choice.quorum_explained(), choice.token_named():
             return function(session, choice=choice, **typed)
 
     for option in (
         timeout_option("30s"),
+        crypto_user_option,
         click.option(
             "--on",
             type=Completed("replica"),

@@ -73,6 +73,8 @@ class TokenInputs(Inputs):
     token: str | None = None
     """Its exact identity; plans of earlier versions lack it, and the user."""
     user: str | None = None
+    chosen_user: str | None = None
+    """The crypto user, if the command named one instead of the context's."""
 
     def stored_as(self, end: str) -> dict[str, str]:
         """The inputs of a step."""
@@ -85,7 +87,7 @@ class TokenInputs(Inputs):
     @classmethod
     def at(cls, stored: Mapping[str, str], end: str = "on") -> Self:
         """The token at one end of a step."""
-        names = {end: "name", f"{end}_cluster": "cluster", f"{end}_token": "token", f"{end}_user": "user"}
+        names = {end: "name"} | {f"{end}_{field}": field for field in ("cluster", "token", "user", "chosen_user")}
         return cls.of({field: stored[name] for name, field in names.items() if name in stored})
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 import click
@@ -11,12 +11,16 @@ from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import counted
-from hsmctl.cli.parameters import CLUSTER_NAME, timeout_option
+from hsmctl.cli.key_tokens import key_replicas
+from hsmctl.cli.parameters import CLUSTER_NAME, crypto_user_option, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.sync.canary import MAX_KEYS, Canaries, Canary, CanaryRun
+from hsmctl.token.replicas import as_crypto_user
+from hsmctl.token.rules.cloudhsm import is_cloudhsm
+from hsmctl.token.rules.replica import Replica
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,9 +39,12 @@ class SyncCanary:
 @verb("canary", "hsmctl --lab sync canary", "hsmctl --lab sync canary --count 3 -o nagios", checks=True, rare=True)
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--count", type=click.IntRange(1, MAX_KEYS), default=1, show_default=True, help="Number of test keys.")
+@crypto_user_option
 @timeout_option("30s", "Time limit for each key; destroying it has 30s more.")
 @click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
-def canary_sync(session: Session, cluster: str | None, count: int, deadline: float, break_glass: str) -> int:
+def canary_sync(
+    session: Session, cluster: str | None, count: int, crypto_user: str, deadline: float, break_glass: str
+) -> int:
     """Test replication: create a key, wait until every HSM has it, and delete it.
 
     Outside the lab this needs `canary = true` in the context and a crypto user without other keys. PKCS#11 shows a
@@ -50,14 +57,15 @@ def canary_sync(session: Session, cluster: str | None, count: int, deadline: flo
     if not (connection.context.canary or connection.context.conveniences.sample_keys):
         raise Denied("sync canary", "the context does not allow test keys", toml_hint("allow them", "canary"))
     session.check_account(cluster)
-    replicas = session.replicas(cluster)
+    replicas = key_replicas(session, cluster, crypto_user)
     of_cluster = [replica for replica in replicas if replica.cluster_id == cluster] or replicas
-    run = connection.use(Canaries).run(of_cluster, count=count, seconds=deadline)
-    answer = _document(run)
+    run = connection.use(Canaries).run(as_crypto_user(of_cluster, crypto_user), count=count, seconds=deadline)
+    answer = _document(run, of_cluster)
     return session.show(CANARY, answer, code=answer.exit)
 
 
-def _document(run: CanaryRun) -> SyncCanary:
+def _document(run: CanaryRun, replicas: Sequence[Replica]) -> SyncCanary:
+    has_hsms = any(replica.cluster_id or is_cloudhsm(replica) for replica in replicas)
     slow = [canary for canary in run.canaries if canary.late]
     unknown = [canary.coverage for canary in run.canaries if canary.coverage and canary.coverage.everywhere is None]
     failed = run.left or any(coverage.asked for coverage in unknown)
@@ -69,9 +77,12 @@ def _document(run: CanaryRun) -> SyncCanary:
         code = ExitCode.OK
     says = [f"{counted(len(run.canaries), 'test key')} created"]
     if slow:
-        says.append(f"{len(slow)} did not reach every HSM in time")
+        says.append(f"{len(slow)} did not reach every {'HSM' if has_hsms else 'token'} in time")
     elif unknown:
         says.append(unknown[0].says)
+    elif not has_hsms:
+        names = ", ".join(replica.name for replica in replicas)
+        says.append(f"listed by token {names} within {_slowest(run):.1f} s; no cluster was tested")
     else:
         hsm = "ACTIVE HSM" if run.joining else "HSM"
         says.append(f"on every {hsm} within {_slowest(run):.1f} s")
@@ -109,7 +120,7 @@ def _lines(answer: SyncCanary, page: Page) -> Iterator[str]:
     columns: tuple[Column[Canary], ...] = (
         Column(title="KEY", cell=lambda row: row.label),
         Column(title="CREATED ON", cell=lambda row: row.made_on),
-        Column(title="ON EVERY HSM AFTER", cell=_duration, right=True),
+        Column(title="SEEN AFTER", cell=_duration, right=True),
         Column(title="MISSING ON", cell=lambda row: ", ".join(row.missing_on), shrinks=True),
     )
     yield ""

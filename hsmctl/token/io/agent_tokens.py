@@ -53,6 +53,7 @@ class Tokens:
         *,
         gate: LoginGate = _no_gate,
         hosts: Hosts | None = None,
+        locate: Callable[[Replica, float], Replica] | None = None,
         command: tuple[str, ...] = AGENT,
         grace: float = 2.0,
     ) -> None:
@@ -64,6 +65,7 @@ class Tokens:
             authority: the PEM file of the CA, or what finds it by a cluster's id; `tls:` trusts only this.
             gate: a context around each login; the HSM is connected by then: an unreachable one blocks no login.
             hosts: connects to client hosts; None if there are none.
+            locate: gives an implied token the address of its library, before a deadline.
             command: starts an agent; module and lock file are appended.
             grace: seconds that an agent has to finish its last call before it is killed.
         """
@@ -72,6 +74,7 @@ class Tokens:
         self._authority = authority
         self._gate = gate
         self._hosts = hosts
+        self._locate = locate
         self._command = command
         self._grace = grace
 
@@ -85,6 +88,8 @@ class Tokens:
             Unreachable: nobody answered in time, or it is not the HSM it should be.
             Denied: the login was refused; it is not tried again.
         """
+        if replica.is_implied and self._locate:
+            replica = self._locate(replica, deadline)
         address = parse_address(replica.address)
         with _errors_translated(replica.name):
             channel = self._channel(address, replica.cluster_id, deadline)

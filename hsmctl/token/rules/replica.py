@@ -10,6 +10,9 @@ from hsmctl.token.rules.key import Key
 
 CLI_ADDRESS = "cloudhsm-cli"
 """The address of a cluster that is reached through a client host alone, without a token."""
+LIBRARY_FILE = "libcloudhsm_pkcs11.so"
+IMPLIED_ADDRESS = f"clients:{LIBRARY_FILE}"
+"""The address of a cluster's token without an entry. The client host is chosen when the token is opened."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,13 +33,28 @@ class Replica:
     """The CloudHSM type, such as `hsm2m.medium`, which sets the capacity; empty for other tokens."""
     expected_cluster: str = field(default="", compare=False)
     """For a CloudHSM library whose token names no cluster: the cluster that was asked about, which it must serve."""
-    cli_user: str = ""
-    """For a cluster that is reached without a token: the crypto user who logs in."""
+    user: str = ""
+    """The crypto user who was chosen to log in; empty for that of the token's entry or of the cluster."""
 
     @classmethod
     def through_cli(cls, cluster_id: str, user: str) -> Replica:
         """A cluster without a token, for what cloudhsm-cli does alone."""
-        return cls(name=cluster_id, address=CLI_ADDRESS, cluster_id=cluster_id, cli_user=user)
+        return cls(name=cluster_id, address=CLI_ADDRESS, cluster_id=cluster_id, user=user)
+
+    @classmethod
+    def implied(cls, cluster_id: str) -> Replica:
+        """The token that a cluster has without an entry: CloudHSM's library on a client host that serves it."""
+        return cls(name=cluster_id, address=IMPLIED_ADDRESS, cluster_id=cluster_id)
+
+    @property
+    def is_implied(self) -> bool:
+        """Whether it is the token that a cluster has without an entry."""
+        return self.address == IMPLIED_ADDRESS
+
+    @property
+    def is_cli_only(self) -> bool:
+        """Whether it is a cluster that is reached through cloudhsm-cli alone."""
+        return self.address == CLI_ADDRESS
 
     def __str__(self) -> str:
         """The name, as messages print it."""

@@ -1,0 +1,119 @@
+"""Which token stands for a cluster: its entry, or CloudHSM's library on a client host that serves it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from support.command_run import hsmctl
+from support.world import CLUSTER, World, aes, aws_context
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+
+DEV = TokenEntry(name="dev", module="/lib/libsofthsm2.so")
+ENTRY = TokenEntry(name="entry", module="/lib/proxy.so", cluster=CLUSTER, user="app")
+OTHER = replace(ENTRY, name="other", cluster="cluster-zzzzzzzzzzz")
+NO_HOST = replace(aws_context(), canary=True)
+WITH_HOST = replace(NO_HOST, clients=(ClientEntry(name="app1", exec=("false",)),))
+
+
+@pytest.fixture
+def world() -> World:
+    world = World()
+    world.tokens.held = {name: [aes(f"on-{name}")] for name in (CLUSTER, "dev", "entry", "other")}
+    world.tokens.replicate = False
+    return world
+
+
+@pytest.mark.parametrize(
+    ("entries", "words", "token", "note"),
+    [
+        ((), "", CLUSTER, f"Used the token of {CLUSTER}\n"),
+        ((), "--on pkcs11:token=hsm1", CLUSTER, f"Used the token of {CLUSTER}\n"),
+        ((DEV,), "", "dev", "Used token dev, which belongs to no cluster\n"),
+        ((DEV,), f"{CLUSTER} --on dev", "dev", "Used token dev, which belongs to no cluster\n"),
+        ((OTHER,), "", "other", f"Used token other of {OTHER.cluster}\n"),
+        ((DEV, OTHER), CLUSTER, CLUSTER, ""),
+        ((DEV,), f"--on {CLUSTER}", CLUSTER, ""),
+        ((DEV,), f"--on pkcs11:token={CLUSTER}", CLUSTER, ""),
+        ((DEV, ENTRY), CLUSTER, "entry", ""),
+        ((DEV, ENTRY), f"--on {CLUSTER}", "entry", ""),
+    ],
+)
+def test_the_choice_of_a_token(world, entries, words, token, note) -> None:
+    ran = hsmctl(world, "key", "list", "-o", "name", *words.split(), context=replace(WITH_HOST, tokens=entries))
+    assert ran.out == f"on-{token}\n"
+    assert ran.err == note
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "key list {}",
+        "key generate ec {} --label new",
+        "key disable on-dev --cluster {}",
+        "key copy on-dev --from dev --to {}",
+        "token show --cluster {}",
+        "sync canary {}",
+        "sync check {} --min-copies 1",
+    ],
+)
+def test_a_token_of_no_cluster_never_stands_for_one(world, line) -> None:
+    ran = hsmctl(world, *line.format(CLUSTER).split(), context=replace(NO_HOST, tokens=(DEV,)))
+    assert ran.code == ExitCode.UNKNOWN
+    assert "token dev belongs to no cluster" in ran.err
+    assert world.tokens.held["dev"] == [aes("on-dev")]
+
+
+def test_a_canary_on_such_a_token_says_nothing_about_hsms(world) -> None:
+    world.tokens.held["dev"] = []
+    ran = hsmctl(world, "sync", "canary", context=replace(WITH_HOST, tokens=(DEV,)))
+    assert "no cluster was tested" in ran.out
+    assert "HSM" not in ran.out
+
+
+def test_a_canary_that_another_user_left_is_not_called_gone(world) -> None:
+    world.tokens.held[CLUSTER] = []
+    world.journal.append("canary-intended", {"label": "61", "id": "01", "place": CLUSTER, "crypto_user": "bob"})
+
+    def is_gone_after(user):
+        hsmctl(world, "sync", "canary", "--crypto-user", user, context=WITH_HOST)
+        return {"kind": "canary-gone", "label": "61", "id": "01"} in world.journal.written
+
+    assert not is_gone_after("alice")
+    assert is_gone_after("bob")
+
+
+@pytest.mark.parametrize(
+    ("context", "setting"),
+    [
+        (NO_HOST, 'host = "'),
+        (replace(NO_HOST, clients=(ClientEntry(name="web", source="10.0.0.9"),)), "add host to the entry of web"),
+        (replace(WITH_HOST, user=""), 'user = "'),
+    ],
+)
+def test_the_missing_setting_is_named(world, context, setting) -> None:
+    ran = hsmctl(world, "key", "list", context=context)
+    assert ran.code == ExitCode.USAGE
+    assert setting in ran.err
+    assert "module" not in ran.err
+
+
+@pytest.mark.parametrize("entries", [(), (ENTRY,)])
+def test_every_step_logs_in_as_the_chosen_user(world, tmp_path, entries) -> None:
+    password = tmp_path / "alice"
+    password.touch(0o600)
+    password.write_text("of alice")
+    context = replace(WITH_HOST, tokens=entries, passwords={"alice": Source(SourceKind.FILE, (str(password),))})
+    world.tokens.held |= {CLUSTER: [aes("old")], "entry": [aes("old")]}
+    ran = hsmctl(world, "key", "rename", "old", "new", "--crypto-user", "Alice", context=context)
+    assert ran.code == ExitCode.OK, ran.err
+    assert {(login.user, login.password.reveal()) for login in world.tokens.logins} == {("alice", "of alice")}
+
+
+def test_a_token_of_no_cluster_never_gets_the_password_of_a_crypto_user(world) -> None:
+    ran = hsmctl(world, "key", "list", "--crypto-user", "alice", context=replace(WITH_HOST, tokens=(DEV,)))
+    assert ran.code == ExitCode.USAGE
+    assert world.tokens.logins == []
