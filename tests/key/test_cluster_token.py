@@ -108,7 +108,8 @@ def test_every_step_logs_in_as_the_chosen_user(world, tmp_path, entries) -> None
     password.write_text("of alice")
     context = replace(WITH_HOST, tokens=entries, passwords={"alice": Source(SourceKind.FILE, (str(password),))})
     world.tokens.held |= {CLUSTER: [aes("old")], "entry": [aes("old")]}
-    ran = hsmctl(world, "key", "rename", "old", "new", "--crypto-user", "Alice", context=context)
+    confirmed = ("--now", "a test", "--confirm", CLUSTER[-6:])
+    ran = hsmctl(world, "key", "delete", "old", *confirmed, "--crypto-user", "Alice", context=context)
     assert ran.code == ExitCode.OK, ran.err
     assert {(login.user, login.password.reveal()) for login in world.tokens.logins} == {("alice", "of alice")}
 

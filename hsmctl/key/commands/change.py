@@ -403,7 +403,7 @@ def share_keys(
 ) -> int:
     """Let other crypto users use keys of a cluster. This uses cloudhsm-cli on a client host.
 
-    A pair is shared as a whole. Only the owner can still change, wrap, share or delete a key.
+    Public keys need no sharing. Only the owner can still change, wrap, share or delete a key.
     """
     wanted = SharingWanted(users=users, shared=True, bundle=bundle)
     return _change_sharing(session, _as_owner(choice, owner), options, keys, terms, wanted)
