@@ -312,12 +312,14 @@ class Connection:
     def hosts(self) -> HostConnections:
         """The client hosts of the context, and this machine."""
         from hsmctl.host.io.client_hosts import HostConnections
+        from hsmctl.host.io.shared_hosts import IDLE_SECONDS
         from hsmctl.host.io.ssh_config import SshAddress
 
         entries = [entry for entry in self.context.clients if entry.host]
         addresses = {entry.name: SshAddress(host=entry.host, user=entry.user, port=entry.port) for entry in entries}
         commands = {entry.name: entry.exec for entry in self.context.clients if entry.exec}
-        return HostConnections(addresses, self.context.ssh_config, config_path().parent / "known_hosts", commands)
+        known_hosts = config_path().parent / "known_hosts"
+        return HostConnections(addresses, self.context.ssh_config, known_hosts, commands, IDLE_SECONDS)
 
     @cached_property
     def consoles(self) -> CliConsoles:
@@ -372,6 +374,9 @@ class Connection:
         def remote(name: str, deadline: float) -> Host:  # SSH takes long to import, and most tokens need none
             return self.hosts.remote(name, deadline)
 
+        def python_of(host: str) -> str:
+            return next((entry.python for entry in self.context.clients if entry.name == host), "")
+
         locks = self.settings.state_folder / "locks"
         return Tokens(
             self.clock,
@@ -379,6 +384,7 @@ class Connection:
             lambda cluster_id: self.context_of(cluster_id).customer_ca,
             gate=gate,
             hosts=remote,
+            python_of=python_of,
             locate=lambda replica, deadline: self.libraries.locate(replica, deadline),
         )
 

@@ -6,7 +6,7 @@ python-pkcs11 does every key operation, except for these, which call `DirectCall
 - Signatures and MACs in parts. It needs all parts within one call, and they arrive in separate requests.
 - C_GetMechanismInfo. It passes uninitialized memory, and SoftHSM only adds its flags to what is there.
 - C_Initialize. It requests no locks and passes no parameters.
-- The login, listings and proofs. They also run on client hosts, which do not have it, and it lists three times slower.
+- The login, listings and proofs. They also run on client hosts that do not have it, and it lists three times slower.
 - Searching, reading public values, and creating or destroying a certificate. It reads each object that it finds or
   creates up to twenty times, and CloudHSM answers 10 reads of certificates in a second.
 - `key bench`. It signs a sixth slower than C with P-256.

@@ -1,7 +1,8 @@
 """Token operations beyond the listing, with python-pkcs11 on a module that the process has already initialized.
 
 `operations_create` creates objects, `operations_object` works on existing ones, and `operations_use` uses keys.
-python-pkcs11 is imported on first use. Permissions are not checked here.
+python-pkcs11 is imported on first use. Permissions are not checked here. These files are sent to client hosts,
+where Python 3.9 must be able to import them, and 3.10 to run them.
 """
 
 from __future__ import annotations

@@ -62,7 +62,7 @@ def _in_pieces(module: Module, key: object, how: str, raw: Mapping[str, Any], da
         piece = data[start : start + _PIECE]
         made = use_key(module, key, how, prepare_mechanism({**raw, "iv": iv.hex()}), piece)
         if raw["name"] == "AES_CTR":
-            iv = ((int.from_bytes(iv) + _PIECE // _BLOCK) % (1 << 8 * _BLOCK)).to_bytes(_BLOCK)
+            iv = ((int.from_bytes(iv, "big") + _PIECE // _BLOCK) % (1 << 8 * _BLOCK)).to_bytes(_BLOCK, "big")
         else:
             iv = (made if how == "encrypt" else piece)[-_BLOCK:]
         yield made

@@ -1,49 +1,75 @@
 """The agent on a client host, where hsmctl is not installed and no file is written.
 
 Standard input carries one line of JSON that describes what follows, then the agent's source code, then frames. Python
-3.9 and the standard library are enough. This agent lists keys and makes them prove themselves; it changes nothing.
+3.9 and the standard library are enough for listings and proofs; the other operations need python-pkcs11.
 """
 
 from __future__ import annotations
 
 import os
 import resource
+import select
 import signal
+import threading
 from collections.abc import Mapping
+from functools import cache, partial
 from typing import Any
 
 from hsmctl.agent.ckr import NOT_LOADED, Refused
 from hsmctl.agent.conversation import Conversation
 from hsmctl.agent.frame import ReadExactly
-from hsmctl.agent.inventory import Module
+from hsmctl.agent.host_python import install_advice, load_package
+from hsmctl.agent.inventory import Module, ModuleSession
 from hsmctl.agent.listing import LISTINGS
 from hsmctl.agent.module_start import answer_requests, reserve_output, start_module
+from hsmctl.agent.operations import OPERATIONS
 
-BOOT = """
-import json, sys, types
-stdin = sys.stdin.buffer
-header = json.loads(stdin.readline())
-for name, size in header["sources"]:
-    module = sys.modules[name] = types.ModuleType(name)
-    exec(compile(stdin.read(size), name, "exec"), module.__dict__)
-module.main(header, stdin.read)
-"""
-"""The program for `python3 -c`, the same for every host, module and user."""
+_GRACE_SECONDS = 3.0
+"""How long a call into the library may go on once nobody waits for its result."""
+_load_package_once = cache(load_package)
+
+
+class _PackageMissing(Refused):
+    """The operation was not begun, because python-pkcs11 cannot be used."""
+
+    def reply(self, number: object) -> dict[str, object]:
+        """The error reply, with the way to install the package."""
+        return {"id": number, "error": {"ckr": self.ckr, "what": self.what, "install": install_advice()}}
 
 
 def main(header: Mapping[str, Any], read_exactly: ReadExactly) -> None:
-    """Answer requests until standard input ends; `header` describes the module and gives `version` and `seconds`.
-
-    If the module hangs, the process ends after `seconds` in any case.
-    """
-    signal.setitimer(signal.ITIMER_REAL, header["seconds"])
+    """Answer requests until standard input ends; `header` describes the module and gives `version` and `seconds`."""
+    limit_lifetime(header["seconds"])
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     os.environ.update(header["environment"])
 
     def converse(module: Module) -> Conversation:
-        return Conversation(module, version=header["version"], listings=LISTINGS)
+        operations = {name: partial(_run_operation, name) for name in OPERATIONS}
+        return Conversation(module, version=header["version"], operations=operations, listings=LISTINGS)
 
     answer_requests(read_exactly, reserve_output(), lambda: _start(header["module"], header["parameters"]), converse)
+
+
+def limit_lifetime(seconds: float) -> None:
+    """End this process soon after standard input is closed, even inside a call that hangs.
+
+    A host does not notice every lost connection, so it also ends after `seconds`, when hsmctl has stopped waiting.
+    """
+    signal.setitimer(signal.ITIMER_REAL, seconds + _GRACE_SECONDS)
+    threading.Thread(target=_end_after_hangup, daemon=True).start()
+
+
+def _end_after_hangup() -> None:
+    hangup = select.poll()
+    hangup.register(0, getattr(select, "POLLRDHUP", select.POLLHUP))  # only Linux has the first
+    hangup.poll()
+    signal.setitimer(signal.ITIMER_REAL, _GRACE_SECONDS)
+
+
+def _run_operation(name: str, module: Module, session: ModuleSession, args: Mapping[str, Any]) -> Mapping[str, object]:
+    if reason := _load_package_once():
+        raise _PackageMissing("", reason)
+    return OPERATIONS[name](module, session, args)
 
 
 def _start(path: str, parameters: str) -> Module:

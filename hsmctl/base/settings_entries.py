@@ -54,6 +54,8 @@ class ClientEntry:
     """Path of cloudhsm-cli on the host; empty for the default."""
     config_folder: str = ""
     """Folder of cloudhsm-cli.cfg and customerCA.crt on the host; empty for the default."""
+    python: str = ""
+    """The Python that runs the token agent on the host; empty to search for one."""
     sudo: bool = False
     """Whether changes of the CloudHSM client on the host are made with `sudo -n`, because the login is not root."""
 

@@ -59,6 +59,7 @@ EXAMPLES: Mapping[str, Mapping[str, str]] = {
         "source": '"i-0a1b2c3d4e5f60718"',
         "cli": '"/opt/cloudhsm/bin/cloudhsm-cli"',
         "config_folder": '"/opt/cloudhsm/etc"',
+        "python": '"/usr/bin/python3.11"',
         "sudo": "true",
     },
     "cluster": {

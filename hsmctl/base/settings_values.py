@@ -346,6 +346,7 @@ _CLIENT_KEYS: Mapping[str, _Parser] = {
     "source": _string,
     "cli": _string,
     "config_folder": _string,
+    "python": _string,
     "sudo": _flag,
 }
 _CLUSTER_KEYS: Mapping[str, _Parser] = {

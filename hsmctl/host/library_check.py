@@ -174,7 +174,7 @@ class LibraryCheck:
         folders = {entry.name: entry.config_folder for entry in self._context.clients}
         folder = folders.get(host) or CLI_FOLDER
         paths = f"{module.environment.get(_OTHER_FILE, '')}\n{folder}\n{module.path}\n"
-        with closing(self._hosts().connect(host, deadline)) as machine:
+        with closing(self._hosts().shared(host, deadline)) as machine:
             run = machine.run(_READ, paths.encode(), deadline)
             complaint = printable(run.stderr.decode(errors="replace").strip().removeprefix("cat: "))
             parts = run.stdout.decode(errors="replace").split("\0", 3)

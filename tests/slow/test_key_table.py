@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from slow.key_table import certifies, generates_secret, key, rows, same, signs, table
 from slow.scratch_host import on_scratch_host
-from support.forked_runs import data, hsmctl, own_lab, shell
+from support.forked_runs import data, hsmctl, own_lab, require, shell
 from support.token.other_tokens import TOKENS, Entry, entry_text, nss
 
 from hsmctl.lab.hsm.softhsm import module_path
@@ -83,9 +83,9 @@ def encrypts_with_new(kind: str, algorithm: str) -> None:
     same("out")
 
 
-def table_of_token(title: str, entry: Entry, kind: str = "generic") -> dict[str, str]:
+def table_of_token(title: str, entry: Entry, kind: str = "generic", hosts: str = "") -> dict[str, str]:
     """The table of this token, alone in a context; plans need an account, so they run in the current lab's."""
-    Path("config.toml").write_text(entry_text("t", "tried", entry))
+    Path("config.toml").write_text(hosts + entry_text("t", "tried", entry))
     with Path("lab/context.toml").open("a") as context:
         context.write(entry_text("lab", "tried", entry))
     os.environ["HSMCTL_CONTEXT"] = "t"
@@ -114,6 +114,20 @@ def test_every_verb_and_key_type_on_a_token(pytestconfig):
     with own_lab("--empty"):
         entry = tomllib.loads(given or new_softhsm())
         table_of_token(entry["module"], entry)
+
+
+def test_every_verb_and_key_type_on_a_token_over_ssh():
+    """The real agent over the lab's sshd does all that it does on this machine."""
+    require("sshd", "openssh-server")
+    with own_lab("--empty"):
+        local_results = table_of_token("SoftHSM", tomllib.loads(new_softhsm()))
+    with own_lab("--empty"):
+        client = f'host = "app1"\npython = "{sys.executable}"\n'
+        lab_context = Path("lab/context.toml")
+        lab_context.write_text(lab_context.read_text().replace('host = "app1"\n', client))
+        hosts = f'[context.t]\nssh_config = "lab/client/ssh_config"\n[[context.t.clients]]\nname = "app1"\n{client}'
+        results = table_of_token("SoftHSM over SSH", {**tomllib.loads(new_softhsm()), "host": "app1"}, hosts=hosts)
+    assert results == local_results
 
 
 @pytest.mark.parametrize("vendor", TOKENS)

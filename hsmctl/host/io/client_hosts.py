@@ -17,8 +17,9 @@ from hsmctl.base.settings_hints import toml_hint
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.exec_host import ExecHost
 from hsmctl.host.io.open_ssh import exec_hint, shared_connection
+from hsmctl.host.io.shared_hosts import HostLease, SharedHosts
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig, destination
-from hsmctl.host.io.ssh_connection import NeedsOpenSsh, SshRoutes
+from hsmctl.host.io.ssh_connection import CONNECT_SECONDS, NeedsOpenSsh, SshRoutes
 from hsmctl.host.io.ssh_host import SshHost
 from hsmctl.host.io.ssh_login import LoginRefused
 from hsmctl.host.io.terminal import LocalTerminal
@@ -36,19 +37,21 @@ class HostConnections:
         ssh_config: Path | None = None,
         known_hosts: Path | None = None,
         commands: Mapping[str, Sequence[str]] | None = None,
+        idle_seconds: float = 0.0,
     ) -> None:
         """`ssh_config` replaces the SSH configuration of the user and the system.
 
         `known_hosts` is hsmctl's own file of host keys, for configurations that keep none. `commands` has
-        the `exec` of the hosts without SSH.
+        the `exec` of the hosts without SSH. A shared connection stays open for `idle_seconds` after its last use.
         """
         self._addresses = addresses
         self._commands = commands or {}
         self._ssh_config = ssh_config
         self._routes = SshRoutes(SshConfig(ssh_config, own_known_hosts=known_hosts))
+        self._shared = SharedHosts(idle_seconds)
 
     def connect(self, name: str, deadline: float, *, extendable: bool = False) -> LocalHost | SshHost | ExecHost:
-        """Connect to a host. With `extendable`, the ConnectTimeout of the SSH configuration extends the deadline.
+        """Make a new connection to a host. With `extendable`, SSH's ConnectTimeout extends the deadline.
 
         Raises:
             Conflict: no client has this name.
@@ -58,22 +61,34 @@ class HostConnections:
         """
         if name == LOCAL:
             return LocalHost()
+        host = self._connect_remote(name, deadline, extendable=extendable)
+        if isinstance(host, SshHost):
+            host.measure_round_trip(max(deadline, time.monotonic() + CONNECT_SECONDS))
+        return host
+
+    def shared(self, name: str, deadline: float, *, extendable: bool = False) -> LocalHost | HostLease:
+        """As `connect`, but on the connection that the host's other users have, and without a round-trip time."""
+        if name == LOCAL:
+            return LocalHost()
+        return self._shared.lease(name, partial(self._connect_remote, name, deadline, extendable=extendable), deadline)
+
+    def remote(self, name: str, deadline: float) -> HostLease:
+        """As `shared`, for a host other than this machine.
+
+        Raises:
+            UsageError: it is this machine.
+        """
+        host = self.shared(name, deadline)
+        if isinstance(host, LocalHost):
+            raise UsageError(f"ssh:{name}", "it is this machine", "use module:PATH for a module on this machine")
+        return host
+
+    def _connect_remote(self, name: str, deadline: float, *, extendable: bool) -> SshHost | ExecHost:
         if name in self._commands:
             return ExecHost(name, self._commands[name], deadline)
         if name not in self._addresses:
             raise unknown_client(name, (*self._addresses, *self._commands))
         return self._over_ssh(name, deadline, extendable=extendable)
-
-    def remote(self, name: str, deadline: float) -> SshHost | ExecHost:
-        """Connect to a host other than this machine.
-
-        Raises:
-            UsageError: it is this machine.
-        """
-        host = self.connect(name, deadline)
-        if isinstance(host, LocalHost):
-            raise UsageError(f"ssh:{name}", "it is this machine", "use module:PATH for a module on this machine")
-        return host
 
     def _over_ssh(self, name: str, deadline: float, *, extendable: bool) -> SshHost | ExecHost:
         """Log in; if that fails, use a connection that OpenSSH keeps open. A host key that is not trusted stays so."""

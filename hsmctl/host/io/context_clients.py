@@ -56,7 +56,7 @@ class ContextClients:
         if name not in self._entries:
             raise unknown_client(name, self._entries)
         with (
-            closing(self._hosts.connect(name, time.monotonic() + CONNECT_SECONDS, extendable=True)) as host,
+            closing(self._hosts.shared(name, time.monotonic() + CONNECT_SECONDS, extendable=True)) as host,
             closing(HostFiles(host, self._clock)) as files,
         ):
             yield ConnectedClient(host, files, self._entries[name])

@@ -68,12 +68,19 @@ class Session(ByteStream, Protocol):
 class FramedSession:
     """A session whose output can be read up to a marker."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, open_sessions: set[FramedSession]) -> None:
+        """It is in `open_sessions` until it is closed."""
         self.send = session.send
-        self.close = session.close
+        self._open_sessions = open_sessions
         self._session = session
         self._unread = b""
         self._errors = b""
+        open_sessions.add(self)
+
+    def close(self) -> None:
+        """End the session. It can be called again."""
+        self._open_sessions.discard(self)
+        self._session.close()
 
     @property
     def running(self) -> bool:
@@ -147,7 +154,7 @@ class FramedShells:
         self._runs_in_terminal = runs_in_terminal
         self._marker = f"hsmctl-{secrets.token_hex(8)}"
         self._programs: list[str] = []
-        self._started: list[FramedSession] = []
+        self._started: set[FramedSession] = set()
         self._idle: list[FramedSession] = []
 
     def has(self, program: str, deadline: float) -> bool:
@@ -205,8 +212,7 @@ class FramedShells:
         """
         script = f"stty -echo && printf %s {self._marker} && exec {shlex.join(command)}"
         line = f"""sh -c 'eval "$(printf "$1")"' sh '{_for_printf(script.encode())}'"""
-        session = FramedSession(start(line))
-        self._started.append(session)
+        session = FramedSession(start(line), self._started)
         self._skip_greeting(session, self._marker, deadline)
         return FramedTerminal(session)
 
@@ -233,7 +239,7 @@ class FramedShells:
     def close(self) -> None:
         """End all shells and their programs."""
         with ExitStack() as stack:
-            for shell in self._started:
+            for shell in tuple(self._started):
                 stack.callback(shell.close)
 
     def _take_idle(self) -> FramedSession | None:
@@ -247,8 +253,7 @@ class FramedShells:
             if shell.running:
                 return shell
             shell.close()
-        shell = FramedSession(self._start_shell(deadline))
-        self._started.append(shell)
+        shell = FramedSession(self._start_shell(deadline), self._started)
         # bash inherits options such as xtrace, which prints the input. The quotes tell an echo from the answer.
         shell.send(f"set +evx; echo {self._marker}'' sh {_LIST_PROGRAMS}\n".encode(), deadline)
         self._skip_greeting(shell, f"{self._marker} ", deadline)

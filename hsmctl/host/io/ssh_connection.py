@@ -74,7 +74,10 @@ class ProxyCommand:
         if not self._complaints.closed:
             self.socket.close()
             self._complaints.close()
-            threading.Thread(target=self._reap, name=f"reap {self._process.pid}").start()
+            if threading.main_thread().is_alive():
+                threading.Thread(target=self._reap, name=f"reap {self._process.pid}").start()
+            else:  # the interpreter is exiting, and waits for no new thread
+                self._reap()
 
     def _watch(self) -> None:
         """End the connection if the program is stopped for using the terminal from the background."""
@@ -113,8 +116,6 @@ class SshConnection:
     """A logged-in SSH connection, with the resources it uses."""
 
     transport: SshTransport
-    round_trip: float
-    """The round-trip time in seconds."""
     _resources: ExitStack
 
     def close(self) -> None:
@@ -169,7 +170,8 @@ class SshRoutes:
                 _handshake(transport, settings, deadline)
                 with closing_at(deadline, transport):
                     log_in(transport, settings, deadline)
-                    return SshConnection(transport, transport.settle(), resources)
+                transport.keep_alive()
+                return SshConnection(transport, resources)
         except BaseException:
             resources.close()
             raise
@@ -191,7 +193,9 @@ class SshRoutes:
     def _shared_connection(self, route: _Route, deadline: float) -> Iterator[SshTransport]:
         """The shared connection to a jump host, for as long as the context lasts."""
         with self._lock:
-            shared = self._shared.setdefault(route, _SharedConnection())
+            if route not in self._shared or self._shared[route].is_lost:
+                self._shared[route] = _SharedConnection()
+            shared = self._shared[route]
             shared.users += 1
         try:
             yield shared.connection(lambda: self._open(route, deadline)).transport
@@ -199,7 +203,7 @@ class SshRoutes:
             with self._lock:
                 shared.users -= 1
                 was_last_user = shared.users == 0
-                if was_last_user:
+                if was_last_user and self._shared.get(route) is shared:
                     del self._shared[route]
             if was_last_user:
                 shared.close()
@@ -213,6 +217,11 @@ class _SharedConnection:
     _outcome: Outcome[SshConnection] | None = None
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
+    @property
+    def is_lost(self) -> bool:
+        """Whether it was connected and has ended."""
+        return isinstance(self._outcome, Ok) and not self._outcome.value.transport.is_active()
+
     def connection(self, connect: Callable[[], SshConnection]) -> SshConnection:
         """The connection. The first caller opens it; if that fails, all callers get the error."""
         with self._lock:
@@ -221,9 +230,9 @@ class _SharedConnection:
                     self._outcome = Ok(connect())
                 except HsmctlError as error:
                     self._outcome = Failed(error)
-        if isinstance(self._outcome, Failed):
-            raise self._outcome.error
-        return self._outcome.value
+            if isinstance(self._outcome, Failed):
+                raise self._outcome.error
+            return self._outcome.value
 
     def close(self) -> None:
         """Close the connection, if there is one."""

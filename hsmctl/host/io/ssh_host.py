@@ -37,7 +37,7 @@ class SshHost:
     ) -> None:
         """`ssh_command` is how the user logs in, for hints; `connect` opens another connection before a deadline."""
         self.name = name
-        self.round_trip = connection.round_trip
+        self.round_trip = 0.0
         self._ssh_command = ssh_command
         self._connections = [connection]
         self._connect = connect
@@ -46,6 +46,11 @@ class SshHost:
         no_shell_fix = f"use a user and key that may run commands; this must print ok: echo echo ok | {ssh_command} sh"
         terminal_fix = "use a user and key whose commands run without a terminal"
         self._shells = FramedShells(name, partial(self._start, "sh"), no_shell_fix, terminal_fix, runs_in_terminal=True)
+
+    def measure_round_trip(self, deadline: float) -> None:
+        """Set `round_trip`, which takes three of them. A lost connection is reported by its next use."""
+        with suppress(paramiko.SSHException, OSError, EOFError):
+            self.round_trip = self._connections[-1].transport.measure_round_trip(deadline)
 
     def run(self, command: Sequence[str], stdin: bytes, deadline: float) -> CommandResult:
         """Run a command."""

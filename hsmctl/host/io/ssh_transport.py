@@ -94,10 +94,14 @@ class SshTransport(paramiko.Transport):
         blob = plain_key(certificate) or key.asbytes()
         return HostKey(type_of(blob), blob, certificate)
 
-    def settle(self) -> float:
-        """Turn on keep-alives, and return the shortest of three round-trip times in seconds."""
+    def keep_alive(self) -> None:
+        """Turn on keep-alives."""
         self.set_keepalive(_KEEPALIVE_SECONDS)
-        return min(self._round_trip() for _ in range(3))  # a delayed TCP acknowledgement can add 40 ms
+
+    def measure_round_trip(self, deadline: float) -> float:
+        """The shortest of three round-trip times in seconds."""
+        with closing_at(deadline, self):
+            return min(self._round_trip() for _ in range(3))  # a delayed TCP acknowledgement can add 40 ms
 
     def open_tcp(self, host: str, port: int, deadline: float) -> paramiko.Channel | ConnectionFailure:
         """Open a TCP connection from the server. If it cannot be opened, return the reason.

@@ -48,6 +48,11 @@ class Installation:
         return self.root / "bin"
 
     @property
+    def library(self) -> Path:
+        """The PKCS#11 library."""
+        return self.root / "lib" / "libcloudhsm_pkcs11.so"
+
+    @property
     def run(self) -> Path:
         """Logs."""
         return self.root / "run"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import ssl
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from hsmctl import __version__
@@ -60,10 +60,15 @@ class HsmConnection:
 
     def stream(self, op: str, **args: object) -> Iterator[dict[str, Any]]:
         """Run an operation and yield the parts of its answer."""
+        for reply in self.replies(op, args, _ANSWER_SECONDS):
+            yield reply["ok"]
+
+    def replies(self, op: str, args: Mapping[str, object], seconds: float) -> Iterator[dict[str, Any]]:
+        """Run an operation and yield the frames of its answer."""
         self._number += 1
-        request = {"id": self._number, "op": op, "args": args, "deadline_ms": int(_ANSWER_SECONDS * 1000)}
+        request = {"id": self._number, "op": op, "args": args, "deadline_ms": int(seconds * 1000)}
         try:
-            self._stream.deadline = time.monotonic() + _ANSWER_SECONDS
+            self._stream.deadline = time.monotonic() + seconds
             write_frame(self._stream.write, request)
             while True:
                 reply = read_frame(self._stream.read_exactly, LIMIT)
@@ -71,7 +76,7 @@ class HsmConnection:
                     raise ConnectionResetError("closed by the HSM")
                 if "error" in reply:
                     raise Refusal(reply["error"]["ckr"], reply["error"]["what"])
-                yield reply["ok"]
+                yield reply
                 if not reply.get("more"):
                     return
         except (OSError, Malformed) as error:

@@ -20,6 +20,7 @@ from pathlib import Path
 from hsmctl.base.errors import Conflict
 from hsmctl.lab.client.configuration_file import Installation
 from hsmctl.lab.client.host_of_connection import PID_FILE, descendants
+from hsmctl.lab.client.software import PYTHON_FOLDER, SYSTEM_PATH
 from hsmctl.lab.folder import LabFolder, write_private
 from hsmctl.lab.network.address_plan import NetworkPlan, host_name
 
@@ -28,7 +29,6 @@ _SSHD = Path("/usr/sbin/sshd")
 _DYING_WITH_US = ("/usr/bin/setpriv", "--pdeathsig", "TERM")
 _PRIVILEGE_FOLDER = Path("/run/sshd")
 _START_SECONDS = 5.0
-_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 _log = logging.getLogger(__name__)
 
@@ -154,7 +154,7 @@ class EmulatedHost:
             f'AuthorizedKeysFile "{folder}/user_key.pub"',
             f"AllowUsers {user}",
             # With a home of its own, the shell does not read the user's start-up files.
-            f'SetEnv HOME="{folder}/home" PATH="{folder}/home/bin:{_PATH}"',
+            f'SetEnv HOME="{folder}/home" PATH="{folder}/home/bin:{folder}/{PYTHON_FOLDER}:{SYSTEM_PATH}"',
             "AuthenticationMethods publickey",
             "PidFile none",
             "UsePAM no",

@@ -7,10 +7,12 @@ configuration is kept, because the operator may have changed it.
 from __future__ import annotations
 
 import shlex
+import shutil
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from hsmctl.agent.boot import BOOT, PYTHONS
 from hsmctl.lab.client.configuration_file import (
     CERTIFICATE_STORAGE,
     COMPONENTS,
@@ -24,6 +26,9 @@ from hsmctl.lab.client.configuration_file import (
 )
 from hsmctl.lab.folder import write_private
 
+SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+PYTHON_FOLDER = "usr/bin"
+"""Below the folder of a host; its logins search it before SYSTEM_PATH."""
 _PROGRAM_MODE = 0o700
 _PUBLIC_MODE = 0o644
 """The certificate must be readable by every process that loads the library."""
@@ -41,7 +46,21 @@ def install(folder: Path) -> Installation:
         _launcher(installation.bin / f"configure-{component}", role, "hsmctl.lab.client.configure", root, component)
         if not installation.configuration(component).exists():
             write(installation.configuration(component), unconfigured(installation, component))
+    _install_library(installation, folder / PYTHON_FOLDER)
     return installation
+
+
+def _install_library(installation: Installation, python_folder: Path) -> None:
+    """Write a placeholder for the PKCS#11 library, and put a script that knows it before each Python of the machine."""
+    note = f"A placeholder of hsmctl's lab. Only hsmctl's agent can use it, started by {python_folder}/python3.\n"
+    write_private(installation.library, note.encode())
+    pythons = {"python3": sys.executable}
+    for name in PYTHONS:
+        if python := shutil.which(name, path=SYSTEM_PATH):
+            pythons[name] = python
+    for name, python in pythons.items():
+        unless_agent = f'[ "$4" = {shlex.quote(BOOT)} ] || exec {shlex.quote(python)} "$@"\n'
+        _launcher(python_folder / name, unless_agent, "hsmctl.lab.client.python", str(installation.library), python)
 
 
 def configure(installation: Installation, cluster_id: str, addresses: Sequence[str], authority: bytes) -> None:

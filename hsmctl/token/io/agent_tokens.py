@@ -17,9 +17,10 @@ from typing import TYPE_CHECKING, Any
 from hsmctl import __version__
 from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PROTOCOL, Malformed, read_frame, write_frame
 from hsmctl.base.clock import Clock
-from hsmctl.base.errors import Conflict, DeviceError, PinRefused, Unreachable, reason
+from hsmctl.base.errors import Conflict, DeviceError, PinRefused, Unreachable, UsageError, reason
 from hsmctl.base.secret import Secret, redact
 from hsmctl.base.settings_hints import ADD_CLIENT
+from hsmctl.base.text_format import printable
 from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, TokenAddress, parse_address
 from hsmctl.token.io.agent_channel import AGENT, Channel, open_module, open_node
 from hsmctl.token.io.agent_requests import TokenObjects, TokenSpeed, TokenUses, parse_keys
@@ -54,6 +55,7 @@ class Tokens:
         gate: LoginGate = _no_gate,
         hosts: Hosts | None = None,
         locate: Callable[[Replica, float], Replica] | None = None,
+        python_of: Callable[[str], str] = lambda _host: "",
         command: tuple[str, ...] = AGENT,
         grace: float = 2.0,
     ) -> None:
@@ -66,6 +68,7 @@ class Tokens:
             gate: a context around each login; the HSM is connected by then: an unreachable one blocks no login.
             hosts: connects to client hosts; None if there are none.
             locate: gives an implied token the address of its library, before a deadline.
+            python_of: the Python that the settings of a client host name, or an empty text.
             command: starts an agent; module and lock file are appended.
             grace: seconds that an agent has to finish its last call before it is killed.
         """
@@ -74,6 +77,7 @@ class Tokens:
         self._authority = authority
         self._gate = gate
         self._hosts = hosts
+        self._python_of = python_of
         self._locate = locate
         self._command = command
         self._grace = grace
@@ -125,9 +129,9 @@ class Tokens:
                 return open_module(address, self._locks, deadline, self._command, self._grace)
         if self._hosts is None:
             raise Conflict(f"no client host {address.host}", "no client hosts are configured", ADD_CLIENT)
-        from hsmctl.token.io.remote_agent import open_remote  # loads the whole agent, to send it
+        from hsmctl.token.io.remote_agent import open_remote  # reads a file of the agent
 
-        return open_remote(address, self._hosts, deadline)
+        return open_remote(address, self._hosts, deadline, self._python_of(address.host))
 
 
 def _requested_token(address: TokenAddress) -> Mapping[str, str | int]:
@@ -232,6 +236,12 @@ class Token:
             try:
                 with self._closing_after_errors():
                     return next(self._replies(op, args))
+            except Unreachable as error:
+                if op not in _CHANGING or args.get("value"):  # a derived value is not stored
+                    raise
+                raise Unreachable(
+                    error.what, f"{error.why}; the change may have been made", "hsmctl key list"
+                ) from error
             except DeviceError as error:
                 if pause is None or op not in _REPEATABLE or error.ckr not in RETRIED:
                     raise
@@ -275,6 +285,8 @@ class Token:
             match reply:
                 case None:
                     raise ConnectionResetError("the other side closed the connection")
+                case {"error": {"what": str(why), "install": str(advice)}}:
+                    raise self._package_error(why, advice)
                 case {"error": {"ckr": str(ckr), "what": str(what)}}:
                     raise token_error(self._replica, self._user, ckr, what, self._library_output())
                 case {"id": self._asked, "ok": dict(answer)}:
@@ -283,6 +295,12 @@ class Token:
                     yield answer
                 case _:
                     raise Malformed("the reply belongs to a different request")
+
+    def _package_error(self, why: str, advice: str) -> UsageError:
+        """The error of a client host without python-pkcs11. Nothing was changed."""
+        address = parse_address(self._replica.address)
+        host = address.host if isinstance(address, RemoteAddress) else self._name
+        return UsageError(f"{host} can only list and compare keys", printable(why), f"on {host}, {printable(advice)}")
 
     def _library_output(self) -> list[str]:
         """The lines that the library wrote since the last reply; they are logged too."""
@@ -295,6 +313,7 @@ class Token:
 _HINT = "hsmctl doctor"
 _REPEATABLE = frozenset({"find", "read", "wrap", "token", "use", "verify"})
 """Operations that change nothing and can be repeated."""
+_CHANGING = frozenset({"create", "unwrap", "derive", "change", "destroy"})
 _PAUSES = (0.1, 0.3, 0.9)
 """Seconds before a busy HSM is asked again. UNCONFIRMED: how often SDK 5 retries is not documented."""
 

@@ -1,6 +1,6 @@
 """A token agent on a client host. Its source code and the frames go through one SSH session; no file is written there.
 
-The remote command is constant: everything that varies is sent through standard input.
+Apart from the names of Pythons the remote command is constant: everything else is sent through standard input.
 """
 
 from __future__ import annotations
@@ -13,25 +13,37 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol
 
-from hsmctl import __version__
-from hsmctl.agent import ckr, conversation, frame, inventory, listing, module_start, object_reader, proof, remote
+from hsmctl import __version__, agent
+from hsmctl.agent.boot import BOOT, PYTHONS
 from hsmctl.base.bytestream import ByteStream
 from hsmctl.base.errors import Unreachable
+from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import printable
 from hsmctl.token.io.address import RemoteAddress
 
 _logger = logging.getLogger(__name__)
-_START = """for python in python3 python3.14 python3.13 python3.12 python3.11 python3.10 python3.9; do
-  "$python" -I -S -c 'import sys; sys.exit(sys.version_info < (3, 9))' </dev/null >/dev/null 2>&1 || continue
-  echo
-  exec "$python" -I -S -c "$1"
+_START = """ability=$1 boot=$2 best= oldest=
+shift 2
+for python; do
+  case $python in "~/"*) python=$HOME/${python#??};; esac
+  case $("$python" -I -S -c "$ability" </dev/null 2>/dev/null) in
+    *operations) best=$python; break;;
+    *installing) best=${best:-$python};;
+    *listing) oldest=${oldest:-$python};;
+  esac
 done
-if command -v python3 >/dev/null; then python3 --version 2>&1; else echo no python3; fi"""
-"""Prints an empty line and starts the first Python that is new enough, or prints what the host has instead."""
-COMMAND = ("sh", "-c", _START, "sh", remote.BOOT)
-"""The command on the client host, always the same."""
-_AFTERWARDS = 30.0
-"""Seconds after the deadline at which an agent that hangs in a PKCS#11 module ends itself."""
+if [ -n "$best$oldest" ]; then echo; exec "${best:-$oldest}" -I -S -c "$boot"; fi
+if command -v "$1" >/dev/null; then echo "$("$1" --version 2>&1) as $1"; else echo "no $1"; fi"""
+"""Prints an empty line and starts the first Python that can do the most, or prints what the host has instead."""
+_FOLDER = Path(agent.__file__).parent
+COMMAND = ("sh", "-c", _START, "sh", (_FOLDER / "host_python.py").read_text(), BOOT)
+"""The command on the client host; the Pythons to choose from are appended."""
+MODULES = (
+    *("ckr", "frame", "object_reader", "inventory", "conversation", "proof", "listing", "module_start"),
+    *("operations_token", "operations_mechanism", "operations_create", "operations_object", "operations_use"),
+    *("operations_bench", "operations_probe", "operations", "host_python", "remote"),
+)
+"""The agent's modules, each after those that it imports."""
 
 
 class Process(ByteStream, Protocol):
@@ -53,8 +65,12 @@ class Host(Protocol):
         """
         ...
 
+    def retire(self) -> None:
+        """Do not use this connection for later work."""
+        ...
+
     def close(self) -> None:
-        """Close the connection to the host."""
+        """End the programs that were started."""
         ...
 
 
@@ -62,15 +78,16 @@ Hosts = Callable[[str, float], Host]
 """Connects to the client host with this name before a deadline."""
 
 
-def open_remote(address: RemoteAddress, hosts: Hosts, deadline: float) -> RemoteChannel:
-    """Open a channel to an agent on a client host.
+def open_remote(address: RemoteAddress, hosts: Hosts, deadline: float, python: str = "") -> RemoteChannel:
+    """Open a channel to an agent on a client host; `python` is the client's setting, or empty.
 
     Raises:
         HsmctlError: The login to the host failed, or it has no Python that is new enough.
     """
+    pythons = (python,) if python else PYTHONS
     host = hosts(address.host, deadline)
     try:
-        process = host.open_process(COMMAND, deadline)
+        process = host.open_process((*COMMAND, *pythons), deadline)
         _check_started(process, address.host, deadline)
         process.send(_header_and_sources(address, deadline), deadline)
     except BaseException:
@@ -91,7 +108,8 @@ def _check_started(process: Process, host: str, deadline: float) -> None:
         line += part
     if version := line.decode(errors="replace").partition("\n")[0]:
         why = f"tokens need Python 3.9 or newer, and it has {printable(version)}"
-        raise Unreachable(f"Python on {host} is missing or too old", why, "install python3.9 or newer there")
+        fix = toml_hint("install python3.11 or newer there, or name it for this client", "python", table="clients")
+        raise Unreachable(f"Python on {host} is missing or too old", why, fix)
 
 
 class RemoteChannel:
@@ -108,10 +126,11 @@ class RemoteChannel:
         """The next `count` bytes, never fewer."""
         while len(self._arrived) < count:
             part = self._process.receive(self._deadline)
-            if part is None:
-                raise TimeoutError("timed out")
             if not part:
-                raise ConnectionResetError(self._process.complaint() or "the token agent ended")
+                self._host.retire()
+                if part is None:
+                    raise TimeoutError("timed out")
+                raise ConnectionResetError(self._process.complaint() or "the connection or the token agent ended")
             self._arrived += part
         found = bytes(self._arrived[:count])
         del self._arrived[:count]
@@ -128,15 +147,14 @@ class RemoteChannel:
         self._process.send(data, self._deadline)
 
     def close(self) -> None:
-        """Close the connection. The program ends after its current call."""
+        """End the program's input. It ends after its current call, or within seconds."""
         self._process.close()
         self._host.close()
 
 
 def _header_and_sources(address: RemoteAddress, deadline: float) -> bytes:
     """The header line that describes what follows, and the agent's source code."""
-    modules = (ckr, frame, object_reader, inventory, conversation, proof, listing, module_start, remote)
-    sources = [(module.__name__, _source(module.__file__)) for module in modules]
+    sources = [(f"{agent.__name__}.{name}", (_FOLDER / f"{name}.py").read_bytes()) for name in MODULES]
     digest = hashlib.sha256(b"".join(source for _, source in sources)).hexdigest()
     _logger.info("the agent sent to %s has the SHA-256 %s", address.host, digest)
     header = {
@@ -145,10 +163,6 @@ def _header_and_sources(address: RemoteAddress, deadline: float) -> bytes:
         "environment": dict(address.module.environment),
         "parameters": address.module.parameters,
         "version": __version__,
-        "seconds": max(0.0, deadline - time.monotonic()) + _AFTERWARDS,
+        "seconds": max(0.0, deadline - time.monotonic()),
     }
     return json.dumps(header).encode() + b"\n" + b"".join(source for _, source in sources)
-
-
-def _source(file: str | None) -> bytes:
-    return Path(str(file)).read_bytes()

@@ -101,8 +101,6 @@ def _login_error(replica: Replica, user: str, ckr: str) -> Denied:
 
 def _next_step(replica: Replica, ckr: str, on_cloudhsm: str) -> str:
     library = library_of(replica)
-    if ckr == "CKR_FUNCTION_NOT_SUPPORTED" and replica.address.startswith("ssh:"):
-        return "over SSH keys can only be listed and compared; run this command on the client host"
     if library is Library.CLOUDHSM:
         return on_cloudhsm
     if ckr == "CKR_TOKEN_NOT_PRESENT" and library is Library.SOFTHSM:

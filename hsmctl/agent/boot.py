@@ -1,0 +1,14 @@
+"""How the agent is started on a client host."""
+
+BOOT = """
+import json, sys, types
+stdin = sys.stdin.buffer
+header = json.loads(stdin.readline())
+for name, size in header["sources"]:
+    module = sys.modules[name] = types.ModuleType(name)
+    exec(compile(stdin.read(size), name, "exec"), module.__dict__)
+module.main(header, stdin.read)
+"""
+"""The program for `python3 -c`, the same for every host, module and user."""
+PYTHONS = ("python3", "python3.14", "python3.13", "python3.12", "python3.11", "python3.10", "python3.9")
+"""The Pythons that are tried, unless the client's settings name one."""

@@ -1,0 +1,105 @@
+"""The stand-in for hsmctl's agent with CloudHSM's PKCS#11 library: it passes the agent's requests on to an HSM.
+
+Like the library it reads cloudhsm-pkcs11.cfg, has one slot for each cluster, connects from the client host, and logs in
+on every HSM. It tells neither which HSM answers nor how many keys other users have.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from hsmctl.agent.ckr import Refused
+from hsmctl.agent.frame import LIMIT, PROTOCOL, Malformed, read_frame, write_frame
+from hsmctl.agent.module_start import reserve_output
+from hsmctl.agent.remote import limit_lifetime
+from hsmctl.lab.client.answer import SetupError
+from hsmctl.lab.client.configuration_file import Installation, read, select_cluster
+from hsmctl.lab.client.connection import Disconnected, HsmConnection, Refusal
+from hsmctl.lab.client.hsm_connections import ClusterConnections
+
+_FIRST_SLOT = 0x2000000000000001
+_LABEL = "hsm1"
+_CONNECT_SECONDS = 5.0
+
+
+def stand_in(root: Path, header: Mapping[str, Any]) -> None:
+    """Skip the agent's source code, and answer its requests until standard input ends."""
+    limit_lifetime(header["seconds"])
+    os.environ.update(header["environment"])
+    read_exactly = sys.stdin.buffer.read
+    read_exactly(sum(size for _, size in header["sources"]))
+    configuration = os.environ.get("CLOUDHSM_CONFIG_FILENAME") or Installation(root).configuration("pkcs11")
+    library = _Library(Path(configuration), header["version"])
+    write = reserve_output()
+    with suppress(Malformed, BrokenPipeError):
+        while (request := read_frame(read_exactly, LIMIT)) is not None:
+            try:
+                for reply in library.answer(request):
+                    write_frame(write, {**reply, "id": request["id"]})
+            except Refused as refused:
+                write_frame(write, refused.reply(request["id"]))
+
+
+class _Library:
+    """The clusters of a configuration file by slot, and the HSM that answers after the login."""
+
+    def __init__(self, configuration: Path, version: str) -> None:
+        self._configuration = configuration
+        self._version = version
+        self._slots: dict[int, ClusterConnections] = {}
+        self._hsm: HsmConnection | None = None
+
+    def answer(self, request: Mapping[str, Any]) -> Iterator[Mapping[str, object]]:
+        """The replies to one request; raises Refused."""
+        try:
+            if request["op"] == "hello":
+                self._initialize()
+                yield {"ok": {"protocol": PROTOCOL, "version": self._version, "hsm_id": None}}
+            elif request["op"] == "login":
+                yield {"ok": self._log_in(request["args"])}
+            elif self._hsm is None:
+                raise Refused("CKR_USER_NOT_LOGGED_IN", f"{request['op']} before login")
+            else:
+                for reply in self._hsm.replies(request["op"], request["args"], request["deadline_ms"] / 1000 + 1):
+                    reply["ok"].pop("total", None)
+                    yield reply
+        except Refusal as refusal:
+            raise Refused(refusal.code, refusal.sentence) from refusal
+        except Disconnected as error:
+            raise Refused("CKR_DEVICE_ERROR", "HSM is disconnected") from error
+
+    def _initialize(self) -> None:
+        try:
+            for slot, entry in enumerate(read(self._configuration)["clusters"], _FIRST_SLOT):
+                cluster = select_cluster({"clusters": [entry]}, "")
+                self._slots[slot] = ClusterConnections(cluster, HsmConnection, _CONNECT_SECONDS)
+        except SetupError as error:
+            sys.stderr.write(f"{error}\n")
+            raise Refused("CKR_GENERAL_ERROR", "C_Initialize failed") from error
+
+    def _log_in(self, args: Mapping[str, Any]) -> Mapping[str, object]:
+        """A wrong password counts on the first HSM only."""
+        wanted = args["token"]
+        slots = [slot for slot in self._slots if wanted.get("slot", slot) == slot]
+        if wanted.get("label", _LABEL) != _LABEL:
+            slots = []
+        if len(slots) != 1:
+            labels = ", ".join(_LABEL for _ in self._slots)
+            why = f"{len(slots) or 'no'} initialized tokens match; the library has {labels}"
+            raise Refused("CKR_TOKEN_NOT_PRESENT", why)
+        user = args["user"]
+        password = args["password"]
+        if not user:
+            user, _, password = password.partition(":")
+        first_hsm, *other_hsms = self._slots[slots[0]].hsms
+        token = first_hsm.ask("login", user=user, password=password)
+        for hsm in other_hsms:
+            with suppress(Refusal, Disconnected):
+                hsm.ask("login", user=user, password=password)
+        self._hsm = first_hsm
+        return token

@@ -1,0 +1,36 @@
+"""What the Python of a lab's client host runs instead of hsmctl's agent: `python -m … LIBRARY PYTHON WORDS…`.
+
+The lab compiles nothing, so its libcloudhsm_pkcs11.so cannot be loaded. If the agent is asked to load it, the stand-in
+of `library` answers. For every other library the agent runs as it was sent, in the machine's own Python.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from pathlib import Path
+
+
+def main(library: str, python: str, *words: str) -> None:
+    """Read the agent's header, and become the stand-in or the agent."""
+    header_line = os.fdopen(0, "rb", buffering=0, closefd=False).readline()
+    if not header_line:
+        return
+    header = json.loads(header_line)
+    module = Path(header["module"])
+    if module.exists() and module.resolve() == Path(library).resolve():
+        from hsmctl.lab.client.library import stand_in
+
+        stand_in(Path(library).parents[1], header)
+        return
+    header_pipe, writing_end = os.pipe()
+    os.write(writing_end, header_line)
+    os.set_inheritable(header_pipe, True)  # noqa: FBT003 - positional only
+    *options, boot = words
+    boot = boot.replace("stdin.readline()", f"open({header_pipe}).readline()")
+    os.execv(python, [python, *options, boot])  # noqa: S606 - the command that the host was given
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

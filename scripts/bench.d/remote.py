@@ -1,0 +1,117 @@
+"""Key commands through a client host that is 50 ms away in each direction, against `ssh HOST pkcs11-tool`.
+
+The host is a lab's sshd behind a relay that delays data and limits no bandwidth. Both programs use SoftHSM there,
+hsmctl with its real agent. The lab's cluster shows what the checks before a login to a cluster add. Ratios are medians
+of runs taken in turn.
+"""
+
+import os
+import re
+import statistics
+import sys
+from pathlib import Path
+
+from key import MODULE, OBJECTS, PIN, token
+from measuring import HSMCTL, PYTHON, ROOT, Cost, median, run, scratch_lab, show
+
+sys.path.append(str(ROOT / "tests"))
+from support.host.relay import Relay
+
+DELAY = 0.05
+ROUNDS = 5
+CONTEXT = f"""
+[context.far]
+ssh_config = "lab/client/ssh_config"
+clients = [{{ name = "app1", host = "app1", python = "{PYTHON}" }}]
+"""
+ENTRY = """
+[[context.far.tokens]]
+name = "{name}"
+host = "app1"
+module = "{module}"
+environment = {{ SOFTHSM2_CONF = "{configuration}" }}
+password = {{ file = "pin" }}
+"""
+
+
+def main() -> None:
+    with scratch_lab() as lab:
+        os.chdir(lab.folder)
+        lab.up(hsms=2, seed_keys=2, delay=0)
+        Path("aws").write_text(lab.output("lab", "context", "prod", "--aws-profile"))
+        Path("config.toml").write_text(lab.output("lab", "context", "prod") + CONTEXT + tokens())
+        os.environ.update(
+            HSMCTL_CONFIG=f"{lab.folder}/config.toml",
+            HSMCTL_STATE_HOME=f"{lab.folder}/state",
+            AWS_CONFIG_FILE=f"{lab.folder}/aws",
+            AWS_ENDPOINT_URL=lab.env["AWS_ENDPOINT_URL"],
+        )
+        measure(delayed(lab.home / "client" / "ssh_config"))
+
+
+def tokens() -> str:
+    Path("pin").touch(0o600)
+    Path("pin").write_text(PIN)
+    entries = ""
+    for name, keys in (("small", 0), ("large", OBJECTS)):
+        entries += ENTRY.format(name=name, module=MODULE, configuration=token(Path(name).absolute(), keys))
+    return entries
+
+
+def delayed(ssh_config: Path) -> Relay:
+    """Put a relay before the host."""
+    port = re.search(r"Port (\d+)", ssh_config.read_text())[1]
+    relay = Relay(int(port), DELAY)
+    ssh_config.write_text(ssh_config.read_text().replace(f"Port {port}", f"Port {relay.port}"))
+    known_hosts = ssh_config.with_name("known_hosts")
+    known_hosts.write_text(known_hosts.read_text().replace(f":{port} ", f":{relay.port} "))
+    return relay
+
+
+def measure(relay: Relay) -> None:
+    connections = []
+
+    def key(context: str, line: str) -> Cost:
+        before = relay.connections
+        cost = run([HSMCTL, "-c", context, "key", *line.split()])
+        connections.append(relay.connections - before)
+        Path("out").unlink(missing_ok=True)
+        return cost
+
+    Path("message").write_text("release")
+    key("far", "generate rsa --label signer --for sign --on small")
+    key("far", "generate aes --label data --for data --on small")
+    show("key generate on the cluster", key("prod", "generate rsa --label signer --for sign"))
+    sign = "sign signer message --algorithm rsa-pkcs --out out"
+    tool_sign = f"--sign -m SHA256-RSA-PKCS -i {Path('message').absolute()}"
+    rounds = [(key("far", f"{sign} --on small"), key("prod", sign), tool("small", tool_sign)) for _ in range(ROUNDS)]
+    on_token, on_cluster, by_tool = zip(*rounds, strict=True)
+    show("ssh HOST pkcs11-tool --sign", median(by_tool))
+    show("key sign", median(on_token), f"{ratio(on_token, by_tool):.2f} x (goal 2.5)")
+    show("key sign on the cluster", median(on_cluster), f"{ratio(on_cluster, by_tool):.2f} x")
+
+    rounds = [(key("far", "list --on large"), tool("large", "-O")) for _ in range(ROUNDS)]
+    listed, by_tool = zip(*rounds, strict=True)
+    show("ssh HOST pkcs11-tool -O", median(by_tool))
+    show(f"key list, {OBJECTS:,} keys", median(listed), f"{ratio(listed, by_tool):.2f} x (goal below 1)")
+
+    for megabytes in (10, 100):
+        os.truncate("message", megabytes * 10**6)
+        show(
+            f"key encrypt, {megabytes} MB", key("far", "encrypt data message --algorithm aes-cbc --out out --on small")
+        )
+    print(f"  SSH connections of one command: at most {max(connections)} (goal 1)")
+
+
+def tool(name: str, options: str) -> Cost:
+    configuration = Path(name, "softhsm2.conf").absolute()
+    line = f"SOFTHSM2_CONF={configuration} pkcs11-tool --module {MODULE} --token-label bench --pin {PIN} {options}"
+    return run(["ssh", "-n", "-F", "lab/client/ssh_config", "app1", line])
+
+
+def ratio(ours: tuple[Cost, ...], theirs: tuple[Cost, ...]) -> float:
+    return statistics.median(our.seconds / their.seconds for our, their in zip(ours, theirs, strict=True))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,68 @@
+"""Who shares a connection to a client host, and when it ends."""
+
+from __future__ import annotations
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+from support.host.relay import Relay
+from support.host.sshd import prepared, public, running
+
+from hsmctl.base.errors import Unreachable
+from hsmctl.host.io.client_hosts import HostConnections
+from hsmctl.host.io.ssh_config import SshAddress
+
+
+@pytest.fixture
+def relay(tmp_path):
+    with running(prepared(tmp_path)) as server, closing(Relay(server.port)) as relay:
+        server.port = relay.port
+        server.trust(public(server.host_key))
+        (tmp_path / "ssh_config").write_text(server.client_config("app1"))
+        yield relay
+
+
+def hosts_of(folder, idle_seconds=30):
+    return HostConnections({"app1": SshAddress(host="app1")}, folder / "ssh_config", idle_seconds=idle_seconds)
+
+
+def soon():
+    return time.monotonic() + 20
+
+
+def echo(hosts, seconds=20):
+    with closing(hosts.shared("app1", soon())) as host:
+        assert host.run(["cat"], b"ok", time.monotonic() + seconds).stdout == b"ok"
+
+
+def test_users_at_the_same_time_and_afterwards_share_one_connection(relay, tmp_path):
+    hosts = hosts_of(tmp_path)
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(echo, [hosts] * 3))
+    echo(hosts)
+    assert relay.connections == 1
+
+
+def test_a_program_outlasts_other_users_and_the_idle_time_but_not_its_own_user(relay, tmp_path):
+    hosts = hosts_of(tmp_path, idle_seconds=0.1)
+    echo(hosts)
+    with closing(hosts.remote("app1", soon())) as host:
+        program = host.open_process(["cat"], soon())
+        echo(hosts)
+        assert program.receive(time.monotonic() + 0.3) is None
+        program.send(b"!", soon())
+        assert program.receive(soon()) == b"!"
+    assert not program.running
+
+
+def test_a_connection_that_has_stopped_answering_is_replaced(relay, tmp_path):
+    hosts = hosts_of(tmp_path)
+    echo(hosts)
+    relay.drops_answers = True
+    with pytest.raises(Unreachable):
+        echo(hosts, seconds=0.2)
+    relay.drops_answers = False
+    with closing(hosts.shared("app1", soon())):
+        assert relay.connections == 2
