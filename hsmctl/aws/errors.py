@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
 from traceback import walk_tb
 from typing import TYPE_CHECKING
 
@@ -24,7 +25,10 @@ UNKNOWN_CREDENTIALS = "AWS does not recognize these credentials"
 
 DENIED = frozenset({"AccessDenied", "AccessDeniedException", "CloudHsmAccessDeniedException", "UnauthorizedOperation"})
 EXPIRED = frozenset({"ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired"})
-_SKEWED = frozenset({"RequestExpired", "RequestInTheFuture", "RequestTimeTooSkewed"})
+EXPIRED_OR_SKEWED = "RequestExpired"
+"""EC2 says this about expired credentials too."""
+_MOST_SKEW = timedelta(minutes=5)
+_SKEWED = frozenset({"RequestInTheFuture", "RequestTimeTooSkewed"})
 _SKEWED_TEXTS = ("Signature expired", "Signature not yet current")
 UNKNOWN_KEY = frozenset(
     {
@@ -78,6 +82,10 @@ FIX = "hsmctl:fix"
 """Where the sign-in adds to an answer of AWS how to replace the credentials that it refuses."""
 _TRANSIENT = ("Throttl", "TooManyRequests", "LimitExceeded", "Timeout", "Internal", "Unavailable", "Busy", "Concurrent")
 """Parts of the error codes that can go away by themselves although their HTTP status is below 500."""
+
+
+class IamDenial(Denied):
+    """AWS accepts the credentials, but no policy allows the action."""
 
 
 class CloudHsmRefusal(Conflict):
@@ -150,9 +158,13 @@ def refusal(action: str, error: ClientError, renewal: str) -> HsmctlError:
     why = error.response["Error"].get("Message", "").rstrip(".")
     metadata = error.response["ResponseMetadata"]
     if code in DENIED:
-        return Denied(f"{action} denied", why, f"allow {action} in IAM; hsmctl iam policy ROLE prints a policy")
-    if code in _SKEWED or why.startswith(_SKEWED_TEXTS):
+        return IamDenial(f"{action} denied", why, f"allow {action} in IAM; hsmctl iam policy ROLE prints a policy")
+    may_be_clock = code in (EXPIRED_OR_SKEWED, "AuthFailure")
+    if code in _SKEWED or (may_be_clock and _clock_differs(error)) or why.startswith(_SKEWED_TEXTS):
         return Denied("the clock of this machine is wrong", why, "set the clock, then try again: timedatectl status")
+    if code == EXPIRED_OR_SKEWED:
+        hint = f"{renewal}; if that does not help, check the clock: timedatectl status"
+        return Denied("AWS session expired, or the clock of this machine is wrong", why, hint)
     if code in EXPIRED:
         return Denied("AWS session expired", why, renewal)
     if code == "OptInRequired":
@@ -179,6 +191,18 @@ def refusal(action: str, error: ClientError, renewal: str) -> HsmctlError:
     if not _may_pass(code, status):
         hint = f"AWS refuses this request as it is; look up {code} in the API reference of {action}"
     return Unreachable(f"{action} failed", f"{code} after {tries}: {why}", hint)
+
+
+def _clock_differs(error: ClientError) -> bool:
+    """Whether the date of an answer shows that AWS would refuse this machine's time."""
+    from email.utils import parsedate_to_datetime  # slow to import
+
+    headers = error.response["ResponseMetadata"].get("HTTPHeaders", {})
+    try:
+        answered_at = parsedate_to_datetime(headers.get("date", ""))
+    except ValueError:
+        return False
+    return abs(datetime.now(UTC) - answered_at.replace(tzinfo=UTC)) > _MOST_SKEW
 
 
 def _may_pass(code: str, status: int) -> bool:

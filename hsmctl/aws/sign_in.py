@@ -16,7 +16,7 @@ from botocore import exceptions as boto
 from botocore.credentials import Credentials, ReadOnlyCredentials
 from botocore.session import Session
 
-from hsmctl.aws.errors import DENIED, EXPIRED, FIX, UNKNOWN_KEY, one_line, refusal, translated
+from hsmctl.aws.errors import DENIED, EXPIRED, EXPIRED_OR_SKEWED, FIX, UNKNOWN_KEY, one_line, refusal, translated
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.aws.profile_chain import ProfileChain
 from hsmctl.aws.role_cache import RoleCache
@@ -81,12 +81,13 @@ class SignIn(Credentials):
             return None
         answer = response[1]
         code = answer.get("Error", {}).get("Code")
-        if code not in EXPIRED | UNKNOWN_KEY:
+        may_have_expired = code in EXPIRED or code == EXPIRED_OR_SKEWED
+        if not may_have_expired and code not in UNKNOWN_KEY:
             return None
         with self._lock:
             answer[FIX] = self._chain.after_refusal(self.method)
             # A region that is not enabled knows no key either; that must not run a credential_process each time.
-            if attempts > 1 or not (code in EXPIRED or self.method in _FROM_FILES):
+            if attempts > 1 or not (may_have_expired or self.method in _FROM_FILES):
                 return None
             refused_key = self._sent.access_key
             self._loaded = None

@@ -285,6 +285,10 @@ class _Round:
         gateway = self._snapshot.nat_gateways.get(target)
         if destination.vpc_id and (gateway is None or gateway.public):
             self._query_connections(subnet.vpc_id, destination.vpc_id)
+        if gateway is not None and gateway.id in self._snapshot.tables:
+            list_ids = unread_lists(self._snapshot.tables[gateway.id])
+            self._needed.add(NetworkKind.PREFIX_LISTS, self._region(subnet.vpc_id), SelectBy.BY_ID, *list_ids)
+            return not self._snapshot.is_dead_end(gateway, destination.address)
         if gateway is None or gateway.subnet_id not in self._snapshot.subnets:
             return True
         gateway_subnet = self._snapshot.subnets[gateway.subnet_id]
@@ -315,6 +319,9 @@ class _Round:
 
     def _follow_transit_table(self, attachment: Attachment, destination: Endpoint, region: str) -> bool:
         if self._needed.transit_table(attachment.table_id, region):
+            return True
+        list_ids = self._snapshot.missing_transit_lists.get(attachment.table_id, ())
+        if self._needed.add(NetworkKind.PREFIX_LISTS, region, SelectBy.BY_ID, *list_ids):
             return True
         table = self._snapshot.transit_tables.get(attachment.table_id)
         route = None

@@ -9,6 +9,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
+from email.utils import formatdate
 from pathlib import Path
 
 import pytest
@@ -18,7 +19,7 @@ from support.lab.emulated_aws import ACCOUNT, KEY_ID, REGION, SUBNET_IDS, ZONES,
 
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState, Hsm, HsmState
 from hsmctl.aws.control_plane import ControlPlane
-from hsmctl.aws.errors import CloudHsmRefusal, translated
+from hsmctl.aws.errors import CloudHsmRefusal, IamDenial, translated
 from hsmctl.aws.session import Aws, Caller, StsIdentity
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.secret import Secret
@@ -345,6 +346,23 @@ def test_a_wrong_clock_is_no_wrong_credential(code: str, message: str) -> None:
     answer = {"Error": {"Code": code, "Message": message}, "ResponseMetadata": {"HTTPStatusCode": 400}}
     with pytest.raises(Denied, match="the clock of this machine is wrong"), translated("cloudhsm:DescribeClusters"):
         raise ClientError(answer, "DescribeClusters")  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize(
+    ("code", "skew", "what"),
+    [
+        ("RequestExpired", 0, "AWS session expired"),
+        ("RequestExpired", 3600, "the clock"),
+        ("AuthFailure", 0, "AWS does not recognize"),
+        ("AuthFailure", -3600, "the clock"),
+    ],
+)
+def test_the_date_of_an_answer_of_ec2_tells_the_clock_from_the_credentials(code, skew, what) -> None:
+    headers = {"date": formatdate(time.time() + skew, usegmt=True)}
+    answer = {"Error": {"Code": code}, "ResponseMetadata": {"HTTPHeaders": headers}}
+    with pytest.raises(Denied, match=f"^{what}") as caught, translated("ec2:DescribeVpcs"):
+        raise ClientError(answer, "DescribeVpcs")
+    assert not isinstance(caught.value, IamDenial)
 
 
 def test_an_endpoint_that_is_no_url_is_a_usage_error(tmp_path: Path, monkeypatch) -> None:

@@ -261,6 +261,16 @@ def test_an_expired_sso_session_names_its_profile_and_a_new_login_is_used(server
     assert server.assumed == [("SSO", "hsm")]
 
 
+def test_request_expired_is_repeated_with_renewed_credentials(server, home):
+    aws = connect(server, "user")
+    aws.plane.clusters()
+    server.expired_code = "RequestExpired"
+    server.expired_keys.add("USER")
+    save_key(home, "RENEWED")
+    aws.plane.clusters()
+    assert server.keys == ["USER", "USER", "RENEWED"]
+
+
 def test_a_renewed_key_is_used_at_once_and_an_expired_one_is_sent_once(server, home):
     aws = connect(server, "user")
     server.expired_keys.add("USER")

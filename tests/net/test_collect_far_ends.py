@@ -129,3 +129,18 @@ def test_a_vpc_behind_the_next_gateway_is_found_if_only_its_route_is_missing() -
     del document["snapshot"]["TgwRoutes"]["tgw-rtb-1"][0]
     found = collect(document, SnapshotNetwork(document["snapshot"]), "eni-c")
     assert all(FindingCode.TGW_PEERING_NO_STATIC in codes(pair) for pair in answers(found.document))
+
+
+def test_the_prefix_lists_of_transit_routes_are_read() -> None:
+    document = scenario("transit")
+    lists = document["snapshot"]["PrefixLists"] = {}
+    for routes in document["snapshot"]["TgwRoutes"].values():
+        for route in routes:
+            route["PrefixListId"] = f"pl-{len(lists)}"
+            lists[route["PrefixListId"]] = [route.pop("DestinationCidrBlock")]
+    assert {pair.verdict for pair in answers(collected(document).document)} == {NetVerdict.REACHABLE}
+    reader = SnapshotNetwork(document["snapshot"])
+    reader.denied = {NetworkKind.PREFIX_LISTS}
+    pair = answers(collected(document, reader).document)[0]
+    assert pair.verdict is NetVerdict.UNKNOWN
+    assert pair.primary.action == "ec2:GetManagedPrefixListEntries"

@@ -222,6 +222,11 @@ def test_cloudwatch_is_asked_once_for_tunnels_connections_and_bgp():
         ("AWS/DX", "ConnectionState"),
         ("AWS/DX", "VirtualInterfaceBgpStatus"),
     }
+    dimensions = [dimension for metric in metrics for dimension in metric["Dimensions"]]
+    assert {dimension["Value"] for dimension in dimensions if dimension["Name"] == "IpAddressFamily"} == {
+        "ipv4",
+        "IPv4",
+    }
 
 
 def metric_lines(organization, folder):

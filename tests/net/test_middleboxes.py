@@ -106,6 +106,42 @@ def test_nothing_is_blocked_behind_a_nat_gateway_that_was_not_read() -> None:
     assert deciding(ask(document)) == {FindingCode.PERMISSION_GAP}
 
 
+def behind_regional_nat(target: str) -> Document:
+    document = behind_nat("public", addresses=())
+    gateway = document["snapshot"]["NatGateways"][0]
+    del gateway["SubnetId"]
+    gateway.update(AvailabilityMode="regional", RouteTableId="rtb-nat")
+    row(document, "RouteTables", "rtb-nat").update(Associations=[], Routes=[route(ANYWHERE, target)])
+    return document
+
+
+def test_a_regional_nat_gateway_that_leads_to_the_internet_is_bypassed() -> None:
+    document = behind_regional_nat("igw-1")
+    assert "--route-table-id rtb-c " in finding(as_collected(document), FindingCode.RT_TARGET_UNSUITABLE).fix
+    run_fixes(document)
+    assert ask(document).verdict == "reachable"
+
+
+def test_the_address_behind_a_regional_nat_gateway_is_unknown() -> None:
+    pair = as_collected(behind_regional_nat("tgw-1"))
+    assert deciding(pair) == {FindingCode.RT_MIDDLEBOX}
+    assert "on to tgw-1 (rtb-nat)" in finding(pair, FindingCode.RT_MIDDLEBOX).sentence
+
+
+@pytest.mark.parametrize(
+    ("gateways", "holes", "reason"),
+    [
+        ([], [], "the answers of ec2:DescribeNatGateways do not include it"),
+        (None, [], "the snapshot has no answer of ec2:DescribeNatGateways"),
+        (None, [{"kind": "Vpcs", "why": "denied"}, {"kind": "NatGateways", "why": "throttled"}], "throttled"),
+    ],
+)
+def test_an_unread_gateway_has_its_own_reason(gateways, holes, reason) -> None:
+    document = behind_nat()
+    document["snapshot"].update(NatGateways=gateways, _collection={"unreadable": holes})
+    assert finding(ask(document), FindingCode.PERMISSION_GAP).sentence.endswith(f"not checked. Reason: {reason}.")
+
+
 def inspected(appliance_mode: str = "enable") -> Document:
     """`transit`; the gateway sends everything through a firewall with endpoints in two zones."""
     document = scenario("transit")

@@ -40,7 +40,7 @@ def transit_route(cidr: str, kind: str = "propagated", resource: str = "vpc", **
 )
 def test_the_longest_prefix_wins_then_the_preferred_attachment_type(better: Document, worse: Document) -> None:
     for order in ((better, worse), (worse, better)):
-        route = choose_route(read_table([Row(one, "route") for one in order]), Address.parse("10.0.1.1"))
+        route = choose_route(read_table([Row(one, "route") for one in order], {}), Address.parse("10.0.1.1"))
         assert route is not None
         assert route.cidr == Cidr.parse(better["DestinationCidrBlock"])
         assert route.attachments[0][1] == better["TransitGatewayAttachments"][0]["ResourceType"]

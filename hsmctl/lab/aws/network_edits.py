@@ -202,7 +202,7 @@ def _propagate_attachment(document: Document, given: Parameters) -> Row:
 def _create_transit_route(document: Document, given: Parameters) -> Row:
     routes = document["TgwRoutes"][given["TransitGatewayRouteTableId"]]
     cidr = _cidr(given, "DestinationCidrBlock")
-    if any((route["DestinationCidrBlock"], route["Type"]) == (cidr, "static") for route in routes):
+    if any((route.get("DestinationCidrBlock"), route["Type"]) == (cidr, "static") for route in routes):
         raise AwsError("RouteAlreadyExists", f"Route {cidr} already exists in the transit gateway route table")
     route: Row = {"DestinationCidrBlock": cidr, "Type": "static", "State": "blackhole"}
     if given.get("Blackhole") != "true":
@@ -215,7 +215,7 @@ def _delete_transit_route(document: Document, given: Parameters) -> Row:
     routes = document["TgwRoutes"][given["TransitGatewayRouteTableId"]]
     cidr = _cidr(given, "DestinationCidrBlock")
     for route in routes:
-        if (route["DestinationCidrBlock"], route["Type"]) == (cidr, "static"):
+        if (route.get("DestinationCidrBlock"), route["Type"]) == (cidr, "static"):
             routes.remove(route)
             return {"Route": route | {"State": "deleted"}}
     raise AwsError("InvalidRoute.NotFound", f"No static route {cidr} in the transit gateway route table")

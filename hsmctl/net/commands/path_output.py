@@ -47,7 +47,7 @@ class NetFindingRow:
     cause_of: str | None
     """The code of the finding this one explains."""
     action: str | None
-    """The IAM action that is missing."""
+    """The IAM action that reads what is missing."""
     ranges: tuple[str, ...]
     """If the client is an address range: the parts that this concerns."""
     account: str | None

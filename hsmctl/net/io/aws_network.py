@@ -11,8 +11,8 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
-from hsmctl.aws.errors import translated
-from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
+from hsmctl.aws.errors import IamDenial, translated
+from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
 from hsmctl.connection import Connection, Service
 from hsmctl.net.io.account_sessions import AccountSessions
 from hsmctl.net.io.aws_operations import OPERATIONS, AwsOperation, Request
@@ -47,7 +47,7 @@ class AwsNetwork(Service):
             rows = tuple(row for request in requests for row in self._rows(client, source, request))
         except HsmctlError as error:
             why = str(error).partition(" Encoded authorization failure message")[0]
-            return NetworkFailure(action=source.action, why=why, denied=isinstance(error, Denied))
+            return NetworkFailure(action=source.action, why=why, denied=isinstance(error, IamDenial))
         return NetworkAnswer(rows=rows, fetched_at=self.clock.now())
 
     def _rows(self, client: BaseClient, source: AwsOperation, request: Request) -> Iterator[JsonObject]:

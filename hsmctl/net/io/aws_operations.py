@@ -155,7 +155,8 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         operation="DescribeNatGateways",
         rows=("NatGateways",),
         ask={SelectBy.BY_ID: _by_filters("nat-gateway-id", parameter="Filter")},
-        kept=_fields("NatGatewayId SubnetId VpcId State ConnectivityType NatGatewayAddresses PrivateIp Status"),
+        kept=_fields("""NatGatewayId SubnetId VpcId State ConnectivityType NatGatewayAddresses PrivateIp Status
+            AvailabilityMode RouteTableId"""),
     ),
     NetworkKind.VPC_ENDPOINTS: AwsOperation(
         operation="DescribeVpcEndpoints",

@@ -59,7 +59,8 @@ def _metrics(link: Link) -> Iterator[dict[str, Any]]:
     interface = {"ConnectionId": link.connection_id, "VirtualInterfaceId": link.id}
     yield _metric("AWS/DX", "ConnectionState", ConnectionId=link.connection_id)
     yield _metric("AWS/DX", "VirtualInterfaceBgpStatus", **interface)
-    yield _metric("AWS/DX", "VirtualInterfaceBgpStatus", **interface, IpAddressFamily=f"IPv{link.family}")
+    for family in (f"ipv{link.family}", f"IPv{link.family}"):
+        yield _metric("AWS/DX", "VirtualInterfaceBgpStatus", **interface, IpAddressFamily=family)
 
 
 def _metric(namespace: str, name: str, **dimensions: str) -> dict[str, Any]:

@@ -6,7 +6,7 @@ also names its owner, or is part of something that does.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from functools import cached_property
 
 from hsmctl.net.rules.json_row import Row
@@ -91,12 +91,27 @@ class Accounts:
         """The IAM actions that AWS denied, and that a policy can allow."""
         self.hidden_ids: dict[str, tuple[str, ...]] = {}
         """By IAM action: the objects of other accounts because of which its whole section counts as unread."""
+        self._transit_routes = snapshot.row("TgwRoutes").value
+        self._answered_actions = {action for section, action in ACTIONS.items() if snapshot.has(section)}
+        self._holes: list[tuple[str, tuple[str, ...], str]] = []
+        """The IAM action, the ids and the reason of everything that could not be read."""
         for hole in snapshot.row("_collection").rows("unreadable"):
             section = hole.text("kind")
+            self._holes.append((ACTIONS.get(section, ""), hole.texts("values"), hole.text("why")))
             if hole.flag("denied") and section != "TgwRoutes":
                 self.denied_actions.add(hole.text("action"))
             if hole.text("account") and section in ACTIONS and not snapshot.has(section):
                 self.hidden_ids[ACTIONS[section]] = hole.texts("values")
+
+    def why_unread(self, action: str, identifiers: Collection[str]) -> str:
+        """Why the snapshot lacks something about these objects that this IAM action reads."""
+        is_answered = action in self._answered_actions
+        for failed_action, asked_ids, why in self._holes:
+            if failed_action == action and (not is_answered or set(asked_ids) & set(identifiers)):
+                return why.rstrip(".")
+        if is_answered:
+            return f"the answers of {action} do not include it"
+        return f"the snapshot has no answer of {action}"
 
     def owner_of(self, identifier: str) -> str:
         """The account that owns an object, or else one that owns what it is part of; "" if unknown."""
@@ -160,6 +175,9 @@ class Accounts:
         parents: dict[str, set[str]] = {}
         for identifier, parent in self._pairs(_PARENT_FIELDS):
             parents.setdefault(identifier, set()).add(parent)
+        for table_id, routes in self._transit_routes.items():
+            for list_id in _texts_at({"Routes": routes}, "Routes.PrefixListId"):
+                parents.setdefault(list_id, set()).add(table_id)
         return parents
 
     def _pairs(self, fields: tuple[tuple[str, str, str], ...]) -> Iterator[tuple[str, str]]:

@@ -43,7 +43,7 @@ from hsmctl.net.rules.finding import (
     too_fragmented,
     verdict_of,
 )
-from hsmctl.net.rules.hidden_owners import naming_owner
+from hsmctl.net.rules.hidden_owners import add_reason
 from hsmctl.net.rules.lasting_names import as_client, as_cluster, as_whole_subnet
 from hsmctl.net.rules.locate import locate_client, locate_hsm, platform_of
 from hsmctl.net.rules.members import as_range, members_of_group, members_of_range
@@ -93,7 +93,8 @@ class _Check:
         self._question = question
         self._open_paths = open_paths
         self._reply_ports = ephemeral_ports(platform_of(snapshot, client))
-        self._hsm, self._hsm_findings = locate_hsm(snapshot, question.hsm, question.family, question.group_id)
+        self._hsm, hsm_findings = locate_hsm(snapshot, question.hsm, question.family, question.group_id)
+        self._hsm_findings = tuple(add_reason(snapshot.accounts, finding) for finding in hsm_findings)
 
     def of_host(self, host: Client) -> tuple[PairResult, ...]:
         """Check an instance, an interface or an address."""
@@ -140,7 +141,7 @@ class _Check:
 
     def _of_end(self, end: Endpoint | None, ends: _Ends) -> tuple[PairResult, ...]:
         hsm = self._hsm
-        named_findings = tuple(naming_owner(self._snapshot.accounts, finding) for finding in ends.client_findings)
+        named_findings = tuple(add_reason(self._snapshot.accounts, finding) for finding in ends.client_findings)
         ends = ends._replace(client_findings=named_findings)
         if end is None or hsm is None:
             return tuple(_pair_result(self._question, port, ends) for port in self._question.ports)
@@ -216,18 +217,18 @@ def _check_paths(
     forward: PacketPath, reply: PacketPath, question: Question, ends: _Ends, reply_ports: PortRange
 ) -> tuple[PairResult, ...]:
     remarks = tuple(path_remarks(forward.sender, forward, reply))
-    reply_hops = tuple(_naming_owners(forward, reply.hops_for_ports(reply_ports)))
+    reply_hops = tuple(_add_reasons(forward, reply.hops_for_ports(reply_ports)))
     pairs = []
     for port in question.ports:
-        forward_hops = tuple(_naming_owners(forward, _check_first_packet(forward.snapshot, forward, port)))
+        forward_hops = tuple(_add_reasons(forward, _check_first_packet(forward.snapshot, forward, port)))
         pairs.append(_pair_result(question, port, ends, forward_hops, reply_hops, remarks))
     return tuple(pairs)
 
 
-def _naming_owners(forward: PacketPath, hops: Iterable[CheckedHop]) -> Iterator[CheckedHop]:
+def _add_reasons(forward: PacketPath, hops: Iterable[CheckedHop]) -> Iterator[CheckedHop]:
     """The hops, with the owner in each finding about something that another account hides."""
     for hop, findings in hops:
-        named = tuple(naming_owner(forward.snapshot.accounts, finding, forward.sender.vpc_id) for finding in findings)
+        named = tuple(add_reason(forward.snapshot.accounts, finding, forward.sender.vpc_id) for finding in findings)
         if named == findings:
             yield hop, findings
         else:
@@ -430,7 +431,7 @@ def _asymmetry(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
     """Different paths for request and reply are allowed, but a stateful appliance on only one of them drops packets."""
     if forward.via == reply.via or forward.blocked or reply.blocked or forward.has_unknown_source:
         return
-    findings = (naming_owner(path.snapshot.accounts, finding) for path in (forward, reply) for finding in path.findings)
+    findings = (add_reason(path.snapshot.accounts, finding) for path in (forward, reply) for finding in path.findings)
     if any(finding.code is FindingCode.CROSS_ACCOUNT_OPAQUE for finding in findings):  # a part of the way is unknown
         return
     request_way, reply_way = (", ".join(sorted(path.via)) or "the VPC itself" for path in (forward, reply))

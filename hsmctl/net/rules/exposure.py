@@ -18,7 +18,7 @@ from hsmctl.net.rules.cidr import Cidr, TooFragmentedError, collapse, split_rang
 from hsmctl.net.rules.endpoint import Client, ClientKind, Interface
 from hsmctl.net.rules.explain import Question, explain
 from hsmctl.net.rules.finding import Direction, NetFinding, NetVerdict, PairResult, too_fragmented
-from hsmctl.net.rules.hidden_owners import in_other_account, naming_owner
+from hsmctl.net.rules.hidden_owners import add_reason, in_other_account
 from hsmctl.net.rules.missing_data import not_read
 from hsmctl.net.rules.security_group import Permission, SecurityGroup
 from hsmctl.net.rules.snapshot import Snapshot
@@ -133,7 +133,7 @@ def find_exposure(
         _access_found(snapshot, registered, source, pairs) for source, pairs in sorted(pairs_by_source.items()) if pairs
     ]
     return Exposure(
-        opened=tuple(accesses), gaps=tuple(dict.fromkeys(naming_owner(snapshot.accounts, gap) for gap in gaps))
+        opened=tuple(accesses), gaps=tuple(dict.fromkeys(add_reason(snapshot.accounts, gap) for gap in gaps))
     )
 
 

@@ -1,4 +1,4 @@
-"""Findings about objects of accounts that were not read: they name the owner and the setting that gives access.
+"""Says why a part of a network was not read: the error of AWS, or its owner and the setting that gives access.
 
 The rules that follow a path only notice that something is missing in the snapshot. No policy of our own account would
 show another account's objects, so such a finding must not ask for a permission.
@@ -17,14 +17,19 @@ from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, make_fi
 _UNREAD = (FindingCode.PERMISSION_GAP, FindingCode.CROSS_ACCOUNT_OPAQUE)
 
 
-def naming_owner(accounts: Accounts, finding: NetFinding, client_place: str = "") -> NetFinding:
-    """The finding with the account that hides what it is about; any other finding stays as it is.
+def add_reason(accounts: Accounts, finding: NetFinding, client_place: str = "") -> NetFinding:
+    """A finding about missing data with its reason, such as the account that hides it; others stay as they are.
 
     `client_place` is the client's VPC, or the gateway behind which it is.
     """
     if finding.code is FindingCode.CLIENT_NOT_FOUND:
         return _client_elsewhere(accounts, finding)
-    if finding.code not in _UNREAD or finding.action in accounts.denied_actions:
+    if finding.code not in _UNREAD:
+        return finding
+    if finding.action:
+        reason = accounts.why_unread(finding.action, finding.evidence)
+        finding = replace(finding, sentence=f"{finding.sentence} Reason: {reason}.")
+    if finding.action in accounts.denied_actions:
         return finding
     candidates = [*finding.evidence, *accounts.hidden_ids.get(finding.action, ())]
     if finding.code is FindingCode.PERMISSION_GAP and not finding.action:  # the client's security groups are unknown

@@ -11,7 +11,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Level, Scale
 from hsmctl.net.rules.endpoint import Endpoint
 from hsmctl.net.rules.finding import Direction, FindingCode, Hop, HopKind, NetVerdict, PairResult
-from hsmctl.net.rules.hidden_owners import naming_owner
+from hsmctl.net.rules.hidden_owners import add_reason
 from hsmctl.net.rules.on_premises import SiteLinks, links_of, site_gateways
 from hsmctl.net.rules.on_premises_link import SiteLink
 from hsmctl.net.rules.packet_path import PacketFlow
@@ -165,7 +165,7 @@ def _parts(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -> list[Link
     if blocking:
         link = replace(link, state=LinkState.DOWN, why=blocking[0].sentence)
     elif site_link.verdict is NetVerdict.UNKNOWN:
-        link = replace(link, state=LinkState.UNKNOWN, why=naming_owner(snapshot.accounts, deciding[0]).sentence)
+        link = replace(link, state=LinkState.UNKNOWN, why=add_reason(snapshot.accounts, deciding[0]).sentence)
     vpn = (snapshot.vpns or {}).get(link.id)
     if vpn is not None and vpn.tunnels:
         return [_tunnel(replace(link, region=vpn.region), tunnel) for tunnel in vpn.tunnels]

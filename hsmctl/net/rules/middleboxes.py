@@ -1,7 +1,7 @@
 """NAT gateways and firewall endpoints: where a packet goes on behind them, and with which address.
 
-Sources: VPC user guide, "NAT gateway basics"; Network Firewall guide, "Route table configurations"; transit gateway
-guide, "Appliance in a shared services VPC".
+Sources: VPC user guide, "NAT gateway basics" and "Regional NAT gateways"; Network Firewall guide, "Route table
+configurations"; transit gateway guide, "Appliance in a shared services VPC".
 """
 
 from __future__ import annotations
@@ -26,6 +26,9 @@ class NatGateway:
     public: bool
     addresses: tuple[Address, ...]
     """Its private addresses; a connection may get any of them."""
+    is_regional: bool
+    """A regional gateway has no subnet, but the route table `table_id`."""
+    table_id: str
 
     @classmethod
     def read(cls, row: Row) -> NatGateway:
@@ -37,6 +40,8 @@ class NatGateway:
             subnet_id=row.text("SubnetId"),
             public=row.text("ConnectivityType") != "private",
             addresses=tuple(address for address in addresses if address is not None),
+            is_regional=row.text("AvailabilityMode") == "regional",
+            table_id=row.text("RouteTableId"),
         )
 
     def sender(self, address: Address, subnet: Subnet) -> Endpoint:
@@ -67,4 +72,16 @@ def source_rewritten(gateway: NatGateway, sender: Endpoint) -> NetFinding:
         f"behind {gateway.id}, packets of {sender.name} come from {addresses}, like those of every host that uses it.",
         evidence=(gateway.id,),
         fix="hsmctl net exposure",
+    )
+
+
+def unknown_regional_source(gateway: NatGateway, target: str) -> NetFinding:
+    """Without a subnet, a gateway has no known address by which rules and the reply's routes could be checked."""
+    return make_finding(
+        FindingCode.RT_MIDDLEBOX,
+        Direction.FORWARD,
+        f"the regional NAT gateway {gateway.id} sends the packets on to {target} ({gateway.table_id}). Their source"
+        " address is unknown from there, so the rest of the path was not checked.",
+        evidence=(gateway.id, gateway.table_id, target),
+        fix="hsmctl net probe",
     )

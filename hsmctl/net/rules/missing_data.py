@@ -37,12 +37,12 @@ ACTIONS: Mapping[str, str] = {
 
 
 def not_read(section: str, what: str, direction: Direction) -> NetFinding:
-    """Finding: `what` could not be checked because its section was not read."""
+    """Finding: `what` could not be checked because the snapshot lacks it; `add_reason` says why."""
     action = ACTIONS[section]
     finding = make_finding(
         FindingCode.PERMISSION_GAP,
         direction,
-        f"{what} is not in the snapshot, so it was not checked: {action} was denied or not called.",
+        f"{what} was not checked.",
         evidence=(what.split()[-1],),
         fix="hsmctl net collect -o FILE",
     )

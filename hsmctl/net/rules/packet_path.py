@@ -104,7 +104,9 @@ class PacketPath:
     def avoids(self, route: Route) -> bool:
         """Whether the route leads to a public NAT gateway that counts as a dead end."""
         gateway = self.snapshot.nat_gateways.get(route.target)
-        return self.flow.avoids_public_nat and gateway is not None and gateway.public
+        if gateway is None or not gateway.public:
+            return False
+        return self.flow.avoids_public_nat or self.snapshot.is_dead_end(gateway, self.destination.address)
 
     def replace_sender(self, sender: Endpoint) -> None:
         """Go on with the address of a NAT gateway."""

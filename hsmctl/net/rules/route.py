@@ -134,6 +134,14 @@ def unread_lists(table: RouteTable) -> Iterator[str]:
     return (route.prefix_list for route in table.routes if route.unread)
 
 
+def private_target(table: RouteTable, address: Address) -> str:
+    """Where the table sends packets for a private address; "" if it drops them, or sends them to the internet."""
+    choice = choose_route(table, address)
+    if choice is None or choice.route.kind is TargetKind.INTERNET or choice.route.state == "blackhole":
+        return ""
+    return choice.route.target
+
+
 def _rank(route: Route) -> int:
     """Among equal prefixes: static, then prefix list, then propagated."""
     if route.propagated:

@@ -20,14 +20,15 @@ from hsmctl.net.rules.endpoint import Instance, Interface, Subnet, Vpc
 from hsmctl.net.rules.json_row import IncompleteRow, Row, malformed, row_of
 from hsmctl.net.rules.middleboxes import FirewallEndpoint, NatGateway
 from hsmctl.net.rules.peering import Peering
-from hsmctl.net.rules.route import RouteTable, table_users
-from hsmctl.net.rules.security_group import SecurityGroup
+from hsmctl.net.rules.route import RouteTable, private_target, table_users, unread_lists
+from hsmctl.net.rules.security_group import PrefixLists, SecurityGroup
 from hsmctl.net.rules.transit_gateway import (
     Attachment,
     TransitGateway,
     TransitTable,
     VpcAttachment,
     choose_route,
+    missing_lists,
     read_table,
 )
 from hsmctl.net.rules.vpn import Vpn
@@ -76,6 +77,8 @@ class Snapshot:
     """By transit gateway and attachment: both gateways of a peering use the same attachment id."""
     vpc_attachments: tuple[VpcAttachment, ...] | None
     transit_tables: Mapping[str, TransitTable]
+    missing_transit_lists: Mapping[str, tuple[str, ...]]
+    """The unread prefix lists of each transit gateway route table; with one, it is not in `transit_tables`."""
     propagations: Mapping[str, frozenset[str] | None] | None
     """The attachments that propagate to each transit gateway route table."""
     vpn_gateways: Mapping[str, VpnGateway] | None
@@ -145,6 +148,11 @@ class Snapshot:
         if subnet.id in self.unread_tables:
             return None
         return self.tables.get(subnet.id) or self.tables.get(subnet.vpc_id)
+
+    def is_dead_end(self, gateway: NatGateway, address: Address) -> bool:
+        """Whether the own route table of a regional NAT gateway certainly has no way to a private address."""
+        table = self.tables.get(gateway.id)
+        return table is not None and not any(unread_lists(table)) and not private_target(table, address)
 
     def vpc_attachment(self, gateway_id: str, vpc_id: str) -> VpcAttachment | None:
         """The attachment of this VPC to this transit gateway, preferably one that works, or None."""
@@ -224,21 +232,27 @@ def read_snapshot(document: object, account: str = "") -> Snapshot:
     attachments_by_key = None
     if attachments is not None:
         attachments_by_key = {(attachment.gateway_id, attachment.id): attachment for attachment in attachments}
+    nat_gateways = reader.by_id("NatGateways", NatGateway.read) or {}
+    tables_by_user = {user: table for table in tables.values() for user in table.users}
+    for gateway in nat_gateways.values():
+        if gateway.table_id in tables:
+            tables_by_user[gateway.id] = tables[gateway.table_id]
     return Snapshot(
         vpcs=reader.by_id("Vpcs", Vpc.read) or {},
         subnets=subnets,
-        tables={user: table for table in tables.values() for user in table.users},
+        tables=tables_by_user,
         acls={subnet_id: acl for acl in acls.values() for subnet_id in acl.subnet_ids},
         groups=groups,
         interfaces=reader.by_id("NetworkInterfaces", Interface.read),
         instances=reader.by_id("Instances", Instance.read),
-        nat_gateways=reader.by_id("NatGateways", NatGateway.read) or {},
+        nat_gateways=nat_gateways,
         firewall_endpoints=reader.by_id("VpcEndpoints", FirewallEndpoint.read) or {},
         peerings=reader.by_id("VpcPeeringConnections", Peering.read),
         transit_gateways=reader.by_id("TransitGateways", TransitGateway.read) or {},
         attachments=attachments_by_key,
         vpc_attachments=reader.values("TransitGatewayVpcAttachments", VpcAttachment.read),
-        transit_tables=dict(_read_transit_tables(row)),
+        transit_tables=dict(_read_transit_tables(row, lists)),
+        missing_transit_lists={name: missing_lists(rows, lists) for name, rows in _tables(row, "TgwRoutes")},
         propagations=_read_propagations(row),
         vpn_gateways=reader.by_id("VpnGateways", VpnGateway.read),
         vpns=reader.by_id("VpnConnections", Vpn.read),
@@ -316,14 +330,12 @@ def _tables(row: Row, section: str) -> Iterator[tuple[str, tuple[Row, ...]]]:
     return ((name, lists_by_name.rows(name)) for name in lists_by_name.value if lists_by_name.has(name))
 
 
-def _read_transit_tables(row: Row) -> Iterator[tuple[str, TransitTable]]:
-    """The route tables of transit gateways; one with a route that lacks members was not read."""
+def _read_transit_tables(row: Row, lists: PrefixLists) -> Iterator[tuple[str, TransitTable]]:
+    """The route tables of transit gateways; one with a route that lacks members or its prefix list was not read."""
     for name, rows in _tables(row, "TgwRoutes"):
+        routes = [route for route in rows if route.has("TransitGatewayAttachments") or route.has("State")]
         with suppress(IncompleteRow):
-            yield (
-                name,
-                read_table(route for route in rows if route.has("TransitGatewayAttachments") or route.has("State")),
-            )
+            yield name, read_table(routes, lists)
 
 
 def _read_lists(row: Row) -> Iterator[tuple[str, tuple[Cidr, ...]]]:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from hsmctl.net.rules.cidr import Address, Cidr, PrefixMap
 from hsmctl.net.rules.json_row import Row
-from hsmctl.net.rules.security_group import GroupReferences
+from hsmctl.net.rules.security_group import GroupReferences, PrefixLists
 
 NO_REFERENCING_ZONE = "use1-az3"
 """The only zone without security group referencing through a transit gateway."""
@@ -134,11 +134,11 @@ class TransitRoute:
     """Attachment id, resource type and resource id of each next hop."""
 
     @classmethod
-    def read(cls, row: Row) -> TransitRoute:
-        """The route of a SearchTransitGatewayRoutes row."""
+    def read(cls, row: Row, cidr: Cidr) -> TransitRoute:
+        """The route of a SearchTransitGatewayRoutes row for one of its prefixes."""
         hops = row.rows("TransitGatewayAttachments")
         return cls(
-            cidr=row.need_cidr("DestinationCidrBlock"),
+            cidr=cidr,
             kind=row.text("Type"),
             state=row.text("State"),
             prefix_list=row.text("PrefixListId"),
@@ -152,9 +152,28 @@ class TransitRoute:
 TransitTable = PrefixMap[TransitRoute]
 
 
-def read_table(rows: Iterable[Row]) -> TransitTable:
+def read_table(rows: Iterable[Row], lists: PrefixLists) -> TransitTable:
     """The routes of one transit gateway route table."""
-    return PrefixMap((route.cidr, route) for route in map(TransitRoute.read, rows))
+    return PrefixMap((cidr, TransitRoute.read(row, cidr)) for row in rows for cidr in _destinations(row, lists))
+
+
+def missing_lists(rows: Iterable[Row], lists: PrefixLists) -> tuple[str, ...]:
+    """The prefix lists that these routes need, and that were not read."""
+    return tuple(list_id for list_id in map(_destination_list, rows) if list_id and list_id not in lists)
+
+
+def _destinations(row: Row, lists: PrefixLists) -> tuple[Cidr, ...]:
+    list_id = _destination_list(row)
+    if list_id in lists:
+        return lists[list_id]
+    return (row.need_cidr("DestinationCidrBlock"),)
+
+
+def _destination_list(row: Row) -> str:
+    """The prefix list of a route that names no prefix. AWS does not say whether it lists each entry instead."""
+    if row.text("DestinationCidrBlock"):
+        return ""
+    return row.text("PrefixListId")
 
 
 def choose_route(table: TransitTable, address: Address) -> TransitRoute | None:

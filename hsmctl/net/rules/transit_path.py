@@ -144,7 +144,10 @@ def _look_up(path: PacketPath, gateway_id: str, attachment_id: str) -> TransitRo
     if route and route.attachments:
         _, _, leads_to = route.attachments[0]
     path.add_hop(HopKind.TRANSIT_GATEWAY_TABLE, attachment.table_id, leads_to)
-    if table is None:
+    list_ids = path.snapshot.missing_transit_lists.get(attachment.table_id)
+    if list_ids:
+        path.add_findings(*(not_read("PrefixLists", f"prefix list {list_id}", path.direction) for list_id in list_ids))
+    elif table is None:
         path.add_findings(not_read("TgwRoutes", f"transit gateway route table {attachment.table_id}", path.direction))
     elif route is None:
         path.add_findings(*_why_no_route(path, gateway_id, attachment.table_id))

@@ -10,12 +10,12 @@ from collections.abc import Callable, Iterator
 
 from hsmctl.net.rules.endpoint import Subnet
 from hsmctl.net.rules.finding import Direction, HopKind, NetFinding, NetVerdict, verdict_of
-from hsmctl.net.rules.middleboxes import source_rewritten
+from hsmctl.net.rules.middleboxes import NatGateway, source_rewritten, unknown_regional_source
 from hsmctl.net.rules.missing_data import not_read, of_other_account
 from hsmctl.net.rules.on_premises import SiteGateway, site_gateways
 from hsmctl.net.rules.packet_path import PacketFlow, PacketPath
 from hsmctl.net.rules.peering import check_far_end, check_state, references_across
-from hsmctl.net.rules.route import Route, TargetKind, choose_route, unread_lists
+from hsmctl.net.rules.route import Route, TargetKind, choose_route, private_target, unread_lists
 from hsmctl.net.rules.route_findings import (
     ambiguous_prefix_lists,
     check_route_state,
@@ -285,7 +285,10 @@ def _through_nat(path: PacketPath, subnet: Subnet, route: Route) -> None:
     )
     if gateway is None or gateway_subnet is None or not gateway.addresses:
         path.add_hop(HopKind.APPLIANCE, route.target, via=True)
-        path.add_findings(_unread_device(path, "NatGateways", subnet, route))
+        if gateway is not None and gateway.is_regional:
+            path.add_findings(_behind_regional_nat(path, gateway))
+        else:
+            path.add_findings(_unread_device(path, "NatGateways", subnet, route))
         path.has_unknown_source = True
         return
     if gateway.public and path.public_nat_step is None:
@@ -295,6 +298,17 @@ def _through_nat(path: PacketPath, subnet: Subnet, route: Route) -> None:
     path.add_findings(source_rewritten(gateway, path.flow.source))
     path.replace_sender(gateway.sender(path.choose(gateway.addresses), gateway_subnet))
     _leave(path, gateway_subnet)
+
+
+def _behind_regional_nat(path: PacketPath, gateway: NatGateway) -> NetFinding:
+    """Why the path is unknown behind a regional gateway that is no dead end."""
+    table = path.snapshot.tables.get(gateway.id)
+    if table is None:
+        return not_read("RouteTables", f"the route table of {gateway.id}", path.direction)
+    list_id = next(unread_lists(table), "")
+    if list_id:
+        return not_read("PrefixLists", f"prefix list {list_id}", path.direction)
+    return unknown_regional_source(gateway, private_target(table, path.destination.address))
 
 
 def _unread_device(path: PacketPath, section: str, subnet: Subnet, route: Route) -> NetFinding:

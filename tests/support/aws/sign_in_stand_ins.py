@@ -28,6 +28,7 @@ class SignInServer(ThreadingHTTPServer):
         self.codes = {"123456"}
         """The MFA codes that are valid; each works once."""
         self.life = timedelta(hours=1)
+        self.expired_code = "ExpiredTokenException"
         self.expired_keys: set[str] = set()
         self.assumed: list[tuple[str, str]] = []
         """The access key that asked, and the name of the role."""
@@ -99,7 +100,7 @@ class _Handler(BaseHTTPRequestHandler):
             return
         self.server.keys.append(key)
         if key in self.server.expired_keys:
-            self._send(400, json.dumps({"__type": "ExpiredTokenException", "message": "The token is expired"}))
+            self._send(400, json.dumps({"__type": self.server.expired_code, "message": "The token is expired"}))
         elif query.get("Action") == "GetCallerIdentity":
             self._result("GetCallerIdentity", f"<Account>{ACCOUNT}</Account><Arn>arn:aws:iam::{ACCOUNT}:user/a</Arn>")
         else:
