@@ -4,19 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, DeviceError, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals
 from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import KEY_USAGE, approvals
 from hsmctl.host.rules.user import Role
 from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.io.public_keys import verified
+from hsmctl.key.key_pairs import known_public_key, reported_public_key
 from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.key.rules.cli_key_words import sign_words
 from hsmctl.key.rules.share_checks import key_approvers
 from hsmctl.key.share import only_report
 from hsmctl.key.signatures import Signature
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import signature_input
+from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import find_one
@@ -40,10 +44,16 @@ class ApprovedSignatures(Service):
         Raises:
             UsageError: The token is not a cluster, or the algorithm takes no approvals.
             Conflict: The key may not sign, its quorum is unknown, or it has too few approvers.
+            DeviceError: The public key does not verify the signature.
         """
-        replica, key = self.connection.token_opener.look(
-            replicas, seconds, lambda replica, token: (replica, find_one(token, name, options.signers, replica.name))
-        )
+
+        def look(replica: Replica, token: Token) -> tuple[Replica, Key, bytes]:
+            key = find_one(token, name, options.signers, replica.name)
+            if key.identity.object_class is not ObjectClass.PRIVATE:
+                return replica, key, b""
+            return replica, key, known_public_key(token, key) or reported_public_key(token, key)
+
+        replica, key, public_key = self.connection.token_opener.look(replicas, seconds, look)
         if not replica.cluster_id:
             why = f"only the keys of a cluster have a quorum, and {replica.name} names no cluster"
             raise UsageError("--bundle", why, "omit it")
@@ -52,7 +62,8 @@ class ApprovedSignatures(Service):
         what = f"cannot sign with {key.identity}"
         if "sign" not in key.attributes:
             raise Conflict(what, "the key does not permit signing", "choose another key")
-        digest = signature_input(signing, parts, prehashed=options.prehashed).removeprefix(signing.prefix)
+        signed_input = signature_input(signing, parts, prehashed=options.prehashed)  # for rsa-pkcs, the DigestInfo
+        digest = signed_input.removeprefix(signing.prefix)
         login = self.connection.login(replica)
         with (
             self.connection.console.open(replica.cluster_id) as console,
@@ -76,9 +87,22 @@ class ApprovedSignatures(Service):
                 key_reference=report.reference,
             )
             approval = yield from self.use(Approvals).collect(session, request, needed, approvers)
-            signature = session.sign(words, report.reference, digest, approval)
+            signature = session.sign(words, report.reference, signed_input, approval)
+        warning = ""
+        if not public_key:
+            warning = (
+                f"the signature was not verified, because the token does not show the public key of {key.identity}"
+            )
+        elif not verified(public_key, signing, signed_input, signature):
+            why = "its public key does not verify the signature that cloudhsm-cli returned"
+            raise DeviceError(what, why, "check the version of cloudhsm-cli: hsmctl client check")
         if options.der:
             signature = KeyFormats().der_signature(signature)
         return Signature(
-            key=key, replica=replica.cluster_id, algorithm=signing.algorithm, hash=signing.hash, signature=signature
+            key=key,
+            replica=replica.cluster_id,
+            algorithm=signing.algorithm,
+            hash=signing.hash,
+            signature=signature,
+            warning=warning,
         )

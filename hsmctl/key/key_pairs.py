@@ -55,7 +55,7 @@ def public_key_of(token: Token, key: Key) -> bytes:
         candidates = (shown_public_key(token, half) for half in _possible_halves(token, key))
         if public_key := _proved(token, key, candidates):
             return public_key
-    elif reported := _reported_public_key(token, key):
+    elif reported := reported_public_key(token, key):
         return reported
     raise _missing(key)
 
@@ -127,7 +127,7 @@ def _possible_halves(token: Token, key: Key) -> Iterator[Key]:
     yield from (public for public in chain(unpaired, unproved) if may_be_pair(key, public))
 
 
-def _reported_public_key(token: Token, key: Key) -> bytes:
+def reported_public_key(token: Token, key: Key) -> bytes:
     """The public key that the token's own values join to a key that cannot sign."""
     _, public, joined_by = group_of(key, token.inventory().keys)
     is_sure = len(public) == 1 and joined_by in (JoinedBy.PUBLIC_VALUE, JoinedBy.CHECK_VALUE)

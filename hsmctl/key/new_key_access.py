@@ -17,9 +17,8 @@ from hsmctl.key.rules.cli_key_words import generate_words, unwrap_words
 from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.key.rules.share_checks import is_as_wanted, user_check
 from hsmctl.key.share import KeyShare, only_report
-from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.key import CLASSES, Identity, Key, KeySpec, ObjectClass
+from hsmctl.token.rules.key import CLASSES, Identity, Key, KeySpec
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.pkcs11_uri import uri_of
@@ -86,7 +85,7 @@ class NewKeyAccess(Service):
         return self._listed(token, identity)
 
     def share(self, replica: Replica, key: Key, access: KeyAccess) -> ReportedKey:
-        """Share a new key and its public key where they are not yet, and return its checked report.
+        """Share a new key where it is not yet, and return its checked report.
 
         Raises:
             Partial: The key exists, but not with these users or this quorum.
@@ -94,10 +93,6 @@ class NewKeyAccess(Service):
         try:
             with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_console, session):
                 report = _shared(session, only_report(session, key), access.users)
-                if key.identity.object_class is ObjectClass.PRIVATE:
-                    for public in reported_keys(session, key.identity._replace(object_class=ObjectClass.PUBLIC)):
-                        if public.owners.keys() == report.owners.keys():
-                            _shared(session, public, access.users)
         except HsmctlError as error:
             users = " ".join(f"--with {user}" for user in access.users)
             fix = f"hsmctl key share {shell_word(uri_of(key.identity))} {users}"

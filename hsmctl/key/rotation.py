@@ -111,7 +111,8 @@ class KeyRotation(Service):
         if access.wanted.has_quorum:
             generate_words(spec, access.wanted)  # refuses a type or label that cloudhsm-cli is not given
         create = create_step(spec, old, token_inputs, access.wanted)
-        sharing = [_share_step(identity, user, token_inputs) for user in access.wanted.users for identity in identities]
+        (shared,) = (identity for identity in identities if identity.object_class is not ObjectClass.PUBLIC)
+        sharing = [_share_step(shared, user, token_inputs) for user in access.wanted.users]
         needed_for = None
         if disable:
             needed_for = "disable the old key"

@@ -31,8 +31,7 @@ from hsmctl.key.rules.share_checks import (
     user_check,
 )
 from hsmctl.key.rules.sharing import Reports
-from hsmctl.token.rules.key import Key
-from hsmctl.token.rules.key_pairs import group_pairs
+from hsmctl.token.rules.key import Key, ObjectClass
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
@@ -42,39 +41,36 @@ class KeyShare(Service):
     """Plans and runs changes of who can use a key."""
 
     def plan(self, scope: ChangeScope, choose: ChooseKeys, wanted: SharingWanted, *, seconds: float) -> Plan:
-        """Share or unshare keys, with the public keys that their owner has for them.
+        """Share or unshare keys. Public keys are left out, because every crypto user can use them.
 
         Raises:
             UsageError: The token is not a cluster.
-            Conflict: No key was chosen, cloudhsm-cli does not list one exactly once, or a user does not exist.
+            Conflict: No private or secret key was chosen, one is not listed exactly once, or a user does not exist.
         """
         if scope.cluster_id is None:
             why = f"only CloudHSM shares keys between users, and {scope.replicas[0].name} names no cluster"
             raise UsageError(f"cannot {wanted.verb} keys", why, "hsmctl token list")
-        replica, token, keys, chosen = self.use(KeyChange).chosen(scope, choose, seconds)
+        replica, token, _, chosen = self.use(KeyChange).chosen(scope, choose, seconds)
         owner = self.connection.login(replica).user.lower()
-        chosen_keys = set(chosen)
-        public_keys = [public for group in group_pairs(keys) if group.key in chosen_keys for public in group.public]
-        halves = [public for public in public_keys if public not in chosen_keys]
+        shareable = [key for key in chosen if key.identity.object_class is not ObjectClass.PUBLIC]
+        if not shareable:
+            why = "every crypto user can use every public key"
+            raise Conflict(f"cannot {wanted.verb} a public key", why, "name a private or secret key: hsmctl key list")
         with self.use(ClusterKeys).session(replica, seconds) as (console, session):
             users = console.users()
             connected = len(console.hsms())
-            listed = reports_for(session, (*chosen, *halves))
-        reports = [_only_one(key, listed) for key in chosen]
-        for half in halves:
-            candidates = matching(half, listed)
-            if len(candidates) == 1 and owner in candidates[0].owners:
-                reports.append(candidates[0])
+            listed = reports_for(session, shareable)
+        reports = [_only_one(key, listed) for key in shareable]
         preconditions = (
             self.reaches_all(scope.cluster_id, console.host, connected),
             *(user_check(find(users, name), owner, shared=wanted.shared) for name in wanted.users),
             *(check for key in reports for check in key_checks(key, owner, wanted, users)),
         )
         steps = tuple(_step(key, user, wanted, token.inputs) for user in wanted.users for key in reports)
-        if len(chosen) == 1:
-            what = str(chosen[0].identity)
+        if len(shareable) == 1:
+            what = str(shareable[0].identity)
         else:
-            what = counted(len(chosen), "key")
+            what = counted(len(shareable), "key")
         title = f"{wanted.verb} {what} with {', '.join(wanted.users)}"
         return self.use(KeyChange).make_plan(title, scope, replica, steps, preconditions)
 

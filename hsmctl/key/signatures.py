@@ -43,6 +43,7 @@ class Signature:
     algorithm: str
     hash: str
     signature: bytes
+    warning: str = ""
 
 
 class KeySignatures(Service):

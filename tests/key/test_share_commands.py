@@ -125,3 +125,16 @@ def test_without_a_client_host_the_owner_is_unknown_and_a_reference_is_refused()
 def test_an_unknown_reference_and_a_filter_without_a_match_say_so() -> None:
     assert "no key with this key-reference" in hsmctl(cluster(), "key", "show", "0x01").err
     assert "matches the filter nothing" in hsmctl(cluster(), "key", "list", "--filter", "nothing").err
+
+
+def test_a_public_key_is_left_out(tmp_path: Path) -> None:
+    world = cluster()
+    (secret,) = world.consoles.cluster.keys
+    attributes = {"class": "public-key", "label": "db-partner", "id": "0x77"}
+    public = replace(secret, reference="0x77", label="db-partner", object_class="public-key", attributes=attributes)
+    world.consoles.cluster.keys = (secret, public)
+    ran = hsmctl(world, "key", "share", "--filter", "db-*", "--with", "bob", context=aws_context(), folder=tmp_path)
+    assert [key.shared for key in world.consoles.cluster.keys] == [{"bob": "full"}, {}], ran.err
+    ran = hsmctl(world, "key", "unshare", "db-partner", "--with", "bob", context=aws_context(), folder=tmp_path)
+    assert ran.code == ExitCode.CONFLICT
+    assert "every crypto user can use" in ran.err

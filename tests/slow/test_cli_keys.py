@@ -72,10 +72,10 @@ def test_pairs_with_the_same_labels_show_their_own_values() -> None:
     assert {f"0x{each}" for each in shown} == {each["attributes"]["check-value"] for each in reported}
 
 
-def test_a_pair_is_shared_as_a_whole() -> None:
+def test_only_the_private_half_of_a_pair_is_shared() -> None:
     pair("ec", "shop-private", "shop-public")
     hsmctl("key share shop-public --with bob")
-    assert data("key list --filter shop- --sharing", "values(sharing)[].shared_with") == [["bob"], ["bob"]]
+    assert sorted(data("key list --filter shop- --sharing", "values(sharing)[].shared_with")) == [[], ["bob"]]
     assert cli("crypto sign ecdsa --key-filter attr.label=shop-private --hash-function sha256 --data aGk=", "bob")
     hsmctl("key unshare shop-private --with bob")
     assert data("key list --filter shop- --sharing", "values(sharing)[].shared_with") == [[], []]
@@ -97,4 +97,14 @@ def test_a_key_with_a_quorum_is_shared_after_two_approvals() -> None:
         approvers = f"for _ in $(seq 300); do [ -e {verb}.json ] && break; sleep 0.2; done; {sign}"
         shell(f"({approvers}) & hsmctl key {verb} root-private --with carol --bundle {verb}.json && wait")
         assert data("key show root-private", "sharing.shared_with") == expected
+    pair("rsa", "code-private", "code-public", quorum)
+    for name, algorithm in (("code", "rsa-pkcs"), ("code", "rsa-pss"), ("root", "ecdsa")):
+        bundle = f"{algorithm}.json"
+        sign = "; ".join(f"hsmctl quorum sign {bundle} --user {user} --key {user}.pem" for user in ("ops_cu", "bob"))
+        approvers = f"for _ in $(seq 300); do [ -e {bundle} ] && break; sleep 0.2; done; {sign}"
+        options = f"--algorithm {algorithm} --bundle {bundle} --out {algorithm}.sig"
+        shell(f"({approvers}) & hsmctl key sign {name}-private message {options} && wait")
+        assert Path(f"{algorithm}.sig").exists()
+    hsmctl("key export code-public --out code.pem")
+    shell("openssl dgst -sha256 -verify code.pem -signature rsa-pkcs.sig message")
     hsmctl("key unshare root-private --with bob --bundle b.json", range(1, 10), "would remain")

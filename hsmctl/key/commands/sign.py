@@ -204,6 +204,8 @@ def _sign(
         written_to=str(out) if out else None,
     )
     code = session.show(SIGNED, document)
+    if signed.warning:
+        session.out.say(f"warning: {signed.warning}")
     if signed.algorithm == "ecdsa" and not options.der:
         session.out.say("note: the signature is raw (r and s), as in JWT; for OpenSSL, Java and Go, sign with --der")
     return code

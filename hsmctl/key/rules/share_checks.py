@@ -60,9 +60,9 @@ class SharingWanted:
 
 
 def is_as_wanted(key: ReportedKey, user: str, *, shared: bool) -> bool:
-    """Whether every connected HSM shares the key with the user, or none does."""
+    """Whether every connected HSM shares the key with the user, or none does. A public key needs no sharing."""
     if shared:
-        return key.shared.get(user) == FULL
+        return key.object_class == ObjectClass.PUBLIC or key.shared.get(user) == FULL
     return user not in key.shared
 
 

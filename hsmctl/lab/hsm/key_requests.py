@@ -69,7 +69,7 @@ def _shown(hsm: Administration, key: HsmKey, *, full: bool) -> dict[str, object]
     shown: dict[str, object] = {
         "reference": key.reference,
         "owner": key.owner,
-        "shared": key.sharers,
+        "shared": () if key.public else key.sharers,
         "attributes": attributes,
     }
     if full:
@@ -160,11 +160,13 @@ def _share(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     user = _sharer(hsm, args["username"])
     with hsm.node.lock:
         key = hsm.node.keyring.owned(str(args["reference"]), client.user)
+        _check_can_be_shared(key)
         if len({*key.sharers, user}) > _MOST_SHARERS:
             raise Refused("", "The key is shared with the maximum number of users")  # UNCONFIRMED wording
         if not args.get("is_new"):
             _approve(hsm, client, key, MANAGEMENT, args)
-        hsm.node.keyring.share(key, user)
+        for half in hsm.node.keyring.with_public_keys(key):
+            hsm.node.keyring.share(half, user)
         hsm.node.lock.look_again()
     hsm.log_key_change("share", key.name)
     return {}
@@ -173,11 +175,18 @@ def _share(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
 def _unshare(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     with hsm.node.lock:
         key = hsm.node.keyring.owned(str(args["reference"]), client.user)
+        _check_can_be_shared(key)
         _approve(hsm, client, key, MANAGEMENT, args)
-        hsm.node.keyring.unshare(key, str(args["username"]).lower())
+        for half in hsm.node.keyring.with_public_keys(key):
+            hsm.node.keyring.unshare(half, str(args["username"]).lower())
         hsm.node.lock.look_again()
     hsm.log_key_change("share", key.name)
     return {}
+
+
+def _check_can_be_shared(key: HsmKey) -> None:
+    if key.public:
+        raise Refused("", "Public keys can not be shared")  # UNCONFIRMED for SDK 5 (cloudhsm_mgmt_util-shareKey)
 
 
 def _sharer(hsm: Administration, name: object) -> str:

@@ -42,7 +42,7 @@ def _sign(key: StoredObject, _: StoredObject | None, args: Arguments, token_key:
     from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 
     algorithm = str(args["algorithm"])
-    data = base64.b64decode(args["data"])
+    data = _signed_data(args)
     signer = private_key(key, token_key)
     digest = _digest(args)
     if algorithm == "ecdsa" and isinstance(signer, ec.EllipticCurvePrivateKey):
@@ -64,7 +64,8 @@ def _verify(key: StoredObject, _: StoredObject | None, args: Arguments, token_ke
 
     algorithm = str(args["algorithm"])
     verifier = public_key(key, token_key)
-    data, signature = (base64.b64decode(args[name]) for name in ("data", "signature"))
+    data = _signed_data(args)
+    signature = base64.b64decode(args["signature"])
     half = len(signature) // 2
     try:
         if algorithm == "ecdsa" and isinstance(verifier, ec.EllipticCurvePublicKey):
@@ -169,6 +170,23 @@ def _digest(args: Arguments) -> HashAlgorithm:
     return digest
 
 
+def _signed_data(args: Arguments) -> bytes:
+    """The message or its digest, which rsa-pkcs takes in a DigestInfo (cloudhsm_cli-crypto-sign-rsa-pkcs)."""
+    from asn1crypto.algos import DigestInfo
+
+    data = base64.b64decode(args["data"])
+    if not args.get("is_digest"):
+        return data
+    hashing = _digest(args)
+    digest = data[-hashing.digest_size :]
+    expected = digest
+    if args["algorithm"] == "rsa-pkcs":
+        expected = DigestInfo({"digest_algorithm": {"algorithm": hashing.name}, "digest": digest}).dump()
+    if data != expected or len(digest) != hashing.digest_size:
+        raise Refused("", f"The data is no {hashing.name} digest for {args['algorithm']}")  # UNCONFIRMED
+    return digest
+
+
 def _hashing(args: Arguments) -> HashAlgorithm | Prehashed:
     """How the data is hashed: not at all if it is the digest."""
     from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
@@ -176,8 +194,6 @@ def _hashing(args: Arguments) -> HashAlgorithm | Prehashed:
     digest = _digest(args)
     if not args.get("is_digest"):
         return digest
-    if len(base64.b64decode(args["data"])) != digest.digest_size:
-        raise Refused("", f"The data is no {digest.name} digest")  # UNCONFIRMED wording
     return Prehashed(digest)
 
 

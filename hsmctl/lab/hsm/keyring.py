@@ -15,7 +15,12 @@ from typing import NamedTuple
 from hsmctl.agent.inventory import Refused
 from hsmctl.lab.hsm import key_attributes
 from hsmctl.lab.hsm.key_quorum import CKA_QUORUM, KeyQuorum
-from hsmctl.lab.hsm.key_value import octet_string, private_values, secret_check_value, stored_values
+from hsmctl.lab.hsm.key_value import (
+    octet_string,
+    private_values,
+    secret_check_value,
+    stored_values,
+)
 from hsmctl.lab.hsm.object_file import (
     CKA_CHECK_VALUE,
     CKA_CLASS,
@@ -27,6 +32,7 @@ from hsmctl.lab.hsm.object_file import (
     CKA_PUBLIC_EXPONENT,
     CKA_VALUE,
     CKA_VALUE_LEN,
+    CKO_PRIVATE_KEY,
     CKO_PUBLIC_KEY,
     Attribute,
     IncompleteObject,
@@ -162,6 +168,18 @@ class Keyring:
         """Delete a key and its shared copies."""
         for user in (key.owner, *key.sharers):
             remove_object(self._tokens / user, key.name)
+
+    def with_public_keys(self, key: HsmKey) -> list[HsmKey]:
+        """A key and its public halves. Anyone may use those, but SoftHSM shows a user only what is in its token."""
+        if key.stored.number(CKA_CLASS) != CKO_PRIVATE_KEY:
+            return [key]
+        pair = self._pair_of(key)
+        public_keys = [other for other in self._all() if other.public and other.owner == key.owner]
+        return [key, *(half for half in public_keys if self._pair_of(half) == pair)]
+
+    def _pair_of(self, key: HsmKey) -> object:
+        attributes = key_attributes.attributes(key.stored, self.token_key)
+        return attributes.get("check-value", attributes["id"])
 
     def share(self, key: HsmKey, user: str) -> None:
         """Share a key with a user, who gets a copy."""

@@ -53,6 +53,8 @@ class MemoryCluster:
     """The services for which HSMs have different quorum values."""
     tokens: dict[str, tuple[str, str]] = field(default_factory=dict)
     """The user and service of each open token."""
+    signatures: dict[bytes, bytes] = field(default_factory=dict)
+    """What `crypto sign` answers, by its data."""
     made: int = 0
     """How many tokens were created."""
     trusted_cas: dict[str, str] = field(default_factory=dict)
@@ -222,6 +224,9 @@ class MemorySession:
             return replace(key, attributes={**key.attributes, name: kept}, differing=differing, label=label)
 
         self._change_key(reference, changed, approval)
+
+    def sign(self, words: Sequence[str], reference: str, data: bytes, approval: Approval | None) -> bytes:
+        return self._cluster.signatures[data]
 
     def share_key(self, reference: str, user: str, approval: Approval | None = None) -> None:
         self._change_key(reference, lambda key: replace(key, shared={**key.shared, user: "full"}), approval)

@@ -6,7 +6,7 @@ Its keys are plain values and its cryptography is a digest, which is enough to t
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from hashlib import sha256
 
 from hsmctl.base.errors import DeviceError
@@ -16,6 +16,13 @@ from hsmctl.token.rules.key_data import Template, Value
 from hsmctl.token.rules.mechanism import KeyOutput, Mechanism, MechanismInfo, Speed, TokenFacts, Tried
 
 OFFERED = ("AES_GCM", "AES_CBC", "AES_KEY_WRAP_PAD", "ECDSA", "RSA_PKCS", "SHA256_HMAC")
+
+
+@dataclass(frozen=True, kw_only=True)
+class RsaKey(Key):
+    """A key that shows its public values."""
+
+    modulus: bytes
 
 
 class FakeObjects:
@@ -28,6 +35,8 @@ class FakeObjects:
         return tuple(key for key in self._own if _fits(key, template))
 
     def values(self, key: Key) -> Mapping[str, bytes]:
+        if isinstance(key, RsaKey):
+            return {"modulus": key.modulus, "public_exponent": b"\1\0\1"}
         return {"value": key.identity.label} if self._own.count(key) else {}
 
     def create(self, template: Template) -> Key:
