@@ -21,6 +21,7 @@ from hsmctl.cluster.rules.backup import (
     can_be_deleted,
     check_accounts,
     checked,
+    copy_can_be_deleted,
     is_ready,
     shared_with,
     sharing_policy,
@@ -326,9 +327,11 @@ class Backups(Service):
 
     def _deletable(self, backup: Backup) -> Precondition:
         """Check whether the backup can be deleted now."""
-        if not backup.cluster_id:  # a copy from another region
-            return can_be_deleted(backup, (), None, self.drills(), self.plane.region)
-        cluster = next(iter(self.plane.clusters([backup.cluster_id])), None)
+        cluster = None
+        if backup.cluster_id:
+            cluster = next(iter(self.plane.clusters([backup.cluster_id])), None)
+        if not backup.cluster_id or (cluster is None and backup.source_region):
+            return copy_can_be_deleted(backup, self.plane.backups(), self.drills(), self.plane.region)
         backups = self.plane.backups(backup.cluster_id)
         return can_be_deleted(backup, backups, cluster, self.drills(), self.plane.region)
 

@@ -114,6 +114,25 @@ def test_a_backup_that_is_still_needed_cannot_be_deleted(cluster: Cluster, name:
     assert all(backup.state is BackupState.READY for backup in outside.plane.backup_list)
 
 
+@pytest.mark.parametrize("cluster_id", ["", "cluster-far"])
+@pytest.mark.parametrize(
+    ("other", "why"),
+    [
+        ({}, ""),
+        ({"state": BackupState.PENDING_DELETION}, "it is the only"),
+        ({"source_cluster": "cluster-other", "cluster_id": ""}, "it is the only"),
+        ({"created": NOW - timedelta(days=1)}, "it is the newest"),
+    ],
+)
+def test_a_region_keeps_its_newest_copy(cluster_id, other, why, tmp_path: Path) -> None:
+    outside, connection = opened(world.three_hsms(), tmp_path)
+    source = {"source_region": "eu-west-1", "source_cluster": "cluster-far"}
+    copy = Backup(backup_id=OLDER, state=BackupState.READY, cluster_id=cluster_id, created=NOW, **source)
+    outside.plane.backup_list = (copy, replace(copy, backup_id=NEWEST, **other))
+    unmet = connection.use(Backups).plan_delete(copy).unmet
+    assert "".join(check.why for check in unmet).partition(" READY")[0] == why
+
+
 def test_a_backup_that_became_the_newest_cannot_be_deleted(tmp_path: Path) -> None:
     outside, connection, _ = two(world.three_hsms(), tmp_path)
     plan = connection.use(Backups).plan_delete(connection.use(Backups).show(OLDER))

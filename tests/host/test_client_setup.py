@@ -191,3 +191,13 @@ def test_two_files_with_one_name_are_two_components(folder: Path, monkeypatch: p
         monkeypatch.setenv("CLOUDHSM_CONFIG_FILENAME", str(file))
         components = clients(folder).look("local").components
         assert [(component.name, component.own_tool) for component in components] == expected
+
+
+@pytest.mark.parametrize(
+    ("version", "is_faulty"), [("5.16.2", False), ("5.17.0", True), ("5.18.0-1", True), ("5.18.1", False)]
+)
+def test_the_provider_that_breaks_workers_is_named(version, is_faulty):
+    level, says = judge_release(version, "hsm2m.medium", "openssl-provider")
+    assert (level is FindingLevel.WARN) == is_faulty
+    assert ("fixed in 5.18.1" in says) == is_faulty
+    assert "NGINX" not in judge_release(version, "hsm2m.medium", "pkcs11")[1]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -11,6 +12,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from cryptography.utils import CryptographyDeprecationWarning
 from cryptography.x509.oid import NameOID
 
 from hsmctl.base.errors import Denied, UsageError
@@ -121,9 +123,11 @@ def verify_csr(csr: str | None, owner: NamedCertificate) -> Statement:
 def _certificates(data: bytes) -> list[x509.Certificate]:
     """All certificates in a PEM or DER file; none if it holds something else."""
     try:
-        if b"-----BEGIN" in data:
-            return x509.load_pem_x509_certificates(data)
-        return [x509.load_der_x509_certificate(data)]
+        # Marvell's roots of 2024 have the serial number 0, which RFC 5280 forbids.
+        with warnings.catch_warnings(action="ignore", category=CryptographyDeprecationWarning):
+            if b"-----BEGIN" in data:
+                return x509.load_pem_x509_certificates(data)
+            return [x509.load_der_x509_certificate(data)]
     except ValueError:
         return []
 

@@ -71,26 +71,53 @@ def can_be_deleted(
     """The backup can be deleted: it is not the newest READY one, and the cluster's keys are also in HSMs."""
     objection = ""
     fix = "delete an older backup instead: hsmctl backup list"
-    newest = None
-    if backup.cluster_id:
-        newest = newest_ready(backups, backup.cluster_id)
-    if backup.cluster_id and (cluster is None or cluster.state is ClusterState.DELETED):
+    newest = newest_ready(backups, backup.cluster_id)
+    if cluster is None or cluster.state is ClusterState.DELETED:
         objection = f"{backup.cluster_id} is deleted: its keys exist only in backups"
         fix = f"hsmctl does not delete it; only to destroy the keys: {aws_deletion(backup.backup_id, region)}"
-    elif cluster is not None and not existing_hsms(cluster):
+    elif not existing_hsms(cluster):
         objection = f"{cluster.cluster_id} has no HSMs: its keys exist only in backups"
         fix = "keep its backups until it has an HSM again, or is deleted"
     elif newest is not None and newest.backup_id == backup.backup_id:
         objection = f"it is the newest READY backup of {backup.cluster_id}"
-    elif backup.cluster_id and newest_ready(without_failed(backups, drills), backup.cluster_id) == backup:
+    elif newest_ready(without_failed(backups, drills), backup.cluster_id) == backup:
         objection = f"every newer backup of {backup.cluster_id} failed a restore drill"
+    return _deletion_check(backup, objection, "a newer backup is READY", fix)
+
+
+def copy_can_be_deleted(
+    copy: Backup, backups: Sequence[Backup], drills: Sequence[PastDrill], region: str
+) -> Precondition:
+    """A copy from another region can be deleted if this region keeps a backup of its cluster that is no older."""
+    cluster_id = copy.source_cluster or copy.cluster_id
+    others = [
+        backup
+        for backup in backups
+        if cluster_id
+        and cluster_id in (backup.source_cluster, backup.cluster_id)
+        and backup.state is BackupState.READY
+        and backup.backup_id != copy.backup_id
+    ]
+    successors = [backup for backup in others if backup.created and copy.created and backup.created >= copy.created]
+    objection = ""
+    if not others:
+        objection = f"it is the only READY backup of {cluster_id or 'its cluster'} in {region}"
+    elif not successors:
+        objection = f"it is the newest READY backup of {cluster_id} in {region}"
+    elif not without_failed(successors, drills):
+        objection = f"every newer backup of {cluster_id} in {region} failed a restore drill"
+    fix = f"first copy a newer backup to {region}; only to give up this copy: {aws_deletion(copy.backup_id, region)}"
+    return _deletion_check(copy, objection, f"{region} keeps a READY backup of {cluster_id} that is no older", fix)
+
+
+def _deletion_check(backup: Backup, objection: str, why_safe: str, fix: str) -> Precondition:
     return Precondition(
         key=CAN_BE_DELETED,
         what=f"{backup.backup_id} can be deleted",
         problem=f"{backup.backup_id} cannot be deleted",
         holds=not objection,
         inputs=BackupInputs(backup=backup.backup_id).stored(),
-        why=objection or "a newer backup is READY",
+        why=objection or why_safe,
         fix=fix,
     )
 

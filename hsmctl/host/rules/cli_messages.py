@@ -87,6 +87,17 @@ SDK_LOG_MESSAGES = (
         "client-history",
         MessageSource.LOG,
     ),
+    *(
+        KnownMessage(
+            text,
+            DeviceError,
+            "with the OpenSSL provider 5.17.0 to 5.18.0, a worker of NGINX or HAProxy can fail every handshake",
+            "update the provider to 5.18.1 or later; reloading the server helps for a while",
+            "ki-openssl-provider",
+            MessageSource.LOG,
+        )
+        for text in ("Object manager operation failed", "WrongObjectType")
+    ),
     KnownMessage(
         "CA certificate key too weak",
         UsageError,

@@ -23,7 +23,7 @@ _OLDEST_SUPPORTED = (5, 15)
 _FAULTY = {(5, 17, 0), (5, 17, 1)}
 
 
-def judge_release(version: str, hsm_type: str) -> tuple[FindingLevel, str]:
+def judge_release(version: str, hsm_type: str, component: str = "cli") -> tuple[FindingLevel, str]:
     """Judge the version of a component for clusters with this HSM type."""
     numbers = tuple(map(int, re.findall(r"\d{1,9}", version)[:3]))
     if len(numbers) < 2:
@@ -32,6 +32,9 @@ def judge_release(version: str, hsm_type: str) -> tuple[FindingLevel, str]:
         return FindingLevel.BAD, f"{version}: Client SDK 3 is no longer supported"
     if hsm_type.startswith("hsm2") and numbers[:2] < _FIRST_FOR_HSM2:
         return FindingLevel.BAD, f"{version} cannot connect to {hsm_type}, which needs 5.9 or later"
+    if component == "openssl-provider" and (5, 17, 0) <= numbers <= (5, 18, 0):
+        fault = "can make a worker of NGINX or HAProxy fail every handshake, above all after an HSM is replaced"
+        return FindingLevel.WARN, f"{version} {fault}; fixed in 5.18.1"
     if numbers in _FAULTY:
         return FindingLevel.WARN, f"{version} fails with parallel requests; fixed in 5.17.2"
     if numbers[:2] < _OLDEST_SUPPORTED:
@@ -165,7 +168,8 @@ def _check_component(
 ) -> Iterator[_Check]:
     """Check the release of a component and its configuration."""
     if component.version:
-        yield "version", *judge_release(component.version, expected.hsm_type), "update the CloudHSM client on that host"
+        level, says = judge_release(component.version, expected.hsm_type, component.name)
+        yield "version", level, says, "update the CloudHSM client on that host"
     configure = f"hsmctl client configure {shell_word(state.host)}"
     if not component.own_tool:
         configure = f"no configure tool manages {component.path}; edit it by hand"
