@@ -133,7 +133,11 @@ def test_the_address_behind_a_regional_nat_gateway_is_unknown() -> None:
     [
         ([], [], "the answers of ec2:DescribeNatGateways do not include it"),
         (None, [], "the snapshot has no answer of ec2:DescribeNatGateways"),
-        (None, [{"kind": "Vpcs", "why": "denied"}, {"kind": "NatGateways", "why": "throttled"}], "throttled"),
+        (
+            None,
+            [{"kind": "Vpcs", "why": "denied"}, {"kind": "NatGateways", "why": "throttled"}],
+            "throttled (ec2:DescribeNatGateways)",
+        ),
     ],
 )
 def test_an_unread_gateway_has_its_own_reason(gateways, holes, reason) -> None:

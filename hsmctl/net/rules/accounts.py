@@ -108,7 +108,8 @@ class Accounts:
         is_answered = action in self._answered_actions
         for failed_action, asked_ids, why in self._holes:
             if failed_action == action and (not is_answered or set(asked_ids) & set(identifiers)):
-                return why.rstrip(".")
+                reason = why.rstrip(".")
+                return reason if action in reason else f"{reason} ({action})"
         if is_answered:
             return f"the answers of {action} do not include it"
         return f"the snapshot has no answer of {action}"
