@@ -17,6 +17,7 @@ from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.loopback import check_endpoint
 from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind
+from hsmctl.base.setting_repairs import has_client_host
 from hsmctl.base.settings import Context, ContextKind, Settings, check_may_write
 from hsmctl.base.settings_clusters import (
     ID_PREFIX,
@@ -367,7 +368,7 @@ class Connection:
             if replica.is_single_hsm or not (replica.cluster_id or replica.expected_cluster):
                 return self.breaker.gate(replica, login, deadline)
             self.libraries.check(replica, deadline)
-            if any(entry.remote or entry.name == "local" for entry in self.context.clients):
+            if has_client_host(self.context):
                 return user_check.gate(replica, login, deadline)
             return self.breaker.gate(replica, login, deadline)
 

@@ -15,7 +15,7 @@ from itertools import pairwise
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.metrics import Samples
-from hsmctl.base.errors import Conflict, Denied, DeviceError, ExitCode, HsmctlError, Unreachable
+from hsmctl.base.errors import Conflict, Denied, DeviceError, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.base.findings import FindingLevel
@@ -38,7 +38,6 @@ from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind, NetworkQuery
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.cloudhsm import is_cloudhsm
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.mechanism import TokenFacts
 from hsmctl.token.rules.replica import Replica
@@ -283,18 +282,26 @@ class Assumptions:
 
     def _mechanisms(self) -> Tested:
         connection = self._connection
-        has_tokens = connection.context.tokens or connection.context.conveniences.hsms_are_tokens
-        replicas = connection.replicas(self._cluster) if has_tokens else ()
-        ours = (found for found in replicas if found.cluster_id in ("", self._cluster.cluster_id))
-        replica = next((found for found in ours if found.cluster_id or is_cloudhsm(found)), None)
-        if replica is None:
-            return _not_tested("the context has no PKCS#11 library", toml_hint("add CloudHSM's", table="tokens"))
+        try:
+            replicas = connection.key_replicas(self._cluster)
+        except (UsageError, Unreachable) as error:
+            return _not_tested(error.why, error.hint)
+        if not replicas:
+            return _not_tested("the cluster has no HSM")
+        replica = replicas[0]
         if not is_stored(connection.login_entry(replica).password):
             fix = toml_hint("add it to the token's entry", "password", table="tokens")
+            if replica.is_implied:
+                fix = stored_login_hint(has_user=True)
             return _not_tested("the token's password is not stored", fix)
         if self._login_failed:
             return _not_tested("the login failed; see cli-keys")
-        facts = connection.token_opener.look([replica], _SECONDS - 1, self._read_library)
+        try:
+            facts = connection.token_opener.look([replica], _SECONDS - 1, self._read_library)
+        except (Conflict, Unreachable) as error:
+            if not replica.is_implied:
+                raise
+            return _not_tested(str(error), error.hint)  # a client host need not have the library
         if not facts.is_cloudhsm:
             return _not_tested("the token's library is not CloudHSM's")
         self._library = facts

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 
 EXAMPLES: Mapping[str, Mapping[str, str]] = {
     "context": {
@@ -103,14 +103,6 @@ def access_hint(account: str) -> str:
     """The setting that lets hsmctl read the network of another account."""
     says = f"give account {account} a role with the policy of `hsmctl iam policy network`, and name it"
     return toml_hint(says, f'accounts.{account} = {{ role = "hsmctl-network" }}')
-
-
-def client_host_hint(client_names: Sequence[str]) -> str:
-    """The setting that lets hsmctl log in to a host, for a context whose clients have no `host`."""
-    if not client_names:
-        return ADD_CLIENT
-    name = client_names[0]
-    return toml_hint(f"add host to the entry of {name}", f"name = {json.dumps(name)}", "host", table="clients")
 
 
 def hint_lines(hint: str, context: str = "") -> list[str]:

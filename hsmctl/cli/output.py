@@ -207,10 +207,19 @@ class Output:
         self.say_risk()
         self.say(clipped(f"hsmctl: {error}"))
         if error.hint:
-            first, *toml = hint_lines(error.hint, self.context)
-            for line in (f"hint: {first}", *toml):
-                self.say(line)
+            self._say_hint(error.hint)
         return code
+
+    def advise(self, hint: str) -> None:
+        """After a table, name on standard error the setting that gives a fuller answer."""
+        if self.format in (Format.TABLE, Format.WIDE):
+            self.flush()
+            self._say_hint(hint)
+
+    def _say_hint(self, hint: str) -> None:
+        first, *toml = hint_lines(hint, self.context)
+        for line in (f"hint: {first}", *toml):
+            self.say(line)
 
     @property
     def interactive(self) -> bool:

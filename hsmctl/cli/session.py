@@ -18,7 +18,7 @@ from hsmctl.cli.logs import configure
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.secret_prompt import AT_TERMINAL, ask, ask_mfa_code
 from hsmctl.cli.view import Origin, View
-from hsmctl.connection import Connection
+from hsmctl.connection import Connection, is_stored
 
 if TYPE_CHECKING:
     import click
@@ -384,7 +384,9 @@ class Session:
         if "connection" not in vars(self):
             return set()
         connection = self.connection
-        users: set[str | None] = {connection.context.user}
+        users: set[str | None] = set()
+        if not is_stored(connection.context.password):  # otherwise a change asks, which reads `passwords`
+            users.add(connection.context.user)
         if connection.context.tokens:
             users.update(map(connection.login_name, connection.token_replicas()))
         return users

@@ -13,6 +13,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.setting_repairs import client_hint
 from hsmctl.base.settings import Context
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
@@ -116,9 +117,8 @@ class NetCollector(Service):
             Denied: the credentials are not accepted, or belong to another account than the context's.
         """
         if not (ends.clients or ends.members):
-            raise UsageError(
-                "no client to collect data for", "none is given or registered", "hsmctl net collect --client ID|IP|CIDR"
-            )
+            fix = f"give --client ID|IP|CIDR, or {client_hint(self.context, 'source')}"
+            raise UsageError("no client to collect data for", "none is given, and none has a source", fix)
         selected_hsm = _selected_hsm(ends.cluster, hsm_id)
         caller = self.account.caller()
         network = self.use(AwsNetwork)

@@ -294,7 +294,7 @@ class PostureChecks(Service):
 
     def _check_keys(self, cluster: Cluster) -> LintResult:
         """Check a cluster's keys against the rules for keys. A password is never asked for."""
-        mine = [each for each in self.connection.replicas(cluster) if each.cluster_id == cluster.cluster_id]
+        mine = [each for each in self.connection.key_replicas(cluster) if each.cluster_id == cluster.cluster_id]
         if not mine:
             why = "no token of the context belongs to it"
             raise Conflict(f"keys of {cluster.cluster_id}", why, SET_TOKEN_CLUSTER)

@@ -8,12 +8,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.setting_repairs import has_client_host
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_tokens import has_only_tokens, is_cluster_token, names_aws
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 
 def has_evidence(context: Context) -> bool:
     """Whether the context has a cluster to ask. Client hosts may also be there only for tokens outside AWS."""
+    if not (context.tokens or context.conveniences.hsms_are_tokens):
+        return True
     if not (context.clients or context.clusters):
         return False
     if not context.tokens or names_aws(context):
@@ -21,6 +25,13 @@ def has_evidence(context: Context) -> bool:
     if len(context.tokens) == 1 and (context.tokens[0].user or not has_only_tokens(context)):
         return True  # the library may be a cluster's under any name, and one token has nothing to be compared with
     return any(map(is_cluster_token, context.tokens))
+
+
+def plain_levels(context: Context) -> frozenset[EvidenceLevel]:
+    """The evidence that is read unless an option chooses it; only AWS's counts, if nothing leads to the HSMs."""
+    if has_client_host(context) or context.conveniences.hsms_are_tokens or any(map(is_cluster_token, context.tokens)):
+        return frozenset(EvidenceLevel)
+    return frozenset({EvidenceLevel.CONTROL})
 
 
 def compares_tokens(context: Context, cluster_id: str | None) -> bool:

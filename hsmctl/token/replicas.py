@@ -9,9 +9,10 @@ from urllib.parse import quote
 
 from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
+from hsmctl.base.setting_repairs import client_hint, has_client_host
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
-from hsmctl.base.settings_hints import ADD_CRYPTO_USER, SET_TOKEN_CLUSTER, client_host_hint, toml_hint
+from hsmctl.base.settings_hints import ADD_CRYPTO_USER, SET_TOKEN_CLUSTER, toml_hint
 from hsmctl.base.settings_tokens import is_cloudhsm_library, names_aws
 from hsmctl.token.rules.replica import Replica
 
@@ -57,7 +58,7 @@ def token_replicas(context: Context) -> tuple[Replica, ...]:
         raise UsageError(
             f"context {context.name or 'without a name'} has no tokens",
             "this command needs an entry for a PKCS#11 library",
-            toml_hint("add a token, such as the cluster's PKCS#11 library", table="tokens"),
+            toml_hint("add a token; for the library on a client host, also set host", table="tokens"),
         )
     return tuple(map(entry_replica, context.tokens))
 
@@ -97,9 +98,9 @@ def entry_replica(entry: TokenEntry) -> Replica:
 
 def missing_setting(context: Context, user: str = "") -> MissingSetting | None:
     """What the settings of a cluster lack for a token without an entry; `user` replaces their crypto user."""
-    if not any(entry.remote or entry.name == "local" for entry in context.clients):
-        why = "AWS's API does not reach keys, and the context has no client host to log in to"
-        return MissingSetting(why, client_host_hint([entry.name for entry in context.clients]))
+    if not has_client_host(context):
+        why = "AWS only counts them (hsmctl sync check), and the context has no client host to log in to"
+        return MissingSetting(why, client_hint(context, "host"))
     if not (user or context.user):
         return MissingSetting("keys need a login, and the context has no crypto user", ADD_CRYPTO_USER)
     return None

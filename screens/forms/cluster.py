@@ -24,6 +24,7 @@ from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.initialization.rules.up_steps import needs_activation, needs_signature
+from hsmctl.token.replicas import missing_setting
 
 _BALANCED = "balanced"
 _HOURS_A_MONTH = 730
@@ -161,7 +162,7 @@ def _create(situation: Situation) -> Layout:
     context = situation.connection.context
     existing = _named(first(situation.filled, "name"), situation)
     own_secrets = context.conveniences.own_secrets
-    authorities = _authorities(context)
+    authorities = _authorities(context, _ca_tokens(situation))
     subnets = replace(form["subnets"], hidden=True)
     title = "Finish the cluster"
     about = "Does all that is still missing before applications can use the cluster."
@@ -247,12 +248,22 @@ def _subnets_field(situation: Situation, original: Cluster | None) -> Field:
     return replace(field, picks=picks, required=bool(picks) and "backup" not in situation.typed)
 
 
-def _authorities(context: Context) -> tuple[Pick, ...]:
+def _ca_tokens(situation: Situation) -> tuple[Pick, ...]:
+    """Return the tokens that can hold the CA's key: the entries, and clusters that need none."""
+    picks = [Pick(token.name) for token in situation.connection.context.tokens]
+    for cluster in situation.clusters:
+        missing = missing_setting(situation.connection.context_of(cluster))
+        if cluster.state.in_service and not missing:
+            picks.append(Pick(cluster.cluster_id, cluster.name))
+    return tuple(picks)
+
+
+def _authorities(context: Context, tokens: Sequence[Pick]) -> tuple[Pick, ...]:
     """Return the ways to sign the cluster's certificate. A context that has a CA's certificate takes no new CA."""
     picks = [Pick("files", "Key file")]
     if context.conveniences.own_secrets:
         picks.insert(0, Pick("lab", "The lab's"))
-    if context.tokens and not context.conveniences.own_secrets:
+    elif tokens:
         picks.append(Pick("token", "On a token"))
     picks.append(Pick("offline", "Offline"))
     if not (context.customer_ca and context.customer_ca.exists()):
@@ -273,7 +284,7 @@ def _ca_fields(situation: Situation, authorities: Sequence[Pick], values: FieldV
     name = first(values, "name") or "cluster"
     ca_help = "The CA that signs the cluster's certificate. It can never be changed."
     yield Field(name="ca", label="CA", help=ca_help).choosing(authorities, usual)
-    tokens = tuple(Pick(token.name) for token in context.tokens)
+    tokens = _ca_tokens(situation)
     yield replace(form["ca_token"], picks=tokens, required=True, rare=False, hidden=chosen != "token")
     key = replace(form["ca_key"], kind=FieldKind.FILE, required=True, hidden=chosen not in ("files", "token"))
     if chosen == "token":

@@ -54,7 +54,9 @@ def argument_values(screen: DataScreen, takes: ArgumentKind) -> Sequence[str]:
             return sorted({key.identity.key_id.hex() for key in _keys(screen) if key.identity.key_id})
         case ArgumentKind.TOKEN:
             names = [token.name for token in screen.session.connection.context.tokens]
-            if screen.cluster:
+            if not screen.session.conveniences.hsms_are_tokens:
+                names += [cluster.cluster_id for cluster in screen.session.fleet.clusters or ()]
+            elif screen.cluster:
                 names += [hsm.hsm_id for hsm in screen.cluster.hsms]
             return names
         case ArgumentKind.CLIENT:

@@ -40,7 +40,8 @@ _COMPARE_ALL = CHECK._replace(
 )
 _NO_TOKEN: tuple[Spans, ...] = (
     (("The context has no PKCS#11 token.", TextRole.STRONG),),
-    (("Add one to the configuration file (hsmctl config path), then start hsmctl again:", TextRole.MUTED),),
+    (("A cluster with a client host and a crypto user needs none: open its Keys.", TextRole.MUTED),),
+    (("Add others to the configuration file (hsmctl config path), then start hsmctl again:", TextRole.MUTED),),
     (),
     (("  [[context.NAME.tokens]]", TextRole.ACCENT),),
     (('  name = "dev"', TextRole.ACCENT),),

@@ -86,21 +86,6 @@ def test_a_canary_that_another_user_left_is_not_called_gone(world) -> None:
     assert is_gone_after("bob")
 
 
-@pytest.mark.parametrize(
-    ("context", "setting"),
-    [
-        (NO_HOST, 'host = "'),
-        (replace(NO_HOST, clients=(ClientEntry(name="web", source="10.0.0.9"),)), "add host to the entry of web"),
-        (replace(WITH_HOST, user=""), 'user = "'),
-    ],
-)
-def test_the_missing_setting_is_named(world, context, setting) -> None:
-    ran = hsmctl(world, "key", "list", context=context)
-    assert ran.code == ExitCode.USAGE
-    assert setting in ran.err
-    assert "module" not in ran.err
-
-
 @pytest.mark.parametrize("entries", [(), (ENTRY,)])
 def test_every_step_logs_in_as_the_chosen_user(world, tmp_path, entries) -> None:
     password = tmp_path / "alice"

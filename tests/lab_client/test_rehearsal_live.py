@@ -35,7 +35,6 @@ def test_the_printed_context_is_valid_and_holds_no_secret(lab: Rehearsal) -> Non
 
 
 def test_the_command_that_the_context_names_lets_key_commands_be_rehearsed(lab: Rehearsal) -> None:
-    assert "hsmctl lab clone-for prod --as-token" in hsmctl("lab context prod").out
     without_token = lab.config.read_text()
     lab.config.write_text(without_token + hsmctl("lab clone-for prod --as-token").out)
     try:

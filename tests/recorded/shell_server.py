@@ -24,17 +24,24 @@ sys.exit(int(server.recv(8)))' "$@"
 
 
 def serve(listener: socket.socket) -> None:
-    """Run one command after the other, with the streams of the program that asks."""
+    """Run each command with the streams of the program that asks; one in the background delays no other."""
     while True:
-        client = listener.accept()[0]
-        message, streams, *_ = socket.recv_fds(client, 1 << 16, 3)
-        if not (child := os.fork()):
-            become(request := marshal.loads(message), *streams)
-            run(request["words"])
-        for stream in streams:
-            os.close(stream)
-        with client:
-            client.send(b"%d" % os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+        with listener.accept()[0] as client:
+            if not os.fork():
+                try:
+                    answer(client)
+                finally:
+                    os._exit(0)
+
+
+def answer(client: socket.socket) -> None:
+    message, streams, *_ = socket.recv_fds(client, 1 << 16, 3)
+    if not (child := os.fork()):
+        become(request := marshal.loads(message), *streams)
+        run(request["words"])
+    for stream in streams:
+        os.close(stream)
+    client.send(b"%d" % os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 
 
 if __name__ == "__main__":

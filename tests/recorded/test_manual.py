@@ -29,8 +29,8 @@ TEXTS = PAGES | {"README": (Path(__file__).parents[2] / "README.md").read_text()
 TAKES_DOWN = re.compile(r"lab (down|reset)")
 ADD_KEYS = ("lab", "keys", "key-tasks")
 """These run last, because the others show the number of keys in a new lab."""
-NEEDS_NO_KEYS = "key-tasks"
-"""The last page gets a lab without keys, in which its many key commands take half the time."""
+HAS_OWN_CONTEXT = "key-tasks"
+"""The last page makes an ordinary context. Its lab has no keys, so that its many commands take half the time."""
 VARIES = re.compile(
     r"\b(?:cluster|hsm|backup|sg|sgr|eni|subnet|vpc|acl|rtb|i)-(?=[a-z]*\d|[a-z]{11}\b)[a-z0-9]{8,}"  # ids
     r"|\b[0-9a-f]{16,}\b|\b\d+\.\d+\.\d+\.\d+"  # ids of keys, addresses
@@ -192,10 +192,11 @@ def environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, 
 @pytest.mark.parametrize("name", [*(name for name in TEXTS if name not in ("commands", *ADD_KEYS)), *ADD_KEYS])
 def test_examples_of_the_lab_run_as_printed(name: str, environment: dict[str, str], tmp_path: Path) -> None:
     blocks = examples(TEXTS[name])
-    assert not [line for block in blocks if not runs(block) for line, shown in block if shown], "output is not checked"
-    steps = [step for block in blocks if runs(block) for step in block]
+    skipped = [block for block in blocks if not (runs(block) or name == HAS_OWN_CONTEXT)]
+    assert not [line for block in skipped for line, shown in block if shown], "output is not checked"
+    steps = [step for block in blocks if block not in skipped for step in block]
     script = "".join(f"{{ {line}\n}} >{n}.printed 2>&1; echo $? >{n}.code\n" for n, (line, _) in enumerate(steps))
-    if name == NEEDS_NO_KEYS:
+    if name == HAS_OWN_CONTEXT:
         script = f"hsmctl lab reset --yes && hsmctl lab up --hsms 2 --seed-keys 0 || exit\n{script}"
     subprocess.run(["bash", "-c", script], env=environment, cwd=tmp_path, check=True)
     for n, (line, shown) in enumerate(steps):
@@ -207,7 +208,7 @@ def test_examples_of_the_lab_run_as_printed(name: str, environment: dict[str, st
 @pytest.mark.parametrize("task", PAGES["key-tasks"].split("\n## ")[1:], ids=lambda task: task.partition("\n")[0])
 def test_every_key_task_is_run_and_checked_by_another_program(task: str) -> None:
     blocks = examples(task)
-    assert all(map(runs, blocks))
+    assert not re.search("--lab |python3? -m hsmctl", task)
     assert [line for block in blocks for line, shown in block if shown and not line.startswith("hsmctl")]
 
 

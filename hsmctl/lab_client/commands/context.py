@@ -45,9 +45,6 @@ def _context_lines(lab: LabContext, _: Page) -> Iterator[str]:
     yield ""
     yield from lab.context.splitlines()
     yield ""
-    yield "# The key commands need a token. Once the lab has an active cluster, this adds a copy of its keys:"
-    yield f'# hsmctl lab clone-for {lab.name} --as-token >> "$(hsmctl config path)"'
-    yield ""
     yield f"# Its AWS profile. To add it: hsmctl lab context {lab.name} --aws-profile >> ~/.aws/config"
     for line in lab.aws_profile.splitlines():
         yield f"# {line}"

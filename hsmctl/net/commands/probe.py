@@ -13,6 +13,7 @@ from hsmctl.base.alarm import stopped_after
 from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.marks import Mark
+from hsmctl.base.setting_repairs import client_hint, has_client_host
 from hsmctl.base.settings_hints import ADD_CLIENT
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
@@ -332,7 +333,9 @@ def _clients(session: Session, typed_clients: Sequence[str], cluster_id: str, *,
         why = "the context has none"
         if cluster_id:
             why += f" for {cluster_id}"
-        raise Conflict("no client host", why, f"--local, or {ADD_CLIENT}")
+        context = session.connection.context
+        fix = ADD_CLIENT if has_client_host(context) else client_hint(context, "host")
+        raise Conflict("no client host", why, f"--local, or {fix}")
     return names
 
 

@@ -15,6 +15,7 @@ import click
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.marks import Mark
+from hsmctl.base.setting_repairs import client_hint, has_client_host
 from hsmctl.base.text_format import age, counted, some
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import ALL, Session, split_names
@@ -512,7 +513,16 @@ def noun(
     shown = document(results, host=host)
     session.out.risk = _risks(results)
     names = dict.fromkeys(result.region.name for result in results)
-    return session.show(VIEW, shown, region=",".join(names), code=shown.exit)
+    code = session.show(VIEW, shown, region=",".join(names), code=shown.exit)
+    if shown.clusters and not contexts:
+        _advise_client_host(session)
+    return code
+
+
+def _advise_client_host(session: Session) -> None:
+    context = session.connection.context
+    if not (has_client_host(context) or context.conveniences.hsms_are_tokens):
+        session.out.advise(f"for --host, {client_hint(context, 'host')}")
 
 
 def _risks(results: Sequence[RegionStatus]) -> str:

@@ -10,13 +10,15 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.fix import Fix
+from hsmctl.base.setting_repairs import client_hint, has_client_host, stored_login_hint
 from hsmctl.base.settings import Context
 from hsmctl.base.text_format import counted
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import ended_after
 from hsmctl.cli.view import Case, Check, Level, Page, View
-from hsmctl.sync.check_sources import compares_tokens, has_evidence
+from hsmctl.connection import is_stored
+from hsmctl.sync.check_sources import compares_tokens, has_evidence, plain_levels
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
@@ -144,7 +146,7 @@ def levels(context: Context, options: EvidenceOptions, cluster: str | None) -> f
         highest = all_levels.index(EvidenceLevel(str(options.via)))
         return frozenset(all_levels[: highest + 1])
     if wants_evidence(context, options) and not compares_tokens(context, cluster):
-        return frozenset(EvidenceLevel)
+        return frozenset(EvidenceLevel) if options.client else plain_levels(context)
     return frozenset()
 
 
@@ -166,13 +168,30 @@ def check_evidence(
     code = report.exit_code
     if options.full_scope and not report.full_scope and code is ExitCode.OK:
         code = ExitCode.PARTIAL
-    return session.show(
+    shown_code = session.show(
         COVERAGE,
         coverage_document(report, evidence_levels, session),
         region=described_cluster.region,
         warnings=warnings,
         code=code,
     )
+    if report.evidence.keys is None and options.via != EvidenceLevel.CONTROL:
+        _advise_setting(session, described_cluster, evidence_levels, report)
+    return shown_code
+
+
+def _advise_setting(
+    session: Session, cluster: Cluster, evidence_levels: frozenset[EvidenceLevel], report: CoverageReport
+) -> None:
+    """Name the setting for lack of which users or keys were not listed."""
+    context = session.connection.context_of(cluster)
+    if report.evidence.users is None:
+        if not has_client_host(context):
+            session.out.advise(f"to check users too, {client_hint(context, 'host')}")
+    elif EvidenceLevel.LOGIN in evidence_levels and not any(entry.user for entry in context.tokens):
+        failed_without_terminal = EvidenceLevel.LOGIN in report.evidence.failures and not session.out.interactive
+        if not (context.user and context.password) or (failed_without_terminal and not is_stored(context.password)):
+            session.out.advise(f"to check keys too, {stored_login_hint(has_user=bool(context.user))}")
 
 
 def checked_cluster(

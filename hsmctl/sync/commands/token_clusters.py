@@ -8,16 +8,13 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.fanout import within
 from hsmctl.cli.session import Session
-from hsmctl.sync.check_sources import joined_exit
+from hsmctl.sync.check_sources import joined_exit, plain_levels
 from hsmctl.sync.commands.evidence_report import coverage_document
 from hsmctl.sync.commands.replica_report import SyncReport
 from hsmctl.sync.evidence_check import EvidenceChecks
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS
 from hsmctl.sync.rules.verdict import SyncVerdict
-
-_LEVELS = frozenset(EvidenceLevel)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,7 +43,9 @@ def check_token_clusters(
     try:
         clusters = within(lambda: _clusters(session, cluster), "AWS", clock=connection.clock, deadline=aws_deadline)
         for described_cluster in clusters:
-            report = connection.use(EvidenceChecks).check_and_record(described_cluster, _LEVELS, client, deadline)
+            report = connection.use(EvidenceChecks).check_and_record(
+                described_cluster, plain_levels(connection.context), client, deadline
+            )
             reports.append(report)
     except HsmctlError as error:
         return TokenClusters(reports=tuple(reports), error=error)
@@ -66,7 +65,9 @@ def with_clusters(answer: SyncReport, clusters: TokenClusters, session: Session)
         verdict=_verdict(SyncVerdict(answer.verdict), clusters),
         says=says,
         exit=clusters.exit_code(ExitCode(answer.exit)),
-        clusters=tuple(coverage_document(report, _LEVELS, session) for report in clusters.reports),
+        clusters=tuple(
+            coverage_document(report, plain_levels(session.connection.context), session) for report in clusters.reports
+        ),
         aws_requests=session.connection.aws.requests,
     )
 

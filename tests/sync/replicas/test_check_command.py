@@ -210,7 +210,7 @@ def test_tokens_of_a_context_without_an_account_need_no_aws() -> None:
 
 
 def test_a_context_without_tokens_cannot_be_compared_and_says_why() -> None:
-    ran = hsmctl(World(), "sync", "check", context=Context(name="prod", account_id=ACCOUNT))
+    ran = hsmctl(World(), "sync", "check", "--min-copies", "2", context=Context(name="prod", account_id=ACCOUNT))
     assert ran.code == ExitCode.USAGE
     assert "has no tokens" in ran.err
 

@@ -1,0 +1,38 @@
+"""At each step of connecting to a cluster, a command gives what it can and names the setting that gives more."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from support.command_run import hsmctl
+from support.world import REGION, World
+
+from hsmctl.base.settings import Context
+from hsmctl.base.settings_entries import ClientEntry
+
+FLAGS = Context(profile="prod", region=REGION)
+SAVED = replace(FLAGS, name="prod", read_only=True)
+SOURCE = replace(SAVED, clients=(ClientEntry(name="app1", source="10.0.0.9"),))
+HOST = replace(SAVED, clients=(ClientEntry(name="app1", exec=("false",)),))
+CODES = {"status --no-reach": 0, "sync check": 0, "key list": 2, "net explain": 2}
+NEED_HOST = ("status --no-reach", "sync check", "key list")
+
+
+@pytest.mark.parametrize(
+    ("context", "lines", "advice"),
+    [
+        (FLAGS, CODES, f"hsmctl config init --profile prod --region {REGION}"),
+        (SAVED, NEED_HOST, '[[context.prod.clients]]\n  name = "app1"\n  host = '),
+        (SAVED, ["net explain"], "source = "),
+        (SOURCE, NEED_HOST, "add host to the entry of app1"),
+        (HOST, ["net explain"], "add source to the entry of app1"),
+        (HOST, ["sync check", "key list"], "[context.prod]\n  user = "),
+    ],
+)
+def test_the_next_setting_is_named(context, lines, advice) -> None:
+    for line in lines:
+        ran = hsmctl(World(), *line.split(), context=context)
+        assert advice in ran.err, line
+        assert "module" not in ran.err
+        assert ran.code == CODES[line], ran.out
