@@ -30,9 +30,8 @@ from hsmctl.net.explain import explain, load
 from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.endpoint import named_client
 from hsmctl.net.rules.finding import FindingCode, NetFinding
-from hsmctl.state.known_problems import keep
-from hsmctl.state.rules.past_check import addresses_of
-from hsmctl.sync.rules.known_problems import CLIENT
+from hsmctl.state.remember import remember_hosts
+from hsmctl.state.rules.observation import Subject, Topic
 
 _CONNECT_SECONDS = 60.0
 _PROBE_SECONDS = 15.0
@@ -184,7 +183,8 @@ class ClientAdmissions(Service):
         for rule in revocable:
             if rule.peer in inputs.peers:
                 self.use(AwsClusterGroups).revoke(cluster, rule)
-        keep(self.connection.history, inputs.cluster, (f"{CLIENT} {inputs.host}", addresses_of(inputs.host)), ())
+        gone = {Subject(topic, inputs.host): () for topic in (Topic.CLIENT, Topic.ADDRESSES)}
+        remember_hosts(self.connection.history, inputs.cluster, self.clock.now(), gone)
         return {"cluster_id": inputs.cluster, "kept": "; ".join(kept_reasons)}
 
     def _connect(self, step: Step, _: StepResults) -> Wait[StepResults]:

@@ -28,6 +28,7 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.cluster.cluster_table import own_table
+from hsmctl.cluster.rules.client_addresses import refusal
 from hsmctl.cluster.rules.client_ownership import Ownership, ownership
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
@@ -43,6 +44,8 @@ from hsmctl.host.rules.client_check import (
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.serving import hsm_addresses, serving
+from hsmctl.state.remember import remember_hosts
+from hsmctl.state.rules.observation import Subject, Topic
 
 if TYPE_CHECKING:
     from hsmctl.cluster.io.cluster_ca import CustomerCas
@@ -305,7 +308,37 @@ class ClientSetups(Service):
     def check_state(
         self, cluster: Cluster, state: ClientState, *, connect_until: float | None
     ) -> tuple[ClientFinding, ...]:
-        """Check a host that was read; until `connect_until`, cloudhsm-cli tries to connect from there."""
+        """Check a host that was read. With `connect_until`, cloudhsm-cli tries to connect, and the result is stored."""
+        findings = self._check_state(cluster, state, connect_until)
+        if connect_until is not None:
+            self._remember(cluster, state.host, findings)
+        return findings
+
+    def is_listed_for(self, cluster: Cluster, host: str) -> bool:
+        """Whether the cluster's own table in the context lists the host."""
+        table = self.context.cluster.get(cluster.cluster_id) or self.context.cluster.get(cluster.name)
+        return table is not None and host in (table.clients or ())
+
+    def _remember(self, cluster: Cluster, host: str, findings: Sequence[ClientFinding]) -> None:
+        """A host of another cluster is no problem of this one, unless the context lists it for this one."""
+        client = Subject(Topic.CLIENT, host)
+        addresses = Subject(Topic.ADDRESSES, host)
+        failures = [f"client {host}: {finding.says}" for finding in findings if finding.level is FindingLevel.BAD]
+        sentences = {client: failures}
+        for finding in findings:
+            if finding.what == "addresses":
+                sentences.setdefault(addresses, [])
+                if finding.component == "cli" and finding.level is FindingLevel.WARN:
+                    sentences[addresses].append(refusal(host, finding.says))
+        serves_another = any(finding.what == OTHER_CLUSTER for finding in findings)
+        is_given = bool(self.connection.host_names(cluster, (host,)))
+        if not is_given or (serves_another and not self.is_listed_for(cluster, host)):
+            sentences = {client: [], addresses: []}
+        remember_hosts(self.connection.history, cluster.cluster_id, self.clock.now(), sentences)
+
+    def _check_state(
+        self, cluster: Cluster, state: ClientState, connect_until: float | None
+    ) -> tuple[ClientFinding, ...]:
         if served := self._served_instead(cluster, state):
             return (self._other_cluster_finding(cluster, state.host, served),)
         findings = self._findings(cluster, state)

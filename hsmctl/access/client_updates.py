@@ -34,10 +34,11 @@ from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientState, expected_addresses
 from hsmctl.host.rules.serving import hsm_addresses
-from hsmctl.state.known_problems import keep, recall
-from hsmctl.state.rules.past_check import ADDRESSES, KnownProblem, addresses_of
+from hsmctl.state.recall import recall_if_readable
+from hsmctl.state.remember import remember_hosts
+from hsmctl.state.rules.observation import Subject, Topic
+from hsmctl.state.rules.open_problems import unclosed
 from hsmctl.sync.removal_check import RemovalCheck
-from hsmctl.sync.rules.known_problems import CLIENT
 from hsmctl.sync.rules.last_copy import LastCopyInputs
 
 _READ_SECONDS = 20.0
@@ -202,7 +203,8 @@ class ClientUpdates(Service):
         cluster = self.account.cluster(results["cluster_id"])
         hsms = _remaining_hsms(cluster, ())
         if not hsms:  # a parked cluster has no addresses to configure
-            keep(self.connection.history, cluster.cluster_id, [*map(addresses_of, self._host_names(cluster))], ())
+            in_order = {Subject(Topic.ADDRESSES, host): () for host in self._host_names(cluster)}
+            remember_hosts(self.connection.history, cluster.cluster_id, self.clock.now(), in_order)
             return step_results
         yield "reading the client hosts"
         hosts = self._read(cluster)
@@ -212,15 +214,18 @@ class ClientUpdates(Service):
     def _store_problems(self, cluster: Cluster, hsms: Sequence[Hsm], hosts: _Hosts) -> None:
         """Tell `status` about hosts without a valid address, and clear what an update or a new HSM has fixed."""
         history = self.connection.history
-        stranded = _stranded(hosts, _addresses(hsms))
-        says = "has no valid HSM address, so applications cannot start there"
-        problems = [KnownProblem(addresses_of(host), self.clock.now(), f"{host} {says}", STRANDED) for host in stranded]
-        was_stranded = {known.subject for known in recall(history, cluster.cluster_id) if known.details == STRANDED}
+        now = self.clock.now()
+        problems = unclosed(recall_if_readable(history, cluster.cluster_id, now).observations)
+        was_stranded = {problem.finding.name for problem in problems if problem.finding.cause == STRANDED}
         outdated = _outdated(hosts, hsms)
-        fixed = [host for host in hosts.serving if host not in outdated or addresses_of(host) in was_stranded]
-        keep(history, cluster.cluster_id, [*map(addresses_of, fixed)], problems)
+        fixed = [host for host in hosts.serving if host not in outdated or host in was_stranded]
+        sentences: dict[Subject, list[str]] = {Subject(Topic.ADDRESSES, host): [] for host in fixed}
+        for host in _stranded(hosts, _addresses(hsms)):
+            says = f"{host} has no valid HSM address, so applications cannot start there"
+            sentences[Subject(Topic.ADDRESSES, host)] = [says]
+        remember_hosts(history, cluster.cluster_id, now, sentences, STRANDED)
         if not outdated:
-            self.use(Rechecks).check(cluster.cluster_id, (CLIENT, ADDRESSES))
+            self.use(Rechecks).check(cluster.cluster_id, (Topic.CLIENT, Topic.ADDRESSES))
 
 
 def _classify(hosts: _Hosts, state: ClientState, cluster: Cluster, owners: Ownership) -> None:

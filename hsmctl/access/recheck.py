@@ -8,30 +8,27 @@ from collections.abc import Collection, Sequence
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.evidence import Ok
 from hsmctl.change.rules.plan import Plan
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.probe import probe_targets
 from hsmctl.net.probe import NetProbes
-from hsmctl.net.rules.finding import NetVerdict
-from hsmctl.net.rules.past_probe import past_probes
-from hsmctl.state.known_problems import recall
-from hsmctl.state.rules.past_check import ADDRESSES, KEYS, POLICIES, PROBE, USERS, KnownProblem, addresses_of
+from hsmctl.state.recall import recall_if_readable
+from hsmctl.state.rules.observation import Finding, Topic
+from hsmctl.state.rules.open_problems import unclosed
 from hsmctl.sync.evidence_check import EvidenceChecks
-from hsmctl.sync.known_problems import remember
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.known_problems import CLIENT, LOGIN, RECENT, is_itemized, of_client, seen_in, stored_finding
 
-EVERYTHING = (CLIENT, ADDRESSES, PROBE, USERS, POLICIES, KEYS, LOGIN)
+EVERYTHING = tuple(Topic)
 _REPAIRS = {
-    "client": (CLIENT, ADDRESSES, LOGIN),
-    "key": (KEYS,),
-    "mtls": (POLICIES, KEYS, LOGIN),
-    "quorum": (USERS, POLICIES),
-    "sync": (KEYS,),
-    "user": (USERS, POLICIES, LOGIN),
+    "client": (Topic.CLIENT, Topic.ADDRESSES, Topic.LOGIN, Topic.CHECK),
+    "key": (Topic.KEYS,),
+    "mtls": (Topic.POLICIES, Topic.ENFORCEMENT, Topic.LOGIN, Topic.CHECK),
+    "quorum": (Topic.USERS, Topic.POLICIES),
+    "sync": (Topic.KEYS,),
+    "user": (Topic.USERS, Topic.POLICIES, Topic.LOGIN, Topic.CHECK),
 }
-"""The subjects that the plans of a noun can repair. LOGIN includes whatever kept the last check from finishing."""
+"""The topics that the plans of a noun can repair."""
+_WITH_LOGIN = {Topic.KEYS, Topic.LOGIN, Topic.ENFORCEMENT}
 _SECONDS = 60.0
 _PROBE_SECONDS = 10.0
 
@@ -51,33 +48,29 @@ class Rechecks(Service):
             _logger.info("could not recheck the known problems: %s", error)
             return
         for cluster_id in cluster_ids:
-            if plan.noun != "key" or _is_about_one_of(plan, recall(self.connection.history, cluster_id)):
+            if plan.noun != "key" or _is_about_one_of(plan, self._findings(cluster_id)):
                 self.check(cluster_id, _REPAIRS[plan.noun], logged_in=plan.noun == "sync")
 
-    def check(self, cluster_id: str, subjects: Collection[str], *, logged_in: bool = False) -> None:
-        """Check those of the subjects that have a problem; `logged_in` says that the password was typed already."""
-        known_problems = recall(self.connection.history, cluster_id)
-        # Such as `client app1`: the first word is one of `subjects`.
-        problem_subjects = {problem.subject for problem in known_problems if problem.says}
-        to_check = {subject.partition(" ")[0] for subject in problem_subjects}.intersection(subjects)
+    def check(self, cluster_id: str, topics: Collection[Topic], *, logged_in: bool = False) -> None:
+        """Check those of the topics that have a problem; `logged_in` says that the password was typed already."""
+        findings = [finding for finding in self._findings(cluster_id) if finding.subject.topic in topics]
+        to_check = {finding.subject.topic for finding in findings}
+        if not to_check:
+            return
         try:
             may_log_in = self._may_log_in(cluster_id, logged_in=logged_in)
-            repeats_check = (
-                LOGIN in subjects and may_log_in and self._last_check_was_incomplete(cluster_id, known_problems)
-            )
-            if not to_check and not repeats_check:
-                return
             cluster = self.connection.account.cluster(cluster_id)
-            if to_check & {CLIENT, ADDRESSES}:
-                self._check_clients(cluster, problem_subjects)
-            if PROBE in to_check:
-                self._probe(cluster, known_problems)
-            if repeats_check:
-                deadline = self.clock.monotonic() + _SECONDS
-                self.use(EvidenceChecks).check_and_record(cluster, frozenset(EvidenceLevel), deadline=deadline)
-            elif to_check - {CLIENT, ADDRESSES, PROBE}:
-                needs_login = bool(to_check & {KEYS, LOGIN})
-                self._check_cluster(cluster, with_login=may_log_in and needs_login)
+            self._check_clients(cluster, findings)
+            if Topic.PROBE in to_check:
+                self._probe(cluster, findings)
+            levels = frozenset(EvidenceLevel)
+            deadline = self.clock.monotonic() + _SECONDS
+            if Topic.CHECK in to_check and may_log_in:
+                self.use(EvidenceChecks).check_and_record(cluster, levels, deadline=deadline)
+            elif to_check & {Topic.USERS, Topic.POLICIES, *_WITH_LOGIN}:
+                if not (may_log_in and to_check & _WITH_LOGIN):
+                    levels -= {EvidenceLevel.LOGIN}
+                self.use(EvidenceChecks).check(cluster, levels, deadline=deadline, every_user=True)
         except HsmctlError as error:
             _logger.info("could not recheck the known problems of %s: %s", cluster_id, error)
 
@@ -96,49 +89,32 @@ class Rechecks(Service):
             return False
         return all(is_stored(context.passwords.get(user.lower())) for user in context.crypto_users)
 
-    def _check_cluster(self, cluster: Cluster, *, with_login: bool) -> None:
-        """Update the known problems, without adding a check to the history."""
-        levels = frozenset(EvidenceLevel)
-        if not with_login:
-            levels -= {EvidenceLevel.LOGIN}
-        deadline = self.clock.monotonic() + _SECONDS
-        report = self.use(EvidenceChecks).check(cluster, levels, deadline=deadline, every_user=True)
-        remember(self.connection.history, cluster.cluster_id, seen_in(report), self.clock.now())
+    def _findings(self, cluster_id: str) -> list[Finding]:
+        memory = recall_if_readable(self.connection.history, cluster_id, self.clock.now())
+        return [problem.finding for problem in unclosed(memory.observations)]
 
-    def _last_check_was_incomplete(self, cluster_id: str, known_problems: Sequence[KnownProblem]) -> bool:
-        checks = self.connection.history.checks(cluster_id, self.clock.now() - RECENT)
-        if not checks:
-            return False
-        last_check = checks[-1]
-        return not (last_check.replicas or last_check.passed or is_itemized(last_check.at, known_problems))
-
-    def _probe(self, cluster: Cluster, known_problems: Sequence[KnownProblem]) -> None:
-        """Test again from the clients whose last test failed; the probe stores its results."""
-        clients = sorted(
-            {probe.client for probe in past_probes(known_problems) if probe.verdict is not NetVerdict.REACHABLE}
-        )
+    def _probe(self, cluster: Cluster, findings: Sequence[Finding]) -> None:
+        """Test again from the clients whose last test failed."""
+        clients = sorted({finding.name for finding in findings if finding.subject.topic is Topic.PROBE})
         deadline = self.clock.monotonic() + _PROBE_SECONDS
         list(
             self.use(NetProbes).probe(clients, probe_targets(cluster), deadline=deadline, cluster_id=cluster.cluster_id)
         )
 
-    def _check_clients(self, cluster: Cluster, problem_subjects: set[str]) -> None:
+    def _check_clients(self, cluster: Cluster, findings: Sequence[Finding]) -> None:
         """Check the client hosts that have a problem."""
-        names = self.connection.clients.names()
-        hosts = [name for name in names if problem_subjects & {f"{CLIENT} {name}", addresses_of(name)}]
-        if not hosts:  # no names would mean all hosts
-            return
-        for host, outcome in self.use(ClientSetups).check(cluster, hosts, seconds=_SECONDS, connect=True):
-            if isinstance(outcome, Ok):
-                remember(self.connection.history, cluster.cluster_id, of_client(host, outcome.value), self.clock.now())
+        troubled = {finding.name for finding in findings if finding.subject.topic in (Topic.CLIENT, Topic.ADDRESSES)}
+        hosts = [name for name in self.connection.clients.names() if name in troubled]
+        if hosts:  # no names would mean all hosts
+            list(self.use(ClientSetups).check(cluster, hosts, seconds=_SECONDS, connect=True))
 
 
-def _is_about_one_of(plan: Plan, known_problems: Sequence[KnownProblem]) -> bool:
+def _is_about_one_of(plan: Plan, findings: Sequence[Finding]) -> bool:
     """Whether the plan names a key that has a problem. Listing all keys after every other change would be slow."""
     # A step names its key by the key-reference, or by the label, as text or in hex.
     step_inputs = {text for step in plan.steps for text in step.inputs.values() if text}
-    for finding in filter(None, map(stored_finding, known_problems)):
+    for finding in findings:
         label_in_hex = finding.name.encode(errors="replace").hex()
-        if step_inputs & {finding.name, label_in_hex, *finding.references}:
+        if finding.key and step_inputs & {finding.name, label_in_hex, finding.key.reference}:
             return True
     return False

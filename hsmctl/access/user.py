@@ -42,6 +42,11 @@ from hsmctl.host.rules.user import (
     check_name,
     find,
 )
+from hsmctl.state.remember import remember_deletion
+from hsmctl.state.rules.observation import Finding, Topic
+from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 
 AGAIN = timedelta(minutes=15)
 """When the coverage should be checked again: an HSM that is added now gets its users from an earlier snapshot."""
@@ -120,6 +125,20 @@ class UserAccounts(AdminPlans):
                 connected=len(console.hsms()),
                 users=console.users(),
             )
+
+    def check(self, cluster: Cluster, host: str | None = None) -> tuple[Users, CoverageReport]:
+        """List the users as `list` does, judge them, and store what was seen."""
+        checks = self.use(EvidenceChecks)
+        memory = checks.recall(cluster)
+        listing = self.list(cluster, host)
+        evidence = ClusterEvidence(
+            cluster_id=cluster.cluster_id,
+            active=tuple(hsm.hsm_id for hsm in cluster.active_hsms),
+            hsms=cluster.hsms,
+            connected=listing.connected,
+            users=listing.users,
+        )
+        return listing, checks.observe(cluster, judge(evidence), memory, self.clock.now())
 
     def plan_create(self, cluster: Cluster, access: AdminAccess, name: str, role: Role, sink: str = "") -> Plan:
         """Plan to create a user on every HSM; `sink` is the place of its password, if not the context's.
@@ -302,9 +321,14 @@ class UserAccounts(AdminPlans):
             return {"user": user.name}
         return None
 
-    def _delete(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
         user = DeletionInputs.of(step.inputs)
         yield from self._as_admin(step, lambda session, approval: session.delete_user(user.name, user.role, approval))
+
+        def is_deleted(finding: Finding) -> bool:
+            return finding.subject.topic is Topic.USERS and finding.name.lower() == user.name.lower()
+
+        remember_deletion(self.connection.history, results["cluster_id"], self.clock.now(), is_deleted)
         return {}
 
     def _deleted(self, step: Step, _: StepResults) -> StepResults | None:

@@ -100,6 +100,7 @@ _TITLES: Mapping[str, str] = {
     "sync diff": "Compare keys",
     "sync history": "Earlier sync checks",
     "sync hold list": "Clusters on hold",
+    "sync dismiss": "Dismiss problem",
     "sync hold release": "Release the hold",
     "sync hold set": "Put the cluster on hold",
     "sync repair": "Repair key",

@@ -27,8 +27,8 @@ from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.key_place import key_uses
 from hsmctl.host.rules.quorum import check_enough_left, largest
 from hsmctl.host.rules.user import KMS_USER, check_may_touch
-from hsmctl.state.known_problems import keep
-from hsmctl.state.rules.past_check import KnownProblem, addresses_of
+from hsmctl.state.remember import remember_hosts
+from hsmctl.state.rules.observation import Subject, Topic
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
@@ -154,10 +154,9 @@ class ChangePreconditions(Service):
 
     def _keep_addresses(self, cluster: Cluster, console: CliConsole) -> None:
         """Let `status` know whether the host's configuration keeps changes from being made."""
-        subject = addresses_of(console.host)
+        subject = Subject(Topic.ADDRESSES, console.host)
         sentences = address_problems(console.host, cluster.hsms, _configured_addresses(cluster, console))
-        problems = [KnownProblem(subject, self.clock.now(), says) for says in sentences]
-        keep(self.connection.history, cluster.cluster_id, (subject,), problems)
+        remember_hosts(self.connection.history, cluster.cluster_id, self.clock.now(), {subject: sentences})
 
     def _changeable(self, precondition: Precondition) -> Precondition:
         """Check that the user does not belong to AWS."""

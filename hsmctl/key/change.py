@@ -53,9 +53,11 @@ from hsmctl.key.rules.change_steps import (
 from hsmctl.key.rules.kms_keys import check_no_backing_key, import_warnings
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.restorable import backup_warnings
+from hsmctl.state.remember import remember_deletion
+from hsmctl.state.rules.observation import Finding
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.cloudhsm import CloudHsm
-from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_name import label_naming
 from hsmctl.token.rules.key_pairs import group_pairs, other_halves
 from hsmctl.token.rules.key_purpose import HALVES, USES
@@ -379,9 +381,17 @@ class KeyChange(Service):
     def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
         key = key_of_inputs(step.inputs)
         yield f"deleting {key.identity}"
-        with self.use(PlannedTokens).opened_for(step, results) as (_, token):
+        with self.use(PlannedTokens).opened_for(step, results) as (replica, token):
             token.objects.destroy(key)
         self.journal.append("key-deleted", {**key_inputs(key), "on": TokenInputs.at(step.inputs).name})
+
+        def is_deleted(finding: Finding) -> bool:
+            if finding.key is None or finding.key.object_class not in ("", key.identity.object_class):
+                return False
+            return finding.key.label == text(key.identity.label)
+
+        if cluster_id := replica.cluster_id or replica.expected_cluster:
+            remember_deletion(self.connection.history, cluster_id, self.clock.now(), is_deleted)
         return {}
 
     def _look_deleted(self, step: Step, results: StepResults) -> StepResults | None:

@@ -19,7 +19,8 @@ from hsmctl.connection import Connection, Service
 from hsmctl.host.client_host import ClientHost
 from hsmctl.host.rules.probe import ProbeMethod, ProbePair, ProbeResult, ProbeTarget
 from hsmctl.net.rules.past_probe import probes_to_store
-from hsmctl.state.known_problems import keep, recall
+from hsmctl.state.recall import recall_if_readable
+from hsmctl.state.remember import remember
 
 if TYPE_CHECKING:
     from hsmctl.net.io.probe import TlsProber
@@ -63,8 +64,12 @@ class NetProbes(Service):
 
     def _store(self, cluster_id: str, results: Sequence[tuple[ProbePair, Outcome[ProbeResult]]]) -> None:
         history = self.connection.history
-        probes = probes_to_store(results, recall(history, cluster_id), self.clock.now())
-        keep(history, cluster_id, (), list(probes))
+        now = self.clock.now()
+        memory = recall_if_readable(history, cluster_id, now)
+        names = [entry.name for entry in self.context.clients]
+        hosts_of_others = {*names} - {*self.connection.host_names(cluster_id, names)}
+        own_results = [(pair, outcome) for pair, outcome in results if pair.client not in hosts_of_others]
+        remember(history, cluster_id, memory, list(probes_to_store(own_results, memory.observations, now)))
 
     def _prober(self, cluster_id: str) -> TlsProber:
         from hsmctl.net.io.probe import TlsProber  # cryptography takes long to load

@@ -96,7 +96,7 @@ class BucketAccess:
         except BucketFailed as error:
             if not self.offline_until():
                 raise
-            self._warn("working offline: locks and new holds from other machines are not visible", error)
+            self.warn("working offline: locks and new holds from other machines are not visible", error)
 
     @contextmanager
     def optional(self, consequence: str) -> Iterator[None]:
@@ -104,11 +104,12 @@ class BucketAccess:
         try:
             yield
         except HsmctlError as error:
-            self._warn(consequence, error)
+            self.warn(consequence, error)
         else:
             self._warned.discard(consequence)
 
-    def _warn(self, consequence: str, error: HsmctlError) -> None:
+    def warn(self, consequence: str, error: HsmctlError) -> None:
+        """Warn of a consequence once."""
         if consequence not in self._warned:
             self._warned.add(consequence)
             _logger.warning("%s (%s)", consequence, error)

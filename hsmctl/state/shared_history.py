@@ -1,19 +1,26 @@
-"""The sync checks of all machines of a team."""
+"""The sync checks and observations of all machines of a team."""
 
 from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import replace
 from datetime import datetime
 from fnmatch import filter as matching
+from functools import partial
 from threading import Lock
 
 from hsmctl.base.errors import Unreachable
+from hsmctl.state.bucket_access import BucketFailed
 from hsmctl.state.io.history_file import History
 from hsmctl.state.io.state_copy import StateCopy
 from hsmctl.state.rules.check_file import CHECKS, check_line, day_folder, packed, parse_check, scope_file, unpacked
-from hsmctl.state.rules.past_check import KnownProblem, PastCheck
+from hsmctl.state.rules.earlier_releases import ProblemRow
+from hsmctl.state.rules.memory_file import memory_key, pack_memory, unpack_memory
+from hsmctl.state.rules.observation import NEVER, Memory
+from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.state.shared_journal import NOT_SENT, OUT_OF_DATE, SharedJournal
 from hsmctl.token.rules.key import Identity
 
@@ -56,13 +63,64 @@ class SharedHistory:
         """When this machine first found the keys that still exist."""
         return self._local.sighted(scope)
 
-    def problems(self, cluster_id: str) -> tuple[KnownProblem, ...]:
-        """The problems of a cluster that this machine found and has not yet seen to be gone."""
-        return self._local.problems(cluster_id)
+    def problem_rows(self, cluster_id: str) -> tuple[ProblemRow, ...]:
+        """The problems that earlier releases have stored on this machine."""
+        return self._local.problem_rows(cluster_id)
 
-    def replace_problems(self, cluster_id: str, subjects: Collection[str], problems: Sequence[KnownProblem]) -> None:
-        """Replace this machine's problems of these subjects."""
-        self._local.replace_problems(cluster_id, subjects, problems)
+    def memory(self, cluster_id: str) -> Memory:
+        """The team's observations and those not sent yet; while the bucket fails, this machine's copy."""
+        own = self._local.memory(cluster_id)
+        try:
+            team, version = self._fetch(cluster_id)
+        except BucketFailed as error:
+            self._bucket.warn(OUT_OF_DATE, error)
+            return own
+        memory = _merged(team, own)
+        if memory != own:
+            self._keep_copy(cluster_id, team)
+        self._send(cluster_id, memory, version)
+        return memory
+
+    def change_memory(self, cluster_id: str, change: Callable[[Memory], Memory]) -> Memory:
+        """Change the observations on this machine, and send the new ones."""
+        try:
+            team, version = self._fetch(cluster_id)
+        except BucketFailed as error:
+            self._bucket.warn(NOT_SENT, error)
+            return self._local.change_memory(cluster_id, change)
+        memory = self._local.change_memory(cluster_id, lambda own: change(_merged(team, own)))
+        self._send(cluster_id, memory, version)
+        return memory
+
+    def _fetch(self, cluster_id: str) -> tuple[Memory | None, str | None]:
+        """The team's observations, unless they are missing or damaged, and the version of their object."""
+        stored = self._bucket.get(memory_key(cluster_id))
+        if stored is None:
+            return None, None
+        try:
+            return unpack_memory(stored.body), stored.version
+        except ValueError:
+            _logger.warning("problems may be missing: %s of the shared state is damaged", memory_key(cluster_id))
+            return None, stored.version
+
+    def _send(self, cluster_id: str, memory: Memory, version: str | None) -> None:
+        if all(look.is_sent or look.is_private for look in memory.observations):
+            return
+        key = memory_key(cluster_id)
+        with self._bucket.optional(NOT_SENT):
+            for _ in range(_TRIES):
+                shared = tuple(replace(look, is_sent=True) for look in memory.observations if not look.is_private)
+                sent = replace(memory, observations=shared, rows_until=NEVER)
+                if self._bucket.put(key, pack_memory(sent), version):
+                    self._keep_copy(cluster_id, sent)
+                    return
+                team, version = self._fetch(cluster_id)
+                memory = _merged(team, memory)
+            raise Unreachable(f"{self._bucket.url}/{key}", "too many machines are writing to it", "try again")
+
+    def _keep_copy(self, cluster_id: str, team: Memory | None) -> None:
+        with suppress(Unreachable):  # the bucket has them
+            self._local.change_memory(cluster_id, partial(_merged, team))
 
     def queue(self, checks: Iterable[PastCheck]) -> None:
         """Store checks on this machine until `flush` has sent them."""
@@ -101,6 +159,18 @@ class SharedHistory:
                 with self._bucket.optional(NOT_SENT):
                     self.flush()
             return self._listed[2]
+
+
+def _merged(team: Memory | None, own: Memory) -> Memory:
+    """The team's observations with this machine's unsent ones. If the team has none, all are sent again."""
+    if team is None:
+        return replace(own, observations=tuple(replace(look, is_sent=False) for look in own.observations))
+    arrived = {(look.position, look.at, look.scope) for look in team.observations}
+    unsent = [
+        look for look in own.observations if not look.is_sent and (look.position, look.at, look.scope) not in arrived
+    ]
+    observations = tuple(sorted((*team.observations, *unsent), key=lambda look: look.position))
+    return replace(own, observations=observations, check_times=team.check_times | own.check_times)
 
 
 def _readable(key: str, body: bytes) -> list[PastCheck]:

@@ -11,6 +11,7 @@ from hsmctl.base.fanout import within
 from hsmctl.base.settings_hints import ADD_CLIENT, ADD_CRYPTO_USER
 from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.connection import Connection, Service, is_stored
+from hsmctl.state.recall import recall
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
@@ -20,7 +21,7 @@ _LISTING_SECONDS = 30.0
 
 
 class PeriodicSyncChecks(Service):
-    """Checks the clusters of one region whose last check, by whatever command, is too old. It never prompts."""
+    """Checks the clusters of one region whose keys no sync check has listed lately. It never prompts."""
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
@@ -54,15 +55,18 @@ class PeriodicSyncChecks(Service):
             for cluster in self.account.described(tuple(self.context.clusters))
             if has_keys(cluster) and len(cluster.active_hsms) > 1 and (only is None or cluster.cluster_id in only)
         ]
-        ages = {cluster.cluster_id: self._unchecked_for(cluster.cluster_id, every) for cluster in clusters}
+        ages = {cluster.cluster_id: self._unchecked_for(cluster, every) for cluster in clusters}
         due = [cluster for cluster in clusters if ages[cluster.cluster_id] >= every]
         return sorted(due, key=lambda cluster: ages[cluster.cluster_id], reverse=True)
 
-    def _unchecked_for(self, cluster_id: str, every: timedelta) -> timedelta:
+    def _unchecked_for(self, cluster: Cluster, every: timedelta) -> timedelta:
         now = self.clock.now()
         long_ago = now - max(timedelta(days=1), every)
-        times = [check.at for check in self.connection.history.checks(cluster_id, long_ago)]
-        return now - max([self._attempts.get(cluster_id, long_ago), *times])
+        context = self.connection.context_of(cluster)
+        memory = recall(self.connection.history, cluster.cluster_id, now)
+        checks = [memory.last_key_check(user) for user in (context.user, *context.crypto_users)]
+        listed_at = min(check.at if check and check.at < now + every else long_ago for check in checks)
+        return now - max(self._attempts.get(cluster.cluster_id, long_ago), listed_at)
 
     def _check(self, cluster: Cluster) -> None:
         context = self.connection.context_of(cluster)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, called, is_id
 from hsmctl.base.clock import Clock
@@ -24,21 +24,18 @@ from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
-from hsmctl.state.rules.past_check import KnownProblem
+from hsmctl.state.recall import recall
+from hsmctl.state.rules.observation import Memory
 from hsmctl.status.client_reach import reach
-from hsmctl.status.rules.facts import CertificateExpiry, Facts, LastCheck
+from hsmctl.status.rules.facts import CertificateExpiry, Facts
 from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus, cluster_status, worst_first
 from hsmctl.status.rules.unfinished import UnfinishedWork, beside, named_by, of_unread_work, once_each
 from hsmctl.status.unfinished import UnfinishedWorkFinder
 from hsmctl.sync.evidence_check import EvidenceChecks
-from hsmctl.sync.known_problems import remember
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.known_problems import RECENT, seen_in
-
-T = TypeVar("T")
 
 _SESSIONS = "HsmSessionCount"
 _JUDGING_SECONDS = 0.5
@@ -88,14 +85,6 @@ class _FactQuery:
         if self.cluster_id:
             return f"{self.field} of {self.cluster_id}"
         return self.field
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoredFacts:
-    """The facts that change whenever a check or a probe ends."""
-
-    known_problems: Outcome[Sequence[KnownProblem]]
-    last_check: Outcome[LastCheck | None]
 
 
 class StatusChecks(Service):
@@ -153,12 +142,12 @@ class StatusChecks(Service):
             statuses.append(cluster_status(facts, options.oldest_backup))
         return worst_first(statuses)
 
-    def stored(self, cluster_id: str) -> StoredFacts:
+    def stored(self, cluster_id: str) -> Outcome[Memory]:
         """What earlier commands stored about a cluster; AWS's other services are not asked."""
-        return StoredFacts(
-            known_problems=_outcome(partial(self.connection.history.problems, cluster_id)),
-            last_check=_outcome(partial(self._last_check, cluster_id)),
-        )
+        try:
+            return Ok(self._memory(cluster_id))
+        except HsmctlError as error:
+            return Failed(error)
 
     def _clusters(self, names: Sequence[str]) -> list[Cluster]:
         """The clusters with these ids or names; without any, those of the context that are not deleted."""
@@ -190,8 +179,7 @@ class StatusChecks(Service):
         active_hsms = [hsm.hsm_id for hsm in cluster.active_hsms]
         yield _FactQuery(cluster_id, "expiries", lambda: tuple(self._certificates(cluster)))
         yield _FactQuery(cluster_id, "hold", lambda: self.connection.holds.of(cluster_id))
-        yield _FactQuery(cluster_id, "known_problems", lambda: self.connection.history.problems(cluster_id))
-        yield _FactQuery(cluster_id, "last_check", lambda: self._last_check(cluster_id))
+        yield _FactQuery(cluster_id, "memory", lambda: self._memory(cluster_id))
         if active_hsms:
             yield _FactQuery(cluster_id, "unhealthy", lambda: metrics.samples(UNHEALTHY, active_hsms))
         else:  # the journal tells whether it is parked
@@ -220,23 +208,10 @@ class StatusChecks(Service):
     def _coverage(
         self, cluster: Cluster, levels: frozenset[EvidenceLevel], metrics: RecentMetrics, until: float
     ) -> CoverageReport:
-        report = self.use(EvidenceChecks).check(cluster, levels, deadline=until, metrics=metrics)
-        remember(self.connection.history, cluster.cluster_id, seen_in(report), self.clock.now())
-        return report
+        return self.use(EvidenceChecks).check(cluster, levels, deadline=until, metrics=metrics)
 
-    def _last_check(self, cluster_id: str) -> LastCheck | None:
-        checks = self.connection.history.checks(cluster_id, self.clock.now() - RECENT)
-        if not checks:
-            return None
-        last = checks[-1]
-        return LastCheck(
-            at=last.at,
-            verdict=last.verdict,
-            says=last.says,
-            passed=last.passed,
-            listed_keys=bool(last.keys or last.replicas),
-            found_only_new_keys=last.found_only_new_keys,
-        )
+    def _memory(self, cluster_id: str) -> Memory:
+        return recall(self.connection.history, cluster_id, self.clock.now())
 
     def _customer_ca(self, cluster: Cluster) -> str | None:
         """The customer CA's certificate; None where the context names none.
@@ -251,13 +226,6 @@ class StatusChecks(Service):
             return read_certificates(path)
         except OSError as error:
             raise Unreachable(str(path), error.strerror or str(error), "hsmctl config check") from error
-
-
-def _outcome(read: Callable[[], T]) -> Outcome[T]:
-    try:
-        return Ok(read())
-    except HsmctlError as error:
-        return Failed(error)
 
 
 def _operations_of(cluster_id: str, operations: Outcome[Sequence[Operation]]) -> Outcome[Sequence[str]]:

@@ -1,7 +1,7 @@
 """Collects evidence about a real cluster: AWS's counts, the report of a client host, the keys a crypto user sees.
 
-If one level of evidence cannot be read, the reason is reported and the others are still used. Nothing is changed, and
-no key is used.
+If one level of evidence cannot be read, the reason is reported and the others are still used. The cluster is not
+changed, and no key is used. What a client host has shown is stored as an observation.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
-from hsmctl.aws.cluster import Cluster, HsmState
+from hsmctl.aws.cluster import Backup, Cluster, HsmState
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import each, within
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.replaced_passwords import ReplacedPasswords
 from hsmctl.cluster.rules.audit_log import AuditEntry
@@ -23,10 +23,13 @@ from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_together, re
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.serving import NotServed
 from hsmctl.host.rules.user import Role
-from hsmctl.state.known_problems import recall
-from hsmctl.state.rules.past_check import Cell, KnownProblem, PastCheck, PastProblem
-from hsmctl.sync.known_problems import remember
+from hsmctl.state.recall import recall_if_readable
+from hsmctl.state.remember import remember
+from hsmctl.state.rules.observation import Memory, Observation, Sighting
+from hsmctl.state.rules.open_problems import OpenProblem, open_problems
+from hsmctl.state.rules.past_check import Cell, PastCheck, PastProblem
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
@@ -39,20 +42,11 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
-from hsmctl.sync.rules.evidence.key_ages import key_ages, key_listing
+from hsmctl.sync.rules.evidence.key_ages import key_ages, listed_at, listing_details
 from hsmctl.sync.rules.evidence.key_location import MISSING
-from hsmctl.sync.rules.known_problems import (
-    CHECK,
-    GAP,
-    INVENTORY,
-    LISTING,
-    check_notes,
-    dated,
-    last_listing,
-    listed_at,
-    listing_note,
-    seen_in,
-)
+from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report
+from hsmctl.sync.rules.problem_findings import current_finding, with_earlier_looks
+from hsmctl.sync.rules.sightings import CLOCKS_APART, logged_sighting
 from hsmctl.sync.second_listing import listed_again
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, ObjectClass
@@ -92,22 +86,8 @@ class EvidenceChecks(Service):
         absent_users: Collection[str] = (),
     ) -> CoverageReport:
         """Check a cluster as `check` does, and record the verdict for `status` and `sync history`."""
-        began = self.clock.now()
-        report = self.check(cluster, levels, host, deadline, every_user=True, absent_users=absent_users)
-        now = self.clock.now()
-        problems_by_subject = dict(seen_in(report))
-        # This check replaces the notes of the last one.
-        problems_by_subject[CHECK] = ()
-        problems_by_subject[GAP] = ()
-        if report.evidence.keys is not None:
-            problems_by_subject[LISTING] = ()
-        notes = []
-        if report.evidence.overdue_keys:
-            notes.append(listing_note(report.evidence, now))
-        if listing := key_listing(report.evidence, began):
-            notes.append(KnownProblem(INVENTORY, now, "", listing.to_details()))
-        notes += check_notes(report, now)
-        remember(self.connection.history, cluster.cluster_id, problems_by_subject, now, notes)
+        report = self.check(cluster, levels, host, deadline, every_user=True, absent_users=absent_users, recorded=True)
+        now = report.observation.at if report.observation else self.clock.now()
         try:
             self.connection.history.record(_past(report, now), frozenset())
         except (Unreachable, Conflict) as error:
@@ -124,16 +104,21 @@ class EvidenceChecks(Service):
         *,
         every_user: bool = False,
         absent_users: Collection[str] = (),
+        recorded: bool = False,
     ) -> CoverageReport:
         """Check a cluster with these levels of evidence.
 
         With a `deadline`, a monotonic time, AWS and the client host are read at the same time. If one of them is late,
         the report uses the other. Checks of several clusters can share their `metrics`. With `every_user`, the keys of
-        the context's further crypto users are listed too, unless they are known to be `absent_users`.
+        the context's further crypto users are listed too, unless they are known to be `absent_users`. A check that is
+        `recorded` also stores its verdict, and reports the keys and users that have vanished.
 
         Raises:
             Unreachable: nothing answered by the deadline.
         """
+        began = self.clock.now()
+        is_stored = recorded or levels != {EvidenceLevel.CONTROL}
+        memory = self.recall(cluster) if is_stored else Memory()
         description = ClusterEvidence(
             cluster_id=cluster.cluster_id,
             active=tuple(hsm.hsm_id for hsm in cluster.active_hsms),
@@ -164,11 +149,87 @@ class EvidenceChecks(Service):
         if EvidenceLevel.CONTROL in levels and _seems_silent(evidence):
             evidence = self._with_more(lambda so_far: _with_health(so_far, metrics), evidence, deadline)
         report = judge(replace(evidence, at=self.clock.now()))
-        if not report.problems:
+        if report.problems:
+            report = judge(self._with_past(report, memory, levels, deadline))
+        if not is_stored:
             return report
-        # Only problems are worth the history, the hold and the audit logs; with these they are judged again.
-        stored_problems = recall(self.connection.history, cluster.cluster_id)
-        evidence = replace(report.evidence, on_hold=self._is_on_hold(evidence))
+        return self.observe(cluster, report, memory, began, deadline, recorded=recorded)
+
+    def recall(self, cluster: Cluster) -> Memory:
+        """What is remembered before a look begins; the look can close only these problems."""
+        return recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now())
+
+    def observe(
+        self,
+        cluster: Cluster,
+        report: CoverageReport,
+        memory: Memory,
+        began: datetime,
+        deadline: float | None = None,
+        *,
+        recorded: bool = False,
+    ) -> CoverageReport:
+        """Store what a look has seen, and return its report with what earlier looks add."""
+        now = self.clock.now()
+        problems = open_problems(memory.observations, cluster, now)
+        report = replace(report, findings=with_earlier_looks(report.findings, problems, cluster, now))
+        observation = replace(
+            self.with_deletions(cluster.cluster_id, observe_report(report, problems, now), problems, deadline),
+            details=listing_details(report.evidence, began, now),
+            follows=memory.position,
+            position=memory.position + timedelta.resolution,
+        )
+        if recorded:
+            if vanished := self.vanished(cluster, (*memory.observations, observation), deadline):
+                report = judge(report.evidence, vanished)
+                report = replace(report, findings=with_earlier_looks(report.findings, problems, cluster, now))
+            observation = as_sync_check(observation, report)
+        remember(self.connection.history, cluster.cluster_id, memory, [observation])
+        return replace(report, observation=observation)
+
+    def with_deletions(
+        self, cluster_id: str, observation: Observation, problems: Sequence[OpenProblem], deadline: float | None
+    ) -> Observation:
+        """Ask the audit logs about the reported keys and users that a look no longer lists."""
+        sightings = dict(observation.sightings)
+        absent_by_period: dict[tuple[datetime, datetime], list[OpenProblem]] = {}
+        for problem in problems:
+            is_absent = sightings.get(problem.finding.problem_id) is Sighting.ABSENT
+            if is_absent and not (problem.finding.is_new or problem.deleted_in):
+                missed_in = problem.vanished_in or observation
+                absent_by_period.setdefault((problem.found_in.at, missed_in.at), []).append(problem)
+        for (seen_at, missed_at), absent in absent_by_period.items():
+            hsm_ids = sorted({*observation.scope.hsms, *absent[0].found_in.scope.hsms})
+            logs = self._logs_between(cluster_id, hsm_ids, seen_at - CLOCKS_APART, missed_at + CLOCKS_APART, deadline)
+            for problem in absent:
+                del sightings[problem.finding.problem_id]
+                if sighting := logged_sighting(problem, logs, observation):
+                    sightings[problem.finding.problem_id] = sighting
+        return replace(observation, sightings=sightings)
+
+    def vanished(
+        self, cluster: Cluster, observations: Sequence[Observation], deadline: float | None
+    ) -> list[CoverageFinding]:
+        """The reported keys and users that are gone without a deletion, with the backups that may have them."""
+        problems = [
+            problem for problem in open_problems(observations, cluster, self.clock.now()) if problem.vanished_in
+        ]
+        if not problems:
+            return []
+        backups: Sequence[Backup] = ()
+        until = self._until(deadline)
+        try:
+            backups = within(lambda: self.plane.backups(cluster.cluster_id), "AWS", clock=self.clock, deadline=until)
+        except HsmctlError as error:
+            _logger.info("backups were not read: %s", error)
+        findings = (current_finding(problem, cluster, backups) for problem in problems)
+        return list({finding.identity: finding for finding in findings if finding}.values())
+
+    def _with_past(
+        self, report: CoverageReport, memory: Memory, levels: frozenset[EvidenceLevel], deadline: float | None
+    ) -> ClusterEvidence:
+        """The evidence with the hold, the audit logs and the ages of keys, which only problems are worth."""
+        evidence = replace(report.evidence, on_hold=self._is_on_hold(report.evidence))
         recent_logs: Mapping[str, Sequence[AuditEntry]] = {}
         if EvidenceLevel.CONTROL in levels and any(map(_logs_can_locate, report.findings)):
             evidence = replace(evidence, logs=self.logs(evidence, evidence.active, _LOG_PERIOD, deadline))
@@ -176,10 +237,8 @@ class EvidenceChecks(Service):
                 # A day's log of a busy HSM takes too long, but its end is enough to show that a key is new.
                 unread = [hsm_id for hsm_id in evidence.active if hsm_id not in evidence.logs]
                 recent_logs = self.logs(evidence, unread, SETTLED, deadline)
-        ages = key_ages(evidence, last_listing(stored_problems), {**recent_logs, **evidence.logs})
-        evidence = replace(evidence, ages=ages)
-        evidence = replace(evidence, listed_at=listed_at(evidence, stored_problems))
-        return dated(judge(evidence), stored_problems, self.clock.now())
+        evidence = replace(evidence, ages=key_ages(evidence, memory, {**recent_logs, **evidence.logs}))
+        return replace(evidence, listed_at=listed_at(evidence, memory))
 
     def _is_on_hold(self, evidence: ClusterEvidence) -> bool:
         """Whether the step that blocks deletions is done; only findings about keys have it."""
@@ -218,13 +277,23 @@ class EvidenceChecks(Service):
     ) -> Mapping[str, Sequence[AuditEntry]]:
         """The audit logs of the last period that can be read in half of the remaining time."""
         now = self.clock.now()
-        audit = self.use(AwsAuditLog)
+        return self._logs_between(evidence.cluster_id, hsm_ids, now - period, now, deadline)
+
+    def _until(self, deadline: float | None) -> float:
+        """The deadline for something that the check can do without."""
         until = self.clock.monotonic() + _LOG_SECONDS
         if deadline:
-            until = min(until, (self.clock.monotonic() + deadline) / 2)
+            return min(until, (self.clock.monotonic() + deadline) / 2)
+        return until
+
+    def _logs_between(
+        self, cluster_id: str, hsm_ids: Sequence[str], start: datetime, end: datetime, deadline: float | None
+    ) -> Mapping[str, Sequence[AuditEntry]]:
+        audit = self.use(AwsAuditLog)
+        until = self._until(deadline)
 
         def read(hsm_id: str) -> Sequence[AuditEntry]:
-            return audit.entries(evidence.cluster_id, hsm_id, now - period, now).entries
+            return audit.entries(cluster_id, hsm_id, start, end).entries
 
         logs = {}
         for hsm_id, outcome in each(hsm_ids, read, clock=self.clock, deadline=until):
@@ -236,11 +305,8 @@ class EvidenceChecks(Service):
 
     def check_policies(self, cluster: Cluster) -> CoverageReport:
         """Judge users and policies without asking for a password, and store their problems for the other commands."""
-        history = self.connection.history
-        report = judge(self.policies(cluster, may_prompt=False))
-        report = dated(report, recall(history, cluster.cluster_id), self.clock.now())
-        remember(history, cluster.cluster_id, seen_in(report), self.clock.now())
-        return report
+        memory = self.recall(cluster)
+        return self.observe(cluster, judge(self.policies(cluster, may_prompt=False)), memory, self.clock.now())
 
     def policies(self, cluster: Cluster, *, may_prompt: bool = True) -> ClusterEvidence:
         """Read users, quorum values and trust anchors through a client host. No key is listed.
@@ -292,6 +358,8 @@ class EvidenceChecks(Service):
                     return evidence
                 return self._keys(evidence, console, anchors=has_anchors, further_logins=further_logins)
         except HsmctlError as error:
+            if host and (isinstance(error, NotServed) or host not in self.connection.host_names(evidence.cluster_id)):
+                evidence = replace(evidence, asked_wrong_host=True)
             return _failed(evidence, EvidenceLevel.HOST, error)
 
     def _keys(

@@ -13,20 +13,21 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import HsmDeletion
-from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys
+from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Service, is_stored
+from hsmctl.state.recall import recall_problems
+from hsmctl.state.rules.observation import Subject
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.known_problems import RECENT, seen_in
+from hsmctl.sync.rules.evidence.observed import subjects_seen
 from hsmctl.sync.rules.last_copy import (
     LAST_COPY_WAIVER,
     KeyAtRisk,
     KeyRisks,
     LastCopyInputs,
     at_risk_earlier,
-    at_risk_in_history,
     at_risk_now,
     no_last_copy,
     why_incomplete,
@@ -38,7 +39,7 @@ _SECONDS = 120.0
 
 
 class RemovalCheck(Service):
-    """Keeps plans from deleting the last copy of a key. It stores nothing, and never asks for a password."""
+    """Keeps plans from deleting the last copy of a key. It never asks for a password."""
 
     def guarded(self, plan: Plan, waivers: Waivers) -> Plan:
         """The plan with the check as a precondition of each deletion after which an HSM remains."""
@@ -95,7 +96,7 @@ class RemovalCheck(Service):
         names = {key.name for key in risks.keys}
         return replace(risks, keys=(*risks.keys, *(key for key in earlier if key.name not in names)))
 
-    def _checked(self, cluster: Cluster, leaving: Collection[str]) -> tuple[KeyRisks, Collection[str]]:
+    def _checked(self, cluster: Cluster, leaving: Collection[str]) -> tuple[KeyRisks, Collection[Subject]]:
         """The result of a new check, and the subjects whose stored problems it supersedes."""
         if not self.reads_keys(cluster):
             basis = "keys were not checked now, which needs a stored login and a client host; run hsmctl sync check"
@@ -109,7 +110,7 @@ class RemovalCheck(Service):
             return KeyRisks(keys=tuple(keys), failure=failure), ()
         if keys:
             keys = self._lasting(cluster, leaving, keys)
-        return KeyRisks(keys=tuple(keys), basis=report.checked.removesuffix(".")), seen_in(report).keys()
+        return KeyRisks(keys=tuple(keys), basis=report.checked.removesuffix(".")), subjects_seen(report)
 
     def _lasting(self, cluster: Cluster, leaving: Collection[str], keys: Sequence[KeyAtRisk]) -> list[KeyAtRisk]:
         """Those of the keys that a second check finds too: on a busy cluster some key is always being copied."""
@@ -131,15 +132,10 @@ class RemovalCheck(Service):
         levels = frozenset(EvidenceLevel)
         return self.use(EvidenceChecks).check(cluster, levels, deadline=deadline, every_user=every_user)
 
-    def _earlier(self, cluster: Cluster, leaving: Collection[str], rechecked: Collection[str]) -> list[KeyAtRisk]:
-        history = self.connection.history
-        problems = history.problems(cluster.cluster_id)
-        keys = list(at_risk_earlier([problem for problem in problems if problem.subject not in rechecked], leaving))
-        if rechecked:
-            return keys
-        checks = history.checks(cluster.cluster_id, self.clock.now() - RECENT)
-        hsm_ids = {hsm.hsm_id for hsm in existing_hsms(cluster)}
-        return keys + at_risk_in_history(checks, problems, leaving, hsm_ids)
+    def _earlier(self, cluster: Cluster, leaving: Collection[str], rechecked: Collection[Subject]) -> list[KeyAtRisk]:
+        problems = recall_problems(self.connection.history, cluster, self.clock.now())
+        unchecked = [problem for problem in problems if problem.finding.subject not in rechecked or problem.reading]
+        return list(at_risk_earlier(unchecked, leaving))
 
 
 def _leaving(step: Step, plan: Plan) -> tuple[str, ...]:

@@ -21,9 +21,15 @@ from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Service
+from hsmctl.state.recall import recall_if_readable
+from hsmctl.state.remember import remember
+from hsmctl.state.rules.observation import Memory
+from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.key_coverage import KeyCoverage
 from hsmctl.sync.rules.history import past, scope
 from hsmctl.sync.rules.replicas.comparison import Report, compare
+from hsmctl.sync.rules.replicas.comparison_findings import ListedKeys, listed_by_name, observe_hsms, observe_tokens
 from hsmctl.sync.rules.replicas.confirmation import (
     KeyOnReplica,
     differing_copies,
@@ -124,12 +130,17 @@ class ReplicaChecks(Service):
         seconds: float,
         nonce: bytes | None = None,
         on_reading: Callable[[Reading], object] = lambda _: None,
+        every_hsm: bool = True,
     ) -> Report:
         """Compare replicas. A difference is reported only if it was seen twice.
 
         With a nonce, the keys that may be used are used. `on_reading` gets the first reading of each replica.
+        Without `every_hsm`, the replicas may be only some HSMs of their cluster.
         """
         logins = self.logins(replicas)
+        memory = Memory()
+        if cluster_id := _only_cluster(replicas):
+            memory = recall_if_readable(self.connection.history, cluster_id, self.clock.now())
         began = self.clock.monotonic()
         deadline = began + seconds
         run = _Check(self, replicas, logins, deadline, nonce)
@@ -142,24 +153,57 @@ class ReplicaChecks(Service):
                 if self.clock.monotonic() < moment:
                     run.foresee(reading)
             seen_twice |= run.confirmed(seen_twice)
-        return self.remembered(standing(run.report(), seen_twice))
+        report = self.with_new_keys(standing(run.report(), seen_twice), memory, {})
+        users = [login.user for login in logins.values()][:1]
+        listed = None
+        if cluster_id and users and all(replica.is_single_hsm for replica in replicas):
+            listed = listed_by_name(report, users[0])
+        self.record(report, memory, listed, users, deadline, every_hsm=every_hsm)
+        return report
 
-    def remembered(self, report: Report, made_at: Mapping[Identity, datetime] | None = None) -> Report:
-        """Mark new keys as healing and record the check. Without a history no key counts as new.
+    def with_new_keys(self, report: Report, memory: Memory, made_at: Mapping[Identity, datetime]) -> Report:
+        """Mark new keys as healing. Without a history no key counts as new.
 
-        A key is new if a check of the last minutes did not find it, or if `made_at` says so.
+        A key is new if a check of the last minutes did not find it, or if `made_at` says so, unless it was reported.
         """
-        now = self.clock.now()
+        if not report.differences or not (self.grace or made_at):
+            return report
         try:
-            marked = report
-            if report.differences and (self.grace or made_at):
-                marked = with_new_keys(report, self._new_keys(report, made_at or {}), now, SETTLED)
-            if len(marked.unreadable) < len(marked.readings):
-                self.connection.history.record(past(marked, now), frozenset(row.identity for row in marked.rows))
+            new_keys = self._new_keys(report, made_at)
+        except (Unreachable, Conflict) as error:
+            _logger.info("earlier checks were not read: %s", error)
+            return report
+        findings = (problem.finding for problem in unclosed(memory.observations))
+        reported = {finding.key.label for finding in findings if finding.key and not finding.is_new}
+        new_keys = {identity: time for identity, time in new_keys.items() if str(identity) not in reported}
+        return with_new_keys(report, new_keys, self.clock.now(), SETTLED)
+
+    def record(
+        self,
+        report: Report,
+        memory: Memory,
+        listed: ListedKeys | None,
+        users: Sequence[str],
+        deadline: float,
+        *,
+        every_hsm: bool,
+    ) -> None:
+        """Record a check that began with this memory; `listed` has the keys if single HSMs were read."""
+        if len(report.unreadable) == len(report.readings):
+            return
+        now = self.clock.now()
+        if cluster_id := _only_cluster([reading.replica for reading in report.readings]):
+            if listed is None:
+                observation = observe_tokens(report, now)
+            else:
+                problems = unclosed(memory.observations)
+                observation = observe_hsms(report, listed, users, problems, now, every_hsm=every_hsm)
+                observation = self.use(EvidenceChecks).with_deletions(cluster_id, observation, problems, deadline)
+            remember(self.connection.history, cluster_id, memory, [observation])
+        try:
+            self.connection.history.record(past(report, now), frozenset(row.identity for row in report.rows))
         except (Unreachable, Conflict) as error:
             _logger.warning("the check was not recorded in the history: %s", error)
-            return report
-        return marked
 
     def _new_keys(self, report: Report, made_at: Mapping[Identity, datetime]) -> Mapping[Identity, datetime]:
         """The time before which each key did not exist, unless a replica that lacks it has had it."""
@@ -195,6 +239,12 @@ class ReplicaChecks(Service):
                 "set a longer --timeout",
             )
         return refused(token.prove(nonce, allowed, USES_PER_SECOND), reasons)
+
+
+def _only_cluster(replicas: Sequence[Replica]) -> str:
+    """The cluster to which all replicas belong; else empty."""
+    cluster_ids = {replica.cluster_id for replica in replicas}
+    return cluster_ids.pop() if len(cluster_ids) == 1 else ""
 
 
 def _verifier() -> SignatureVerifier:

@@ -11,7 +11,7 @@ from dataclasses import replace
 from datetime import datetime
 from typing import TYPE_CHECKING
 
-from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.fanout import each, within
@@ -20,16 +20,17 @@ from hsmctl.base.text_format import counted, shell_word
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
-from hsmctl.state.known_problems import recall
+from hsmctl.state.rules.observation import Memory
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.key_ages import key_ages
 from hsmctl.sync.rules.evidence.key_events import logged_keys
-from hsmctl.sync.rules.known_problems import last_listing
 from hsmctl.sync.rules.replicas.comparison import Report, compare
+from hsmctl.sync.rules.replicas.comparison_findings import ListedKey, ListedKeys
 from hsmctl.sync.rules.replicas.confirmation import differing_replicas
 from hsmctl.sync.rules.replicas.hsm_listings import Listing, as_key, contradiction, keys_of, steady, with_unknown_keys
+from hsmctl.sync.rules.sightings import seen_key
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
@@ -59,18 +60,23 @@ class ReplicaCliChecks(Service):
             raise UsageError("the context has no crypto user", "keys cannot be listed", ADD_CRYPTO_USER)
         logins = (login, *self.connection.further_logins(cluster))
         deadline = self.clock.monotonic() + seconds
-        report, made_at = within(
-            lambda: self._read(cluster, host, logins, deadline),
+        memory = self.use(EvidenceChecks).recall(cluster)
+        report, made_at, listed = within(
+            lambda: self._read(cluster, host, logins, memory, deadline),
             "the client host",
             clock=self.clock,
             deadline=deadline + 1,
         )
-        return replace(self.use(ReplicaChecks).remembered(report, made_at), scope=report.scope)
+        checks = self.use(ReplicaChecks)
+        report = replace(checks.with_new_keys(report, memory, made_at), scope=report.scope)
+        degraded = [hsm for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED and not hsm.creation_failed]
+        checks.record(report, memory, listed, report.scope.users, deadline, every_hsm=not degraded)
+        return report
 
     def _read(
-        self, cluster: Cluster, host: str | None, logins: Sequence[Login], deadline: float
-    ) -> tuple[Report, Mapping[Identity, datetime]]:
-        """The comparison, and when those missing keys were made that are new."""
+        self, cluster: Cluster, host: str | None, logins: Sequence[Login], memory: Memory, deadline: float
+    ) -> tuple[Report, Mapping[Identity, datetime], ListedKeys]:
+        """The comparison, when those missing keys were made that are new, and the keys of each row."""
         hsms = sorted(cluster.active_hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
         if not hsms or not all(hsm.address or hsm.address6 for hsm in hsms):
             raise Conflict(cluster.cluster_id, "it has no ACTIVE HSM, or one without an address", "hsmctl hsm list")
@@ -104,11 +110,16 @@ class ReplicaCliChecks(Service):
             raise Conflict(cluster.cluster_id, "its ACTIVE HSMs changed during the check", "try again")
         scope = replace(report.scope, users=tuple(login.user for login in logins))
         by_hsm = {hsm.hsm_id: listing for hsm, listing in zip(hsms, listings, strict=True)}
-        made_at = self._new_keys(cluster, cluster_listing, by_hsm, deadline)
-        return replace(report, scope=scope, reads=len(logins) * reads), made_at
+        made_at = self._new_keys(cluster, cluster_listing, by_hsm, memory, deadline)
+        return replace(report, scope=scope, reads=len(logins) * reads), made_at, run.listed_keys(by_hsm)
 
     def _new_keys(
-        self, cluster: Cluster, cluster_listing: Listing, listings: Mapping[str, Listing], deadline: float
+        self,
+        cluster: Cluster,
+        cluster_listing: Listing,
+        listings: Mapping[str, Listing],
+        memory: Memory,
+        deadline: float,
     ) -> Mapping[Identity, datetime]:
         """When the missing keys were made that the audit logs show as new, unless an HSM that lacks one has had it."""
         evidence = ClusterEvidence(
@@ -117,7 +128,7 @@ class ReplicaCliChecks(Service):
         if not evidence.missing_keys:
             return {}
         logs = self.use(EvidenceChecks).logs(evidence, evidence.active, SETTLED, deadline)
-        ages = key_ages(evidence, last_listing(recall(self.connection.history, cluster.cluster_id)), logs)
+        ages = key_ages(evidence, memory, logs)
         logged = logged_keys(evidence.missing_keys, logs, {})
         made_at = {}
         for key in evidence.missing_keys:
@@ -155,6 +166,19 @@ class _Run:
         self._login_lock = threading.Lock()
         self._failures: list[HsmctlError] = []
         self._differing: list[str] = []
+        self._listed: dict[str, tuple[ReportedKey, str]] = {}
+        """By reference, every key that the cluster has listed, and the user who did."""
+
+    def listed_keys(self, listings: Mapping[str, Listing]) -> ListedKeys:
+        """The keys under each name that the HSMs give them. One that was left out of the listings does not agree."""
+        listed: dict[Identity, list[ListedKey]] = {}
+        for reference, (key, user) in self._listed.items():
+            copies = {name: listing.keys[reference] for name, listing in listings.items() if reference in listing.keys}
+            agrees = len(copies) == len(listings) and not key.differing
+            versions = list(copies.values()) if key.differing else []
+            for identity in {as_key(version).identity for version in versions or [key]}:
+                listed.setdefault(identity, []).append(ListedKey(seen_key(key), user, tuple(copies), agrees))
+        return listed
 
     def whole_cluster(self, host: str) -> Listing:
         """Log in to the whole cluster and list its keys."""
@@ -165,7 +189,11 @@ class _Run:
                     why = f"it is connected to {connected_hsms(len(session.serials), len(self._addresses))}"
                     raise Unreachable(host, why, f"hsmctl client check {shell_word(host)}")
                 session.log_in(login)
-                keys |= _by_reference(session.keys())
+                own_keys = _by_reference(session.keys())
+            self._listed |= {
+                reference: (key, login.user) for reference, key in own_keys.items() if reference not in keys
+            }
+            keys = own_keys | keys
         self._differing = [reference for reference, key in keys.items() if key.differing]
         return Listing(session.serials, keys)
 

@@ -25,10 +25,8 @@ from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import hsm_addresses
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe, past_probes
-from hsmctl.state.known_problems import recall
+from hsmctl.state.recall import recall_if_readable
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
-from hsmctl.sync.known_problems import remember
-from hsmctl.sync.rules.known_problems import of_client
 
 CHECK_SECONDS = 20.0
 """Time limit for one host, as in `client check`."""
@@ -264,7 +262,7 @@ def given_clusters(connection: Connection, clusters: Iterable[Cluster], host: st
 
 
 def read_host(connection: Connection, host: str) -> HostReading:
-    """Check a host for the clusters that it serves or should serve, and store the result for their status.
+    """Check a host for the clusters that it serves or should serve.
 
     Raises:
         HsmctlError: the host or AWS did not answer in time.
@@ -276,24 +274,15 @@ def read_host(connection: Connection, host: str) -> HostReading:
     served_ids = setups.ownership().clusters_of(state)
     given = given_clusters(connection, clusters, host)
     expected = [
-        cluster for cluster in clusters if cluster.cluster_id in served_ids or _names(connection, cluster, host)
+        cluster for cluster in clusters if cluster.cluster_id in served_ids or setups.is_listed_for(cluster, host)
     ]
     if not expected and len(given) == 1:
         expected = given
     checks = []
     for cluster in expected:
         findings = setups.check_state(cluster, state, connect_until=deadline)
-        own_findings = [finding for finding in findings if finding.what != OTHER_CLUSTER]
-        remember(connection.history, cluster.cluster_id, of_client(host, own_findings), connection.clock.now())
         checks.append(ClusterCheck(cluster, findings))
     return HostReading(state, checks, is_set_up=bool(served_ids), at=connection.clock.now())
-
-
-def _names(connection: Connection, cluster: Cluster, host: str) -> bool:
-    """Return whether the cluster's own table in the context lists the host."""
-    tables = connection.context.cluster
-    table = tables.get(cluster.cluster_id) or tables.get(cluster.name)
-    return table is not None and host in (table.clients or ())
 
 
 def read_probes(connection: Connection, clusters: Iterable[Cluster]) -> dict[str, list[PastProbe]]:
@@ -301,6 +290,8 @@ def read_probes(connection: Connection, clusters: Iterable[Cluster]) -> dict[str
     probes = {}
     for cluster in clusters:
         addresses = hsm_addresses(cluster)
-        stored = past_probes(recall(connection.history, cluster.cluster_id))
+        stored = past_probes(
+            recall_if_readable(connection.history, cluster.cluster_id, connection.clock.now()).observations
+        )
         probes[cluster.cluster_id] = [probe for probe in stored if probe.address in addresses]
     return probes

@@ -33,14 +33,15 @@ if TYPE_CHECKING:
     from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
 
     from hsmctl.aws.cluster import Backup, Cluster
+    from hsmctl.base.evidence import Outcome
     from hsmctl.base.settings_entries import TokenEntry
     from hsmctl.change.operations import Playbook
     from hsmctl.change.rules.event import Event
     from hsmctl.change.rules.operation import Operation
     from hsmctl.change.rules.plan import Plan
+    from hsmctl.state.rules.observation import Memory
     from hsmctl.status.rules.status import ClusterStatus
     from hsmctl.status.rules.unfinished import UnfinishedWork
-    from hsmctl.status.status import StoredFacts
     from hsmctl.token.rules.replica import Replica
 
 STATUS_SECONDS = 20.0
@@ -483,7 +484,7 @@ def _read_status(connection: Connection) -> tuple[ClusterStatus, ...]:
     return connection.use(StatusChecks).look(StatusOptions(seconds=STATUS_SECONDS, host=asks_host))
 
 
-def _read_stored(connection: Connection, cluster: Cluster) -> StoredFacts:
+def _read_stored(connection: Connection, cluster: Cluster) -> Outcome[Memory]:
     from hsmctl.status.status import StatusChecks
 
     return connection.use(StatusChecks).stored(cluster.cluster_id)

@@ -94,14 +94,12 @@ class FleetState(NamedTuple):
 
     def passed_at(self, cluster: Cluster) -> datetime | None:
         """Return when the cluster's last recorded sync check ran, in whichever command; None unless it passed."""
-        from hsmctl.base.evidence import Ok
-
         status = self.statuses.get(cluster.cluster_id)
         if status is None or status.facts is None:
             return None
         recorded = status.facts.last_check
-        if isinstance(recorded, Ok) and recorded.value and recorded.value.passed:
-            return recorded.value.at
+        if recorded and recorded.passed:
+            return recorded.at
         return None
 
     @property

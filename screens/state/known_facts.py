@@ -19,7 +19,7 @@ from hsmctl.status.rules.own_check import with_check
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 
 if TYPE_CHECKING:
-    from hsmctl.status.status import StoredFacts
+    from hsmctl.state.rules.observation import Memory
 
 
 class _Sources(NamedTuple):
@@ -37,12 +37,12 @@ class KnownFacts:
     """The facts of the last status, and what was read since."""
 
     def __init__(self) -> None:
-        self.stored: dict[str, StoredFacts] = {}
+        self.stored: dict[str, Outcome[Memory]] = {}
         """By cluster id: what was read from the history after a check or a probe."""
         self._read: dict[str, Facts] = {}
         self._judged: dict[str, tuple[_Sources, ClusterStatus]] = {}
 
-    def take(self, statuses: Iterable[ClusterStatus], stored_before: Mapping[str, StoredFacts]) -> None:
+    def take(self, statuses: Iterable[ClusterStatus], stored_before: Mapping[str, Outcome[Memory]]) -> None:
         """Take the facts of a new status; they replace what was read from the history before it began."""
         self._read = {status.cluster.cluster_id: status.facts for status in statuses if status.facts}
         for cluster_id, stored in stored_before.items():
@@ -76,7 +76,7 @@ class KnownFacts:
             return previous
         facts = replace(status_facts or Facts(cluster=cluster, at=now), cluster=cluster, hold=hold)
         if stored:
-            facts = replace(facts, known_problems=stored.known_problems, last_check=stored.last_check)
+            facts = replace(facts, memory=stored)
         return sources, cluster_status(_with_own_check(facts, check))
 
 

@@ -34,16 +34,17 @@ def read_circumstances(connection: Connection, clusters: Sequence[Cluster], *, l
     """
     from hsmctl.lab_client.io.lab_program import LabProgram
     from hsmctl.net.rules.past_probe import past_probes
-    from hsmctl.state.known_problems import recall
+    from hsmctl.state.recall import recall_if_readable
 
     states = {(cluster.cluster_id, str(cluster.state)) for cluster in clusters}
     states |= {(hsm.hsm_id, str(hsm.state)) for cluster in clusters for hsm in cluster.hsms}
     faults: frozenset[Hashable] = frozenset()
     if lab:
         faults = frozenset(connection.use(LabProgram).faults())
+    now = connection.clock.now()
     probes = {
         (probe.client, probe.address, probe.verdict)
         for cluster in clusters
-        for probe in past_probes(recall(connection.history, cluster.cluster_id))
+        for probe in past_probes(recall_if_readable(connection.history, cluster.cluster_id, now).observations)
     }
     return Circumstances(frozenset(states), frozenset(connection.breaker.refused()), faults, frozenset(probes))

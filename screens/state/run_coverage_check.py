@@ -67,18 +67,12 @@ def _evidence(connection: Connection, cluster: Cluster, before: SyncCheck, optio
 
 
 def _each_hsm(connection: Connection, cluster: Cluster, before: SyncCheck, options: CheckOptions) -> SyncCheck:
-    from hsmctl.sync.commands.replica_run import remember_comparison
     from hsmctl.sync.replica_cli_check import ReplicaCliChecks
 
     report = connection.use(ReplicaCliChecks).check(
         cluster, options.client, seconds=options.seconds or each_hsm_seconds(len(cluster.active_hsms))
     )
     now = connection.clock.now()
-    users = report.scope.users
-    if report.differences:
-        users = users[:1]  # a problem is stored once
-    for user in users:
-        remember_comparison(connection.history, report, user, now)
     judgement, past = concluded(connection, report)
     replicas = tuple(reading.replica for reading in report.readings)
     before = replace(before, coverage=None, not_read=None, through_host=True)

@@ -22,7 +22,7 @@ from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
-from hsmctl.state.rules.past_check import USERS
+from hsmctl.state.rules.observation import Topic
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 
 
@@ -151,7 +151,7 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> Verdict:
 def _users_read(cluster: Cluster, fleet: FleetState) -> bool:
     report = fleet.check(cluster).coverage
     checked = report is not None and report.evidence.users is not None
-    return checked or USERS not in fleet.statuses[cluster.cluster_id].not_asked
+    return checked or Topic.USERS not in fleet.statuses[cluster.cluster_id].not_asked
 
 
 def _origin_columns(sessions: SessionGroup) -> Sequence[TableColumn[Cluster]]:

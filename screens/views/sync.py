@@ -55,8 +55,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     first_open_step,
 )
 from hsmctl.sync.rules.evidence.key_findings import release_step
-from hsmctl.sync.rules.replicas.compared_key import ComparedKey
-from hsmctl.sync.rules.replicas.comparison_findings import comparison_findings
+from hsmctl.sync.rules.replicas.compared_key import ERRORS, ComparedKey
+from hsmctl.sync.rules.replicas.comparison_findings import row_finding
 
 if TYPE_CHECKING:
     from hsmctl.cluster.rules.audit_log import AuditEntry
@@ -75,6 +75,9 @@ FORMS = (
     form_command(
         "canary", "create a key, wait until every HSM has it, and delete it", "sync", "canary", label="test replication"
     )._replace(available=about_cluster),
+    form_command("dismiss_problem", "close a stored problem with a reason", "sync", "dismiss")._replace(
+        available=about_cluster
+    ),
 )
 REPORTS = (
     _PAST_CHECKS,
@@ -418,9 +421,8 @@ class SyncScreen(ClusterOrTokenScreen):
         else:
             row = self.rows.current
         report = self.check.report
-        if isinstance(row, ComparedKey) and report:
-            findings = comparison_findings(replace(report, rows=(row,)), self._cluster_id, "")
-            return next((replace(finding, caution=_KEEP) for finding in findings), None)
+        if isinstance(row, ComparedKey) and report and row.worst in ERRORS:
+            return replace(row_finding(report, row, self._cluster_id), caution=_KEEP)
         return row.finding if isinstance(row, Compared) else None
 
     def _next_steps(self) -> tuple[CoverageFinding | None, Sequence[NextStep]]:

@@ -333,7 +333,7 @@ class UserScreen(ClusterBaseScreen):
             self._quorum.update()
 
         def read() -> UserListing:
-            users = connection.use(UserAccounts).list(cluster)
+            users, _ = connection.use(UserAccounts).check(cluster)
             quorum = connection.use(Quorums).state(cluster, users.host)
             return UserListing(users=users, quorum=quorum, at=connection.clock.now())
 

@@ -1,13 +1,12 @@
 """A change of keys is followed by a check only if one of its steps names a key that has a problem."""
 
 import pytest
+from support.state.remembered import found, keep
 from support.world import CLUSTER, NOW
 from support.world_faults import healthy
 
 from hsmctl.access.recheck import Rechecks
 from hsmctl.change.rules.plan import Plan, Step
-from hsmctl.state.rules.past_check import KEYS
-from hsmctl.sync.known_problems import remember
 from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
 
 MISSING = CoverageFinding(EvidenceKind.KEY, "kek", "", EvidenceSeverity.DRIFT, EvidenceLevel.LOGIN, references=("0x1",))
@@ -31,7 +30,7 @@ class RecordedRechecks(Rechecks):
 )
 def test_the_steps_decide_and_not_the_title(inputs, checked):
     connection = healthy().hsmctl()
-    remember(connection.history, CLUSTER, {KEYS: [MISSING]}, NOW)
+    keep(connection, found(MISSING))
     step = Step(action="delete", says="delete", inputs=inputs)
     rechecks = RecordedRechecks(connection)
     rechecks.after(

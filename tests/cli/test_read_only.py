@@ -62,6 +62,7 @@ quorum set: user 2
 quorum delete:
 recovery clean:
 sync canary:
+sync dismiss: data --reason test
 sync repair: data --share ann
 team unlock: {CLUSTER} --reason test
 team offline: --reason test

@@ -17,6 +17,7 @@ from support.access.approval_files import write_bundle, write_key
 from support.command_run import hsmctl
 from support.schema_check import validate
 from support.screens.operation_world import BEGUN, with_operation
+from support.state.remembered import keep, said
 from support.world import HSMS, NOW, World
 
 import hsmctl as package
@@ -69,6 +70,7 @@ COMMANDS = {
     "sync.report@1": ["sync", "report"],
     "sync.evidence@1": ["sync", "evidence", "--file", "{folder}/evidence.json"],
     "sync.canary@1": ["sync", "canary"],
+    "sync.dismiss@1": ["sync", "dismiss", "app1", "--reason", "retired"],
     "sync.hold.list@1": ["sync", "hold", "list"],
     "sync.hold.set@1": ["sync", "hold", "set", "cluster-a2b3c4d5e6f", "--reason", "sole copy"],
     "sync.hold.release@1": ["sync", "hold", "release", "cluster-held0000000", "--reason", "healed"],
@@ -175,6 +177,8 @@ def test_the_answer_of_a_command_matches_its_schema(schema: str, world: Callable
     here.estate.held[held.cluster_id] = held
     if schema in ("sync.history@1", "sync.report@1"):
         hsmctl(here, "sync", "check")
+    if schema == "sync.dismiss@1":
+        keep(here, said("client", "app1", "no CA"))
     if schema == "posture.diff@1":
         hsmctl(here, "posture", "snapshot", "--baseline", folder=tmp_path)
         here.account.policies["user/dev"] = ()

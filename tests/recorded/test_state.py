@@ -7,6 +7,7 @@ import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
@@ -21,8 +22,9 @@ from support.world import World
 
 from hsmctl.integration.io.shell_host import ServiceHosts
 from hsmctl.state.io.history_file import SqliteHistory
-from hsmctl.sync.rules.evidence.stored_findings import to_details
-from hsmctl.sync.rules.known_problems import stored_finding
+from hsmctl.state.recall import recall
+from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 
 STORED = [Path(__file__).parents[1] / "data" / "state" / release for release in reversed(play.RELEASES)]
 """Newest first, so that tests of only the newer ones share their copies."""
@@ -187,8 +189,12 @@ def test_known_problems_are_read_whole_and_a_check_clears_them(stored: Player) -
     start_lab(stored)
     cluster = answer(stored, "hsm list lab")[0]["cluster_id"]
     history = SqliteHistory(stored.folder / "problems" / "history.sqlite")
-    problems = [problem for problem in history.problems(cluster) if problem.says]
-    findings = [stored_finding(problem) for problem in problems]
+
+    def open_findings():
+        return [problem.finding for problem in unclosed(recall(history, cluster, datetime.now(UTC)).observations)]
+
+    problems = open_findings()
+    findings = [from_details(problem.details) for problem in problems]
     assert sorted((finding.kind, finding.name) for finding in findings) == [("key", "db-kek-000"), ("user", "sam")]
     for problem, finding in zip(problems, findings, strict=True):
         assert to_details(finding).items() >= problem.details.items()
@@ -196,9 +202,9 @@ def test_known_problems_are_read_whole_and_a_check_clears_them(stored: Player) -
     answer(stored, "hsm wait lab")
     stored.run(Entry("HSMCTL_STATE_HOME=problems hsmctl sync check lab --via login"))
     # The stored client lacks the HSMs that were being added: the check finds that, and the repair clears it.
-    assert [problem.subject for problem in history.problems(cluster) if problem.says] == ["addresses app1"]
+    assert [problem.subject for problem in open_findings()] == [("addresses", "app1")]
     answer(stored, "client configure app1 --cluster lab", variables="HSMCTL_STATE_HOME=problems ")
-    assert [problem.says for problem in history.problems(cluster) if problem.says] == []
+    assert [problem.says for problem in open_findings()] == []
 
 
 @since_3b44661d

@@ -14,6 +14,7 @@ from hsmctl.screens.state.client_rows import (
     read_probes,
 )
 from support.screens.stage import opened
+from support.state.remembered import keep
 from support.world import CLUSTER, HSMS, NOW, FakePlane, World, aws_context, three_hsms
 
 from hsmctl.app import forms
@@ -112,7 +113,7 @@ def test_a_failed_test_counts_until_its_hsm_is_gone() -> None:
         why="",
     )
     gone = replace(blocked, address="127.16.9.9")
-    world.history.replace_problems(CLUSTER, {blocked.subject, gone.subject}, [blocked.stored(), gone.stored()])
+    keep(world, blocked.stored(), gone.stored())
     probes = read_probes(world.hsmctl(CONTEXT), [three_hsms()])[CLUSTER]
     row = row_of(world, APP1)._replace(probes=probes)
     assert probes == [blocked]

@@ -10,6 +10,7 @@ from typing import Any, cast
 import click
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from support.screens.stage import Stage, staged
+from support.state.remembered import keep, said
 from support.world import CLUSTER, World, three_hsms
 from textual.widgets import Button, Input
 
@@ -25,7 +26,6 @@ from hsmctl.cluster.rules import safety_checks as key_count_checks
 from hsmctl.cluster.rules.safety_checks import Removal
 from hsmctl.connection import Connection
 from hsmctl.state.io.hold_files import FileHolds
-from hsmctl.state.rules.past_check import KnownProblem
 from hsmctl.sync.rules.last_copy import KeyAtRisk, KeyRisks, LastCopyInputs, no_last_copy
 
 
@@ -96,7 +96,7 @@ async def test_what_cannot_be_undone_takes_the_reason_and_the_end_of_the_id(tmp_
 
 async def test_a_possible_last_copy_asks_for_a_reason_of_its_own(tmp_path: Path) -> None:
     world = World()
-    world.history.replace_problems(CLUSTER, [], [KnownProblem("keys", world.clock.now(), "Key db-kek is missing")])
+    keep(world, said("keys", "bob", "Key db-kek is missing"))
     async with staged(world.hsmctl(folder=tmp_path), (100, 40)) as stage:
         await stage.press("2")
         await stage.enter("arm")

@@ -1,11 +1,11 @@
 """A running UI shows what a shell has found, at its next refresh."""
 
 from support.screens.stage import opened
-from support.world import CLUSTER, NOW, World, three_hsms
+from support.state.remembered import keep
+from support.world import NOW, World, three_hsms
 
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe
-from hsmctl.state.known_problems import keep
 
 
 async def test_a_failed_probe_of_a_shell_is_shown_at_the_next_refresh():
@@ -16,6 +16,6 @@ async def test_a_failed_probe_of_a_shell_is_shown_at_the_next_refresh():
     )
     async with opened(world) as stage:
         await stage.sees("no problems")
-        keep(world.history, CLUSTER, (), [probe.stored()])
+        keep(world, probe.stored())
         stage.app.look()
         await stage.sees("connection test from app1")

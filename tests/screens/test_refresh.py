@@ -7,16 +7,14 @@ from pathlib import Path
 
 import pytest
 from support.screens.stage import NEVER, staged
-from support.world import CLUSTER
+from support.state.remembered import keep, said
 from support.world_faults import FAULTS, Fault, healthy
 
 from hsmctl.base.settings import ContextKind
-from hsmctl.state.rules.past_check import KnownProblem, addresses_of
 
 
 def _old_address(world) -> None:
-    outdated = KnownProblem(addresses_of("app1"), world.clock.now(), "app1 has an old address")
-    world.history.replace_problems(CLUSTER, (outdated.subject,), (outdated,))
+    keep(world, said("addresses", "app1", "app1 has an old address"))
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ from datetime import timedelta
 
 import pytest
 from support.command_run import hsmctl
+from support.state.remembered import memory_of, said
 from support.world import CLUSTER, HSMS, NOW, three_hsms
 from support.world_faults import FAULTS, healthy
 
@@ -14,7 +15,6 @@ from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.host.rules.probe import LOCAL, ProbeAnswer, ProbePair, ProbeResult, ProbeTarget
 from hsmctl.net.rules.past_probe import probes_to_store
-from hsmctl.state.rules.past_check import KnownProblem
 from hsmctl.status.rules.client_findings import has_reached_all
 from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.problem import Cause, StatusTopic
@@ -23,7 +23,7 @@ from hsmctl.status.rules.status import cluster_status
 GOOD, LOST, PROXY = ProbeAnswer.OPEN_TLS_SERVER, ProbeAnswer.TIMED_OUT, ProbeAnswer.OPEN_TLS_UNTRUSTED
 FIRST, SECOND, _ = three_hsms().hsms
 LATER = NOW + timedelta(days=2)
-OUTDATED = KnownProblem("addresses app1", NOW, "outdated")
+OUTDATED = said("addresses", "app1", "outdated")
 
 
 def probed(*answers, hsm=FIRST, client="app1", port=2223):
@@ -38,7 +38,7 @@ def probed(*answers, hsm=FIRST, client="app1", port=2223):
 
 def facts(known, **changes):
     return replace(
-        Facts(cluster=three_hsms(), at=NOW, clients=frozenset({"app1"}), known_problems=Ok(known)), **changes
+        Facts(cluster=three_hsms(), at=NOW, clients=frozenset({"app1"}), memory=memory_of(*known)), **changes
     )
 
 

@@ -4,6 +4,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from support.state.remembered import found, memory_of, said, verdict_only
 from support.sync.counts import lasting
 from support.world import CLUSTER, HSMS, NOW, three_hsms
 
@@ -13,9 +14,9 @@ from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.iam_policy import DRILL_TAG
-from hsmctl.state.rules.past_check import KnownProblem
+from hsmctl.state.rules.observation import Method, Scope
 from hsmctl.status.rules.drill_leftovers import own_backups
-from hsmctl.status.rules.facts import CertificateExpiry, Comparison, Facts, LastCheck
+from hsmctl.status.rules.facts import CertificateExpiry, Comparison, Facts
 from hsmctl.status.rules.own_check import with_check
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, ranked
 from hsmctl.status.rules.status import cluster_status, exit_code
@@ -31,12 +32,9 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.evidence.key_findings import protecting_steps
-from hsmctl.sync.rules.evidence.stored_findings import to_details
-from hsmctl.sync.rules.known_problems import CHECK, GAP
 
 SECOND = timedelta(seconds=1)
-FAILED = LastCheck(at=NOW, verdict="not in sync", says="differs", passed=False)
-INCOMPLETE = replace(FAILED, verdict="incomplete")
+FAILED = verdict_only("not in sync", "differs")
 KEY = CoverageFinding(
     EvidenceKind.KEY,
     "db-kek",
@@ -65,12 +63,8 @@ def report(keys=(5, 5, 5), free=(1_020,) * 3, **more):
     return judge(replace(evidence, **more))
 
 
-def stored(finding, subject="keys", at=NOW):
-    return KnownProblem(subject, at, "" if subject == GAP else finding.sentence, to_details(finding))
-
-
 def facts(*known, **more):
-    return replace(Facts(cluster=three_hsms(), at=NOW, known_problems=Ok(known)), **more)
+    return replace(Facts(cluster=three_hsms(), at=NOW, memory=memory_of(*known)), **more)
 
 
 def problems(*known, **more):
@@ -177,37 +171,36 @@ def test_counts_are_equal_only_if_every_hsm_and_source_answered(change, called_e
 @pytest.mark.parametrize(
     ("known", "counts", "listed"),
     [
-        (stored(KEY), {"keys": (5, 4, 5)}, ["db-kek"]),
-        (stored(KEY), {"keys": (5, 3, 5)}, [KEY_METRIC, "db-kek"]),
-        (stored(replace(KEY, references=("0x1", "0x2"))), {"keys": (5, 3, 5)}, ["db-kek"]),
-        (stored(replace(KEY, cause="different")), {"keys": (5, 4, 5)}, [KEY_METRIC, "db-kek"]),
-        (stored(KEY), {"keys": (5, 5)}, ["db-kek", KEY_METRIC]),
-        (stored(USER, "users"), {"free": (999, 1_000, 999)}, ["bob"]),
-        (stored(replace(USER, troubles=("locked",)), "users"), {"free": (999, 1_000, 999)}, [USER_METRIC, "bob"]),
+        (found(KEY), {"keys": (5, 4, 5)}, ["db-kek"]),
+        (found(KEY), {"keys": (5, 3, 5)}, [KEY_METRIC, "db-kek"]),
+        (found(replace(KEY, references=("0x1", "0x2"))), {"keys": (5, 3, 5)}, ["db-kek"]),
+        (found(replace(KEY, cause="different")), {"keys": (5, 4, 5)}, [KEY_METRIC, "db-kek"]),
+        (found(KEY), {"keys": (5, 5)}, ["db-kek", KEY_METRIC]),
+        (found(USER, "users"), {"free": (999, 1_000, 999)}, ["bob"]),
+        (found(replace(USER, troubles=("locked",)), "users"), {"free": (999, 1_000, 999)}, [USER_METRIC, "bob"]),
     ],
 )
 def test_counts_are_a_symptom_only_as_far_as_known_problems_explain_them(known, counts, listed):
     assert subjects(known, coverage=Ok(report(**counts))) == listed
 
 
-def test_a_stored_problem_ends_after_a_day_or_when_its_subject_is_seen():
+@pytest.mark.parametrize("look", [found(KEY), found(replace(KEY, cause="different")), found(USER, "users"), FAILED])
+def test_a_stored_problem_is_unknown_after_a_day_and_asks_for_a_check(look):
     day = timedelta(hours=24)
-    different = stored(replace(KEY, cause="different"))
-    assert subjects(different, at=NOW + day) == ["db-kek"]
-    assert subjects(different, at=NOW + day + SECOND) == []
-    assert subjects(stored(KEY), at=NOW + 30 * day) == ["db-kek"], "a missing key stays until a check has seen it again"
-    assert subjects(stored(USER, "users"), coverage=Ok(report(users=(), connected=3))) == []
+    assert [problem.severity for problem in problems(look, at=NOW + day)] == ["critical"]
+    for later in (day + SECOND, 300 * day):
+        (problem,) = problems(look, at=NOW + later)
+        assert problem.severity == "unknown"
+        assert problem.fix.command == f"hsmctl sync check {CLUSTER}"
 
 
 def test_of_two_stored_results_about_one_key_the_newer_counts():
-    newer = stored(replace(KEY, cause="different"), "keys of bob", NOW + SECOND)
-    assert [each.cause for each in problems(stored(KEY), newer)] == [Cause.DIFFERS]
+    newer = found(replace(KEY, cause="different"), "keys", NOW + SECOND)
+    assert [each.cause for each in problems(found(KEY), newer)] == [Cause.DIFFERS]
 
 
 def test_stored_sentences_stay_apart_and_name_their_check():
-    known = [
-        KnownProblem(subject, NOW, says) for subject, says in (("client a", "x"), ("client a", "y"), ("users", "z"))
-    ]
+    known = [said("users", "", "z"), said("client", "a", "x"), said("client", "a", "y")]
     check_client = f"hsmctl client check a --cluster {CLUSTER}"
     assert [str(each.fix) for each in problems(*known)] == [check_client, check_client, f"hsmctl sync check {CLUSTER}"]
 
@@ -219,23 +212,25 @@ def test_the_step_that_sets_a_hold_is_skipped_only_under_a_known_hold():
         (Ok(None), "Block deletions"),
         (Failed(Denied("x")), "Block deletions"),
     ):
-        assert problems(stored(KEY), hold=outcome)[0].fix.title == step
+        assert problems(found(KEY), hold=outcome)[0].fix.title == step
 
 
 def test_a_failed_check_counts_unless_its_own_problems_were_stored():
-    assert subjects(KnownProblem(CHECK, NOW, ""), last_check=Ok(FAILED)) == []
-    assert subjects(KnownProblem(CHECK, NOW - SECOND, ""), last_check=Ok(FAILED)) == ["sync check"]
+    assert subjects(replace(FAILED, findings=())) == []
+    assert subjects(FAILED) == ["sync check"]
 
 
 def test_a_gap_is_listed_unless_its_cause_is():
-    sick = stored(CoverageFinding(EvidenceKind.HSM, HSMS[0], "x", EvidenceSeverity.UNSEEN, EvidenceLevel.CONTROL), GAP)
+    sick = found(
+        CoverageFinding(EvidenceKind.HSM, HSMS[0], "x", EvidenceSeverity.UNSEEN, EvidenceLevel.CONTROL), "check"
+    )
     for value, listed in ((1, [HSMS[0]]), (0, ["sync check"])):
         health = Ok({name: [Sample(NOW, value if name == HSMS[0] else 0)] for name in HSMS})
-        assert subjects(sick, last_check=Ok(INCOMPLETE), unhealthy=health) == listed
+        assert subjects(sick, unhealthy=health) == listed
     silent = report(keys=(5, 5))
-    gap = stored(silent.findings[0], GAP)
-    assert subjects(gap, last_check=Ok(INCOMPLETE), coverage=Ok(silent)) == [KEY_METRIC]
-    assert subjects(gap, last_check=Ok(INCOMPLETE), coverage=Ok(report())) == ["sync check"]
+    gap = found(silent.findings[0], "check")
+    assert subjects(gap, coverage=Ok(silent)) == [KEY_METRIC]
+    assert subjects(gap, coverage=Ok(report())) == ["sync check"]
 
 
 @pytest.mark.parametrize(
@@ -251,24 +246,25 @@ def test_a_gap_is_listed_unless_its_cause_is():
 )
 def test_a_comparison_replaces_only_what_it_saw_better(change, listed):
     comparison = replace(COMPARED, **change)
-    assert subjects(comparison=comparison, coverage=Ok(report((5, 4, 5))), last_check=Ok(FAILED)) == listed
+    assert subjects(FAILED, comparison=comparison, coverage=Ok(report((5, 4, 5)))) == listed
 
 
 @pytest.mark.parametrize(("stores", "listed"), [(True, ["db-kek"]), (False, ["", "db-kek"])])
 def test_a_comparison_that_stored_its_problems_is_not_listed_twice(stores, listed):
     comparison = replace(COMPARED, stores_problems=stores)
-    assert subjects(stored(KEY), KnownProblem(CHECK, NOW, ""), comparison=comparison) == listed
+    assert subjects(replace(found(KEY), scope=Scope(method=Method.READING)), comparison=comparison) == listed
 
 
 def test_an_own_check_brings_newer_counts_and_all_that_was_not_recorded():
-    passed = Ok(replace(FAILED, passed=True))
-    before = facts(coverage=Ok(report((5, 4, 5))), last_check=passed)
+    passed = verdict_only("in sync")
+    before = facts(passed, coverage=Ok(report((5, 4, 5))))
     check = report(host="app1", connected=2, failures={EvidenceLevel.LOGIN: "refused"})
+    check = replace(check, observation=passed)
     assert cluster_status(with_check(before, check, NOW)).problems == ()
     assert with_check(before, check, NOW - SECOND) == before
-    assert with_check(before, report(counts={}), NOW) == before
-    for unrecorded in (Ok(None), Failed(Unreachable("history")), Ok(replace(FAILED, at=NOW - SECOND))):
-        assert with_check(replace(before, last_check=unrecorded), check, NOW).coverage == Ok(check)
+    assert with_check(before, replace(report(counts={}), observation=passed), NOW) == before
+    for unrecorded in (memory_of(), Failed(Unreachable("history")), memory_of(replace(FAILED, position=NOW - SECOND))):
+        assert with_check(replace(before, memory=unrecorded), check, NOW).coverage == Ok(check)
 
 
 def test_unfinished_work_counts_for_the_exit_code_unless_nothing_was_read():

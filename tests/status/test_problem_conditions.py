@@ -5,6 +5,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from support.state.remembered import found, memory_of, said, verdict_only
 from support.sync.readings import key, reading
 from support.world import CLUSTER, HSMS, NOW, three_hsms
 
@@ -18,13 +19,13 @@ from hsmctl.base.marks import Mark
 from hsmctl.host.rules.probe import ProbeAnswer
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe
-from hsmctl.state.rules.past_check import Cell, KnownProblem
+from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.alerts import FINDING_ALERTS, rules_file
 from hsmctl.status.rules.client_findings import has_reached_all, of_probes, of_reach
 from hsmctl.status.rules.cluster_findings import of_hsms, of_state
 from hsmctl.status.rules.comparison_problems import comparison_problems
 from hsmctl.status.rules.fact_findings import of_health, of_key_stores
-from hsmctl.status.rules.facts import ClientReach, Comparison, Facts, LastCheck
+from hsmctl.status.rules.facts import ClientReach, Comparison, Facts
 from hsmctl.status.rules.hsm_usage import key_usage, session_peaks
 from hsmctl.status.rules.metrics import (
     MetricFamily,
@@ -34,11 +35,10 @@ from hsmctl.status.rules.metrics import (
     families,
     finding_families,
 )
-from hsmctl.status.rules.own_check import with_check
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age
 from hsmctl.status.rules.region_problems import of_unread_region
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
-from hsmctl.status.rules.sync_findings import of_coverage, of_known_problems, of_last_check
+from hsmctl.status.rules.sync_findings import of_coverage, of_last_check, of_open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     ClusterEvidence,
@@ -48,8 +48,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
-from hsmctl.sync.rules.evidence.stored_findings import to_details
-from hsmctl.sync.rules.known_problems import GAP
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.token.rules.hsm_limits import SESSIONS
 
@@ -128,7 +126,7 @@ def test_a_good_probe_is_no_problem_and_no_probe_reaches_nothing():
         answer=answer,
         why="",
     )
-    assert list(of_probes(replace(FACTS, known_problems=Ok([probe.stored()])))) == []
+    assert list(of_probes(replace(FACTS, memory=memory_of(probe.stored())))) == []
     assert not has_reached_all(replace(FACTS, cluster=NO_HSMS), "app1")
 
 
@@ -160,14 +158,17 @@ def test_a_known_missing_key_explains_a_count_but_no_other_key():
 
 def test_a_gap_that_only_shares_its_name_with_a_client_stays_a_problem():
     gap = replace(KEY, name="app1", severity=EvidenceSeverity.UNSEEN)
-    facts = replace(FACTS, known_problems=Ok([KnownProblem(GAP, NOW, "", to_details(gap))]))
-    (problem,) = of_last_check(facts, {"app1"}, LastCheck(at=NOW, verdict="incomplete", says="", passed=False))
+    facts = replace(FACTS, memory=memory_of(found(gap, "check")))
+    (problem,) = of_last_check(facts, {"app1"})
     assert problem.severity is StatusSeverity.UNKNOWN
 
 
 def test_a_stored_sentence_keeps_its_identity_when_another_subject_gets_a_problem():
-    stored = [KnownProblem("client app1", NOW, "no CA"), KnownProblem("client app2", NOW, "no CA")]
-    assert [problem.part for problem in of_known_problems(replace(FACTS, known_problems=Ok(stored)), stored)] == [0, 0]
+    stored = [said("client", "app1", "no CA"), said("client", "app2", "no CA")]
+    (alone,) = of_open_problems(replace(FACTS, memory=memory_of(stored[0])))
+    assert alone.identity in [
+        problem.identity for problem in of_open_problems(replace(FACTS, memory=memory_of(*stored)))
+    ]
 
 
 def test_a_comparison_leaves_equal_counts_and_a_running_one_replaces_nothing():
@@ -175,15 +176,8 @@ def test_a_comparison_leaves_equal_counts_and_a_running_one_replaces_nothing():
     facts = replace(FACTS, coverage=Ok(judge(evidence(5, 5, 5))), comparison=comparison)
     assert KEY_METRIC in [finding.about for finding in cluster_status(facts).findings]
     running = replace(comparison, at=None, stores_problems=True)
-    facts = replace(FACTS, known_problems=Ok([KnownProblem("check", NOW, "")]), comparison=running)
+    facts = replace(FACTS, memory=memory_of(verdict_only("in sync")), comparison=running)
     assert len(cluster_status(facts).problems) == 1
-
-
-def test_an_own_check_was_recorded_if_the_last_one_is_not_older_than_its_evidence():
-    facts = replace(FACTS, last_check=Ok(LastCheck(at=NOW, verdict="in sync", says="", passed=True)))
-    ended = NOW + timedelta(seconds=5)
-    assert with_check(facts, judge(evidence(5, 5, 5)), ended).last_check is not None
-    assert with_check(facts, judge(evidence(5, 5, 5, at=None)), ended).last_check is None
 
 
 def test_unread_backups_park_nothing_and_counts_are_no_list_of_users():

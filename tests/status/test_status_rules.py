@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
+from support.state.remembered import memory_of, verdict_only
 from support.sync.counts import lasting
 from support.world import CLUSTER, HSMS, NOW, three_hsms
 
@@ -17,7 +18,7 @@ from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.change.storage import Hold
-from hsmctl.status.rules.facts import CertificateExpiry, ClientReach, Facts, LastCheck
+from hsmctl.status.rules.facts import CertificateExpiry, ClientReach, Facts
 from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, cluster_status, exit_code, worst_first
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence
@@ -48,7 +49,7 @@ WELL = Facts(
     unhealthy=Ok(samples(0, 0, 0)),
     sessions=Ok(samples(3, 2, 1)),
     coverage=Ok(judge(counted())),
-    last_check=Ok(None),
+    memory=memory_of(),
     stores=Ok(()),
     backups=Ok((backup(4),)),
     expiries=Ok((CertificateExpiry(what="cluster", expires=NOW + timedelta(days=900)),)),
@@ -157,13 +158,13 @@ CROWDED = replace(three_hsms(), hsms=tuple(replace(hsm, zone="eu-central-1a") fo
             "sole",
         ),
         (
-            {"last_check": Ok(LastCheck(at=NOW, verdict="not in sync", says="1 key differs", passed=False))},
+            {"memory": memory_of(verdict_only(verdict="not in sync", says="1 key differs"))},
             "keys",
             "critical",
             "1 key differs",
         ),
         (
-            {"last_check": Ok(LastCheck(at=NOW, verdict="incomplete", says="incomplete", passed=False))},
+            {"memory": memory_of(verdict_only(verdict="incomplete", says="incomplete"))},
             "keys",
             "unknown",
             "incomplete",

@@ -11,11 +11,13 @@ from pathlib import Path
 
 import pytest
 from support.state.memory_history import MemoryHistory
+from support.state.remembered import said
 from support.sync.readings import NOW, key, reading, unreadable
 
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.state.io.history_file import MEMORY, VERSION, History, SqliteHistory
-from hsmctl.state.rules.past_check import KnownProblem, PastCheck
+from hsmctl.state.rules.observation import Memory
+from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.rules.history import past
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.token.rules.replica import Reading
@@ -131,13 +133,14 @@ def test_a_rival_who_writes_for_long_is_not_waited_for(tmp_path: Path) -> None:
     assert len(SqliteHistory(file).checks(None, NOW)) == 1
 
 
-def test_problems_are_replaced_by_subject_and_cluster(history: History) -> None:
-    users, keys = KnownProblem("users", NOW, "locked"), KnownProblem("keys", LATER, "missing")
-    assert history.problems("one") == ()
+def test_observations_are_kept_by_cluster(history: History) -> None:
+    memory = Memory(observations=(said("users", "", "locked"),), check_times=frozenset({NOW}))
+    assert history.memory("one") == Memory()
     for cluster in ("one", "two"):
-        history.replace_problems(cluster, ("users", "keys"), (users, keys))
-    history.replace_problems("one", ("users",), ())
-    assert (history.problems("one"), history.problems("two")) == ((keys,), (users, keys))
+        history.change_memory(cluster, lambda _: memory)
+    history.change_memory("one", lambda stored: replace(stored, rows_until=LATER))
+    assert history.memory("one") == replace(memory, rows_until=LATER)
+    assert history.memory("two") == memory
 
 
 def test_a_clock_that_was_years_ahead_neither_hides_later_checks_nor_deletes_all(history: History) -> None:

@@ -10,6 +10,7 @@ import pytest
 from support.aws.memory_aws import CREATION_FAILED
 from support.cluster.plan_world import run
 from support.command_run import hsmctl
+from support.state.remembered import keep, said
 from support.world import CLUSTER, HSMS, NOW, hsm, three_hsms
 from support.world_faults import FAULTS, GOOD, SICK, USER, healthy
 
@@ -20,7 +21,7 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.state.rules.past_check import Cell, KnownProblem, PastCheck, PastProblem, PastReplica
+from hsmctl.state.rules.past_check import Cell, PastCheck, PastProblem, PastReplica
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.last_copy import at_risk_now
@@ -109,7 +110,7 @@ def test_a_check_that_fails_is_unknown_and_clears_nothing(world, stored, fault):
     fault(world)
     assert planned(world, stored, f"hsm remove {SICK}").code == ExitCode.CONFLICT
     assert planned(world, stored, f"hsm remove {SICK} {UNEQUAL}").code == 0
-    world.history.replace_problems(CLUSTER, [], [KnownProblem(f"keys of {USER}", NOW, "Key sole is missing")])
+    keep(world, said("keys", USER, "Key sole is missing"))
     assert planned(world, stored, f"hsm remove {SICK} {UNEQUAL}").code == ExitCode.CONFLICT
 
 
@@ -133,7 +134,9 @@ def test_an_earlier_check_that_found_an_hsm_only_lacking_a_key_stops_nothing(wor
 
 
 def test_a_new_check_does_not_clear_the_keys_of_another_user(world, stored):
-    world.history.replace_problems(CLUSTER, [], [KnownProblem("keys of bob", NOW, "Key sole is missing")])
+    for users in world.consoles.cluster.users.values():
+        users["bob"] = users[USER]
+    keep(world, said("keys", "bob", "Key sole is missing"))
     assert planned(world, stored, f"hsm remove {SICK}").code == ExitCode.CONFLICT
 
 
@@ -210,7 +213,7 @@ def test_a_history_that_cannot_be_read_is_not_an_empty_one(world):
     def fail(_):
         raise Unreachable("history", "it is locked")
 
-    world.history.problems = fail
+    world.history.memory = fail
     refused = planned(world, world.context, f"hsm remove {SICK}")
     assert (refused.code, "it is locked" in refused.out) == (ExitCode.CONFLICT, True)
 

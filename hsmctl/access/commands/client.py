@@ -26,9 +26,8 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Case, Check, Level, Page, View, list_view
 from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.host.rules.client_check import ClientFinding
-from hsmctl.sync.commands.last_check import exchange_findings
-from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding
-from hsmctl.sync.rules.known_problems import of_client
+from hsmctl.state.rules.observation import Subject, Topic
+from hsmctl.sync.commands.last_check import other_findings
 
 _cluster_option = click.option(
     "--cluster", type=CLUSTER_NAME, metavar="ID", help="Id or name of the cluster; needed if there are several."
@@ -112,16 +111,14 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     session.check_account(cluster)
     target = _selected(session, cluster)
     rows: list[FindingRow] = []
-    problems_by_subject: dict[str, Sequence[CoverageFinding | str]] = {}
+    checked: set[Subject] = set()
     names = hosts or connection.host_names(target, connection.clients.names())
     seconds = max(1.0, deadline - session.age())
     for name, outcome in connection.use(ClientSetups).check(target, names, seconds=seconds, connect=True):
         if isinstance(outcome, Failed):
             rows.append(_unreadable_row(name, outcome))
         else:
-            # Among several hosts, that of another cluster is no problem for `status` to report about this one.
-            own_findings = [finding for finding in outcome.value if finding.what != OTHER_CLUSTER or len(names) == 1]
-            problems_by_subject |= of_client(name, own_findings)
+            checked |= {Subject(Topic.CLIENT, name), Subject(Topic.ADDRESSES, name)}
             rows += map(_row, outcome.value)
     if cluster:
         rows = [_naming_cluster(row, target.cluster_id) for row in rows]
@@ -129,9 +126,9 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     document = ClientCheck(
         cluster_id=target.cluster_id,
         hosts=len(names),
-        unreachable=sum(f"client {name}" not in problems_by_subject for name in names),
+        unreachable=sum(Subject(Topic.CLIENT, name) not in checked for name in names),
         findings=sorted_rows,
-        sync_check=exchange_findings(session, target.cluster_id, problems_by_subject),
+        sync_check=other_findings(session, target, checked),
     )
     return session.show(CHECK, document, region=target.region, code=_exit_code(document))
 

@@ -21,10 +21,8 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import HsmUser, Role, Trouble, troubles_mark
-from hsmctl.sync.commands.last_check import exchange_findings
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
-from hsmctl.sync.rules.evidence.cluster_verdict import judge
-from hsmctl.sync.rules.known_problems import seen_in
+from hsmctl.sync.commands.last_check import other_findings
+from hsmctl.sync.rules.evidence.observed import subjects_seen
 
 _ROLES = click.Choice(list(map(str, Role)))
 _sink = click.option(
@@ -78,12 +76,8 @@ def list_users(session: Session, cluster: str | None, client: str | None) -> int
     """
     connection = session.connection
     target = connection.account.only(cluster)
-    listing = connection.use(UserAccounts).list(target, client)
-    active = tuple(hsm.hsm_id for hsm in target.active_hsms)
-    report = judge(
-        ClusterEvidence(cluster_id=listing.cluster_id, active=active, connected=listing.connected, users=listing.users)
-    )
-    user_list = replace(document(listing), sync_check=exchange_findings(session, listing.cluster_id, seen_in(report)))
+    listing, report = connection.use(UserAccounts).check(target, client)
+    user_list = replace(document(listing), sync_check=other_findings(session, target, subjects_seen(report)))
     return session.show(
         LIST, user_list, region=connection.aws.plane.region, warnings=_warnings(listing), code=report.exit_code
     )

@@ -1,19 +1,17 @@
-"""The last result of each probe, as it is stored with the known problems of a cluster.
-
-The names in the details are a stored format. A probe that connected is stored as a note, which is no problem.
-"""
+"""The last result of each probe, as an observation. The names in its details are a stored format."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 
 from hsmctl.base.evidence import Failed, Outcome
-from hsmctl.host.rules.probe import PORTS, ProbeAnswer, ProbePair, ProbeResult
+from hsmctl.host.rules.probe import LOCAL, PORTS, ProbeAnswer, ProbePair, ProbeResult
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.probe_verdict import probe_alone
-from hsmctl.state.rules.past_check import PROBE, KnownProblem
+from hsmctl.state.rules.observation import Observation, Scope, Subject, Topic, sentence_finding
+from hsmctl.state.rules.open_problems import unclosed
 
 _TLS_FAILURES = (ProbeAnswer.OPEN_TLS_UNTRUSTED, ProbeAnswer.OPEN_TLS_TIMED_OUT, ProbeAnswer.OPEN_NO_TLS)
 
@@ -32,12 +30,12 @@ class PastProbe:
     why: str
 
     @property
-    def subject(self) -> str:
+    def subject(self) -> Subject:
         """What a later probe replaces."""
-        return f"{PROBE} {self.client} {self.address}"
+        return Subject(Topic.PROBE, f"{self.client} {self.address}")
 
-    def stored(self) -> KnownProblem:
-        """Its entry in the history."""
+    def stored(self) -> Observation:
+        """Its observation; a probe from this machine says nothing about a colleague's."""
         details = {
             "client": self.client,
             "hsm": self.hsm_id,
@@ -46,31 +44,37 @@ class PastProbe:
             "answer": self.answer,
             "why": self.why,
         }
+        scope = Scope(subjects=frozenset({self.subject}))
+        observation = Observation(at=self.at, scope=scope, details=details, is_private=self.client == LOCAL)
         if self.verdict is NetVerdict.REACHABLE:
-            return KnownProblem(self.subject, self.at, "", details)
+            return observation
         says = f"the connection test from {self.client} to {self.hsm_id} failed: {self.why}"
-        return KnownProblem(self.subject, self.at, says, details)
+        finding = replace(sentence_finding(self.subject, says), name=self.client, hsms=(self.hsm_id,))
+        return replace(observation, findings=(finding,))
 
 
-def past_probes(known: Iterable[KnownProblem]) -> Iterator[PastProbe]:
-    """The probes among the stored problems and notes."""
-    for stored in known:
-        match stored.details:
+def past_probes(observations: Sequence[Observation]) -> list[PastProbe]:
+    """The last probe of each client and address, unless it failed and was dismissed."""
+    troubled = {problem.finding.subject for problem in unclosed(observations)}
+    probes = {}
+    for look in observations:
+        match look.details:
             case {"client": client, "hsm": hsm, "address": address, "verdict": verdict, "answer": answer, "why": why}:
-                yield PastProbe(
-                    client=client,
-                    hsm_id=hsm,
-                    address=address,
-                    at=stored.at,
-                    verdict=NetVerdict(verdict),
-                    answer=answer,
-                    why=why,
+                probes[client, address] = PastProbe(
+                    client=str(client),
+                    hsm_id=str(hsm),
+                    address=str(address),
+                    at=look.at,
+                    verdict=NetVerdict(str(verdict)),
+                    answer=str(answer),
+                    why=str(why),
                 )
+    return [probe for probe in probes.values() if probe.verdict is NetVerdict.REACHABLE or probe.subject in troubled]
 
 
 def probes_to_store(
-    results: Iterable[tuple[ProbePair, Outcome[ProbeResult]]], known: Sequence[KnownProblem], now: datetime
-) -> Iterator[KnownProblem]:
+    results: Iterable[tuple[ProbePair, Outcome[ProbeResult]]], known: Sequence[Observation], now: datetime
+) -> Iterator[Observation]:
     """The results that replace the stored ones. Client SDK 5 needs only the first port, so no other counts."""
     earlier = {probe.subject: probe for probe in past_probes(known)}
     for pair, outcome in results:

@@ -19,11 +19,19 @@ from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.host.rules.user import Trouble
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, or_kept, unknown
+from hsmctl.state.rules.observation import RECENT, UNATTRIBUTED_KEYS
 from hsmctl.status.rules.problem import Cause, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.evidence.cluster_evidence import COPYING, KEY_METRIC, USER_METRIC, EvidenceKind, EvidenceSeverity
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    COPYING,
+    GONE,
+    KEY_METRIC,
+    USER_METRIC,
+    EvidenceKind,
+    EvidenceSeverity,
+)
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.known_problems import seen_in, subject_of
+from hsmctl.sync.rules.evidence.observed import is_kept, subject_of, subjects_seen
 
 _OUTCOMES = {
     StatusSeverity.CRITICAL: PostureOutcome.BROKEN,
@@ -80,12 +88,17 @@ def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     if isinstance(facts.status, Failed):
         known = iter((unknown(str(facts.status.error)),))
     else:
-        status, seen = facts.status.value, seen_in(report)
+        status = facts.status.value
+        seen = subjects_seen(report) | {subject_of(finding) for finding in report.findings if is_kept(finding)}
         absent = any(Trouble.COVERAGE in user.troubles for user in report.evidence.users or ())
         others = (
             each
             for each in status.findings
-            if not (each.details and (subject_of(each.details) in seen or (absent and each.about == USER_METRIC)))
+            if not (
+                each.details
+                and each.details.cause != GONE
+                and (subject_of(each.details) in seen or (absent and each.about == USER_METRIC))
+            )
             and not (each.details and each.details.kind is EvidenceKind.COUNT and report.evidence.counts)
         )
         known = counts(replace(status, findings=tuple(others)), facts)
@@ -108,9 +121,11 @@ def _keys_compared(report: CoverageReport, facts: ClusterFacts) -> Iterator[Obse
 def _last_check_listed_keys(report: CoverageReport, facts: ClusterFacts) -> bool:
     """Whether a recent sync check listed keys, or had none to list."""
     known = facts.status.value.facts if isinstance(facts.status, Ok) else None
-    if known is None or not isinstance(known.last_check, Ok) or known.last_check.value is None:
+    if known is None or known.last_check is None:
         return False
-    return known.last_check.value.listed_keys or set(report.evidence.counts.get(KEY_METRIC, {}).values()) == {0}
+    recent_checks = [look for look in known.observations if look.verdict and known.at - look.at <= RECENT]
+    listed_keys = any(check.key_count or UNATTRIBUTED_KEYS in check.scope.subjects for check in recent_checks)
+    return listed_keys or set(report.evidence.counts.get(KEY_METRIC, {}).values()) == {0}
 
 
 def capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:

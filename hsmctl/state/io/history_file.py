@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import os
 import sqlite3
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -17,7 +17,10 @@ from typing import Protocol
 
 from hsmctl.base.errors import Conflict, Unreachable, reason
 from hsmctl.base.private_files import private_folder
-from hsmctl.state.rules.past_check import Cell, KnownProblem, PastCheck, PastProblem, PastReplica
+from hsmctl.state.rules.earlier_releases import ProblemRow
+from hsmctl.state.rules.memory_file import pack_memory, unpack_memory
+from hsmctl.state.rules.observation import Memory
+from hsmctl.state.rules.past_check import Cell, PastCheck, PastProblem, PastReplica
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 MEMORY = timedelta(days=400)
@@ -49,12 +52,8 @@ _STEPS = (
 )
 """What each version adds to the one before."""
 VERSION = len(_STEPS)
-_PROBLEMS = (
-    "CREATE TABLE IF NOT EXISTS problems (scope TEXT, subject TEXT, at TEXT, says TEXT)",
-    "CREATE TABLE IF NOT EXISTS detailed_problems (scope TEXT, subject TEXT, at TEXT, says TEXT, details TEXT)",
-)
-"""Created by the first problem; only older versions write to the first. A version ignores the tables that it does not
-know, so they need no new format."""
+_OBSERVATIONS = "CREATE TABLE IF NOT EXISTS observations (cluster TEXT PRIMARY KEY, body BLOB NOT NULL)"
+"""Created by the first observation. A version ignores the tables that it does not know, so they need no new format."""
 
 
 class SqliteHistory:
@@ -79,39 +78,40 @@ class SqliteHistory:
 
     def checks(self, scope: str | None, since: datetime) -> tuple[PastCheck, ...]:
         """The checks of a scope, or of all scopes, in the order in which they were made, whatever the clock said."""
+        query = "SELECT id, at, scope, verdict, says, exit, keys FROM checks WHERE at >= :since"
+        if scope is not None:
+            query += " AND scope = :scope"
         with self._reading() as database:
-            rows = database.execute(
-                "SELECT id, at, scope, verdict, says, exit, keys FROM checks"
-                " WHERE at >= ? AND scope = coalesce(?, scope) ORDER BY id",
-                (_text(since), scope),
-            ).fetchall()
-            return tuple(_past(database, row) for row in rows)
+            rows = database.execute(query, {"since": _text(since), "scope": scope})
+            return tuple(_past(database, row) for row in sorted(rows))
 
-    def problems(self, cluster_id: str) -> tuple[KnownProblem, ...]:
-        """The problems of a cluster that were found and not yet seen to be gone."""
+    def problem_rows(self, cluster_id: str) -> tuple[ProblemRow, ...]:
+        """The problems that releases up to ee147d6c have stored."""
         with self._reading() as database:
-            tables = {name for (name,) in database.execute("SELECT name FROM sqlite_master")}
+            tables = _tables(database)
             queries = {
                 "problems": "SELECT subject, at, says, 'null' FROM problems WHERE scope = ?",
                 "detailed_problems": "SELECT subject, at, says, details FROM detailed_problems WHERE scope = ?",
             }
             return tuple(
-                KnownProblem(subject, datetime.fromisoformat(at), says, json.loads(details))
+                ProblemRow(subject, datetime.fromisoformat(at), says, json.loads(details))
                 for table, query in queries.items()
                 if table in tables
                 for subject, at, says, details in database.execute(query, (cluster_id,))
             )
 
-    def replace_problems(self, cluster_id: str, subjects: Collection[str], problems: Sequence[KnownProblem]) -> None:
-        """Replace the problems of these subjects."""
+    def memory(self, cluster_id: str) -> Memory:
+        """The observations of a cluster."""
+        with self._reading() as database:
+            return _memory(database, cluster_id)
+
+    def change_memory(self, cluster_id: str, change: Callable[[Memory], Memory]) -> Memory:
+        """Change them in one transaction."""
         with self._opened() as database:
-            for statement in _PROBLEMS:
-                database.execute(statement)
-            gone = [(cluster_id, subject) for subject in subjects]
-            database.executemany("DELETE FROM problems WHERE scope = ? AND subject = ?", gone)
-            database.executemany("DELETE FROM detailed_problems WHERE scope = ? AND subject = ?", gone)
-            rows = [(cluster_id, one.subject, _text(one.at), one.says, json.dumps(one.details)) for one in problems]
-            database.executemany("INSERT INTO detailed_problems VALUES (?, ?, ?, ?, ?)", rows)
+            database.execute(_OBSERVATIONS)
+            memory = change(_memory(database, cluster_id))
+            database.execute("INSERT OR REPLACE INTO observations VALUES (?, ?)", (cluster_id, pack_memory(memory)))
+            return memory
 
     def sighted(self, scope: str) -> Mapping[Identity, datetime]:
         """When the keys that still exist in this scope were first found."""
@@ -123,8 +123,10 @@ class SqliteHistory:
     def _opened(self) -> Iterator[sqlite3.Connection]:
         """Open the database in one transaction, upgraded to this version."""
         with self._errors_translated():
-            private_folder(self._path.parent)
-            os.close(os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
+            # Closing a descriptor of an existing file would release the locks that other threads have on it.
+            if not self._path.exists():
+                private_folder(self._path.parent)
+                os.close(os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
             with closing(sqlite3.connect(self._path, timeout=_WAIT_SECONDS, isolation_level=None)) as database:
                 database.execute("PRAGMA foreign_keys = ON")
                 database.execute("BEGIN IMMEDIATE")
@@ -164,6 +166,17 @@ def _bring_forward(database: sqlite3.Connection, path: Path) -> None:
             database.execute(statement)
     if version < VERSION:
         database.execute(f"PRAGMA user_version = {VERSION}")
+
+
+def _tables(database: sqlite3.Connection) -> set[str]:
+    return {name for (name,) in database.execute("SELECT name FROM sqlite_master")}
+
+
+def _memory(database: sqlite3.Connection, cluster_id: str) -> Memory:
+    if "observations" in _tables(database):
+        for (body,) in database.execute("SELECT body FROM observations WHERE cluster = ?", (cluster_id,)).fetchall():
+            return unpack_memory(body)
+    return Memory()
 
 
 def _insert(database: sqlite3.Connection, check: PastCheck) -> None:
@@ -254,22 +267,16 @@ class History(Protocol):
         """
         ...
 
-    def problems(self, cluster_id: str) -> tuple[KnownProblem, ...]:
-        """The problems of a cluster that were found and not yet seen to be gone.
-
-        Raises:
-            Unreachable: the history cannot be read now.
-            Conflict: a newer hsmctl wrote the history.
-        """
+    def problem_rows(self, cluster_id: str) -> tuple[ProblemRow, ...]:
+        """The problems that earlier releases have stored on this machine; raises the errors of `checks`."""
         ...
 
-    def replace_problems(self, cluster_id: str, subjects: Collection[str], problems: Sequence[KnownProblem]) -> None:
-        """Replace the problems of these subjects.
+    def memory(self, cluster_id: str) -> Memory:
+        """The observations of a cluster; raises the errors of `checks`."""
+        ...
 
-        Raises:
-            Unreachable: the history cannot be written now.
-            Conflict: a newer hsmctl wrote the history.
-        """
+    def change_memory(self, cluster_id: str, change: Callable[[Memory], Memory]) -> Memory:
+        """Change them, losing nothing that another process stores, and return them; raises the errors of `record`."""
         ...
 
     def sighted(self, scope: str) -> Mapping[Identity, datetime]:

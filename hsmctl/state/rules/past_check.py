@@ -1,4 +1,4 @@
-"""Earlier sync checks, and problems that were found, as they are stored."""
+"""Earlier sync checks, as they are stored."""
 
 from __future__ import annotations
 
@@ -69,40 +69,3 @@ class PastCheck:
     def passed(self) -> bool:
         """Whether the check found no problem."""
         return self.verdict in PASSING_VERDICTS
-
-    @property
-    def found_only_new_keys(self) -> bool:
-        """Whether it read every replica, and all that differed were keys that were still being copied."""
-        if not self.replicas or any(replica.keys is None for replica in self.replicas):
-            return False
-        return {trouble.cell for trouble in self.troubles} == {Cell.HEALING}
-
-
-USERS, POLICIES, KEYS = "users", "policies", "keys"
-"""Subjects; each client host is one too."""
-ADDRESSES = "addresses"
-"""The first word of the subject of the HSM addresses that a client host is configured for."""
-PROBE = "probe"
-"""The first word of the subject of a connection test."""
-
-
-def addresses_of(host: str) -> str:
-    """The subject of the HSM addresses that a client host is configured for."""
-    return f"{ADDRESSES} {host}"
-
-
-@dataclass(frozen=True, slots=True)
-class KnownProblem:
-    """What was wrong with one subject of a cluster when it was last seen."""
-
-    subject: str
-    at: datetime
-    says: str
-    """Empty for a note, which is no problem."""
-    details: object = None
-    """JSON values that the command which found it keeps with it."""
-
-    @property
-    def kind(self) -> str:
-        """The first word of its subject."""
-        return self.subject.partition(" ")[0]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
-from datetime import datetime
 
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.fix import Fix
@@ -14,11 +13,11 @@ from hsmctl.host.rules.probe import LOCAL
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.links import LINK_FAULTS, LinkState, links_verdict
 from hsmctl.net.rules.past_probe import PastProbe, past_probes
-from hsmctl.state.rules.past_check import ADDRESSES
+from hsmctl.state.rules.observation import RECENT, Topic
+from hsmctl.state.rules.open_problems import Standing
 from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import some_hsms
-from hsmctl.sync.rules.known_problems import RECENT, addresses_seen, to_store
 
 
 def of_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
@@ -90,7 +89,7 @@ def of_probes(facts: Facts) -> Iterator[Problem]:
             origin = ["--client", client]
         yield Problem(
             topic=StatusTopic.REACH,
-            severity=StatusSeverity.of(worst.verdict),
+            severity=StatusSeverity.of(worst.verdict) if facts.at - worst.at <= RECENT else StatusSeverity.UNKNOWN,
             cause=Cause.PROBE_FAILED,
             brief="test failed",
             says=f"the connection test from {client} to {some_hsms(hsms)} failed: {worst.why}",
@@ -113,14 +112,9 @@ def has_reached_all(facts: Facts, client: str) -> bool:
 def _current_probes(facts: Facts) -> Iterator[PastProbe]:
     """The last probes of the addresses that the active HSMs have now."""
     addresses = {hsm.hsm_id: (hsm.address, hsm.address6) for hsm in facts.cluster.active_hsms}
-    for probe in past_probes(facts.stored_problems):
-        if probe.address in addresses.get(probe.hsm_id, ()) and _still_counts(facts, probe.client, probe.at):
+    for probe in past_probes(facts.observations):
+        if probe.address in addresses.get(probe.hsm_id, ()) and not facts.is_host_gone(probe.client, probe.at):
             yield probe
-
-
-def _still_counts(facts: Facts, client: str, seen_at: datetime) -> bool:
-    """What was seen of a client lasts until a later look; only a day if the context does not name that client."""
-    return client in facts.clients or facts.at - seen_at <= RECENT
 
 
 def _is_explained(probe: PastProbe, facts: Facts) -> bool:
@@ -133,24 +127,24 @@ def of_addresses(facts: Facts) -> Iterator[Problem]:
     """The client hosts that are not configured for the current HSMs; without any of them no application starts."""
     if not all(hsm.state.settled for hsm in facts.cluster.hsms):
         return  # the addresses are about to change
-    seen_now = {}
-    if isinstance(facts.coverage, Ok):
-        seen_now = addresses_seen(facts.coverage.value.evidence)
-    seen_earlier = [
-        stored for stored in facts.stored_problems if stored.kind == ADDRESSES and stored.subject not in seen_now
-    ]
-    for stored in (*to_store(seen_now, (), facts.at), *seen_earlier):
-        client = stored.subject.partition(" ")[2]
-        if _still_counts(facts, client, stored.at):
-            is_stranded = stored.details == STRANDED
-            yield Problem(
-                topic=StatusTopic.REACH,
-                severity=StatusSeverity.CRITICAL if is_stranded else StatusSeverity.WARNING,
-                cause=Cause.CLIENT_SETUP,
-                brief="no valid address" if is_stranded else "client outdated",
-                says=stored.says,
-                about=stored.subject,
-                client=client,
-                at=stored.at,
-                fix=Fix.run("client", "configure", client, "--cluster", facts.cluster.cluster_id),
-            )
+    for open_problem in facts.open_problems:
+        stored = open_problem.finding
+        client = stored.subject.name
+        if stored.subject.topic is not Topic.ADDRESSES or facts.is_host_gone(client, open_problem.found_in.at):
+            continue
+        is_stranded = stored.cause == STRANDED
+        problem = Problem(
+            topic=StatusTopic.REACH,
+            severity=StatusSeverity.CRITICAL if is_stranded else StatusSeverity.WARNING,
+            cause=Cause.CLIENT_SETUP,
+            brief="no valid address" if is_stranded else "client outdated",
+            says=stored.says,
+            about=" ".join(stored.subject),
+            client=client,
+            at=open_problem.found_in.at,
+            fix=Fix.run("client", "configure", client, "--cluster", facts.cluster.cluster_id),
+        )
+        if open_problem.standing is Standing.OLD:
+            check = Fix.run("client", "check", client, "--cluster", facts.cluster.cluster_id)
+            problem = replace(problem, severity=StatusSeverity.UNKNOWN, fix=check)
+        yield problem

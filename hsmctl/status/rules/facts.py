@@ -14,7 +14,8 @@ from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.past_drills import PastDrill
-from hsmctl.state.rules.past_check import KnownProblem
+from hsmctl.state.rules.observation import RECENT, Memory, Observation
+from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.status.rules.problem import Problem
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
@@ -32,20 +33,6 @@ class CertificateExpiry:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LastCheck:
-    """The last sync check made from this machine."""
-
-    at: datetime
-    verdict: str
-    says: str
-    passed: bool
-    listed_keys: bool = False
-    """Whether it listed keys, and did not only count them."""
-    found_only_new_keys: bool = False
-    """Whether it compared all HSMs, and only keys that were still being copied differed."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class Comparison:
     """What this process found when it read the HSMs or tokens one by one."""
 
@@ -54,7 +41,7 @@ class Comparison:
     """When it ended; None while the first one is running."""
     saw_every_key: bool
     stores_problems: bool
-    """Whether its problems are stored for other commands, if it read every HSM."""
+    """Whether its problems are shown as they were stored, one for each key."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,7 +74,6 @@ class Facts:
     unhealthy: Outcome[Samples] | None = None
     sessions: Outcome[Samples] | None = None
     coverage: Outcome[CoverageReport] | None = None
-    last_check: Outcome[LastCheck | None] | None = None
     stores: Outcome[Sequence[KeyStore]] | None = None
     backups: Outcome[Sequence[Backup]] | None = None
     drills: Outcome[Sequence[PastDrill]] | None = None
@@ -98,21 +84,39 @@ class Facts:
     operations: Outcome[Sequence[Operation]] | None = None
     """All operations of the journal; read only for a cluster without HSMs, which may be parked."""
     open_operations: Outcome[Sequence[str]] | None = None
-    known_problems: Outcome[Sequence[KnownProblem]] | None = None
+    memory: Outcome[Memory] | None = None
     journal_losses: Outcome[Sequence[str]] | None = None
     own_check: Failed | None = None
     """Why the last sync check of this process failed as a whole."""
     comparison: Comparison | None = None
 
     @property
-    def stored_problems(self) -> Sequence[KnownProblem]:
-        """The problems and notes of earlier commands; none if they could not be read."""
-        return value_or(self.known_problems, ())
+    def observations(self) -> tuple[Observation, ...]:
+        """What is remembered, and the look of `coverage` if that came later or could not be stored."""
+        memory = value_or(self.memory, Memory())
+        own_look = self.coverage.value.observation if isinstance(self.coverage, Ok) else None
+        if own_look and memory.position <= own_look.follows:
+            return *memory.observations, own_look
+        return memory.observations
+
+    @property
+    def open_problems(self) -> tuple[OpenProblem, ...]:
+        """What these observations leave open."""
+        return open_problems(self.observations, self.cluster, self.at)
+
+    @property
+    def last_check(self) -> Observation | None:
+        """The last stored sync check, if it is recent."""
+        return value_or(self.memory, Memory()).last_check(self.at)
 
     @property
     def is_held(self) -> bool:
         """Whether the cluster is known to be on hold."""
         return isinstance(self.hold, Ok) and self.hold.value is not None
+
+    def is_host_gone(self, client: str, seen_at: datetime) -> bool:
+        """Whether the context does not name a client, and nobody has looked at it for a day."""
+        return client not in self.clients and self.at - seen_at > RECENT
 
     def is_unhealthy(self, hsm_id: str) -> bool:
         """Whether CloudWatch's last value says so."""

@@ -6,6 +6,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.base.evidence import Ok, value_or
+from hsmctl.state.rules.observation import Memory
 from hsmctl.status.rules.facts import Facts
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
@@ -14,10 +15,8 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 def with_check(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:
     """The facts with the check's newer counts. Its other findings are among the stored ones, if it was recorded."""
     evidence = report.evidence
-    last_check = value_or(facts.last_check, None)
-    was_recorded = last_check is not None and last_check.at >= (evidence.at or ended)
-    if not was_recorded:
-        return replace(facts, coverage=Ok(report), last_check=None)
+    if report.observation is None or value_or(facts.memory, Memory()).position <= report.observation.follows:
+        return replace(facts, coverage=Ok(report))
     if facts.at > ended or not evidence.counts:
         return facts
     return replace(facts, coverage=Ok(judge(_from_aws(evidence))))

@@ -17,7 +17,7 @@ from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.cluster.rules.parking import parking_backup
-from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS
+from hsmctl.state.rules.observation import Method, Topic
 from hsmctl.status.rules.client_findings import of_addresses, of_probes, of_reach
 from hsmctl.status.rules.cluster_findings import (
     of_hsms,
@@ -41,10 +41,9 @@ from hsmctl.status.rules.fact_findings import (
 )
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, of_error, ranked
-from hsmctl.status.rules.sync_findings import LAST_CHECK, of_coverage, of_known_problems, of_last_check
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
+from hsmctl.status.rules.sync_findings import LAST_CHECK, of_coverage, of_last_check, of_open_problems
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, EvidenceKind
 from hsmctl.sync.rules.evidence.cluster_verdict import HsmCounts
-from hsmctl.sync.rules.known_problems import is_itemized
 
 T = TypeVar("T")
 
@@ -137,7 +136,7 @@ def exit_code(
 def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     """All findings. Within one severity, their order here is the order in which they are shown."""
     cluster = facts.cluster
-    stored = _from(facts.known_problems, StatusTopic.KEYS, "last check", partial(of_known_problems, facts))
+    stored = list(of_open_problems(facts))
     paths = _from(facts.reach, StatusTopic.REACH, "reach", partial(of_reach, cluster.cluster_id))
     clients = [*of_probes(facts), *of_addresses(facts)]
     # A client that misses HSMs is a symptom if one of these says why.
@@ -154,7 +153,7 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     for finding in _from(facts.coverage, StatusTopic.KEYS, "keys", partial(of_coverage, facts, stored)):
         if finding.client not in troubled_clients:
             yield finding
-    yield from _from(facts.last_check, StatusTopic.KEYS, "last check", partial(of_last_check, facts, troubled_clients))
+    yield from _from(facts.memory, StatusTopic.KEYS, "last check", lambda _: of_last_check(facts, troubled_clients))
     yield from _from(facts.stores, StatusTopic.KMS, "KMS stores", partial(of_key_stores, cluster))
     yield from _from(facts.backups, StatusTopic.BACKUP, "backups", partial(of_backup, facts, oldest_backup))
     yield from _from(facts.drills, StatusTopic.BACKUP, "drills", partial(of_drills, facts))
@@ -190,7 +189,7 @@ def _with_comparison(findings: list[Problem], facts: Facts) -> list[Problem]:
     comparison = facts.comparison
     if comparison is None:
         return findings
-    if comparison.stores_problems and comparison.at and is_itemized(comparison.at, facts.stored_problems):
+    if comparison.stores_problems and any(look.scope.method is Method.READING for look in facts.observations):
         return findings  # its problems were stored, and are listed like those of any other check
     return [*comparison.problems, *(finding for finding in findings if not _is_superseded(finding, comparison))]
 
@@ -202,7 +201,9 @@ def _is_superseded(finding: Problem, comparison: Comparison) -> bool:
     """
     if comparison.at is None:
         return False
-    if finding.about == LAST_CHECK:
+    compared_hsms = {hsm_id for problem in comparison.problems for hsm_id in problem.hsms}
+    is_read_by_name = finding.details and finding.details.kind is EvidenceKind.KEY and not finding.details.references
+    if finding.about == LAST_CHECK or (is_read_by_name and compared_hsms.intersection(finding.hsms)):
         return finding.at is not None and finding.at <= comparison.at
     is_count_problem = finding.about == KEY_METRIC and finding.severity is not StatusSeverity.OK
     return is_count_problem and comparison.saw_every_key and bool(comparison.problems)
@@ -216,8 +217,8 @@ def _parking_backup(facts: Facts) -> Backup | None:
 
 def _not_asked(facts: Facts) -> tuple[str, ...]:
     if isinstance(facts.coverage, Ok) and facts.coverage.value.evidence.users is not None:
-        return (KEYS,)
-    return KEYS, USERS, POLICIES
+        return (Topic.KEYS,)
+    return Topic.KEYS, Topic.USERS, Topic.POLICIES
 
 
 def _errors(facts: Facts) -> tuple[HsmctlError, ...]:

@@ -7,16 +7,20 @@ from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.evidence import Grade, Ok
+from hsmctl.base.evidence import Grade, Ok, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import brief as shortened
+from hsmctl.base.text_format import counted, some
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.host.rules.user import Trouble
-from hsmctl.state.rules.past_check import ADDRESSES, KEYS, POLICIES, PROBE, USERS, KnownProblem
-from hsmctl.status.rules.facts import Facts, LastCheck
+from hsmctl.state.rules.earlier_releases import UNFINISHED_VERDICTS
+from hsmctl.state.rules.observation import Method, Topic
+from hsmctl.state.rules.open_problems import OpenProblem, Standing
+from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
+    GONE,
     KEY_METRIC,
     LASTING_GAP,
     USER_METRIC,
@@ -28,20 +32,27 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING, is_newer_than_gap
-from hsmctl.sync.rules.known_problems import CLIENT, RECENT, gaps_of, is_itemized, seen_in, stored_finding
-from hsmctl.sync.rules.verdict import SyncVerdict
+from hsmctl.sync.rules.evidence.stored_findings import from_details
+from hsmctl.sync.rules.problem_findings import current_finding
 from hsmctl.token.rules.hsm_limits import limits
 
 LAST_CHECK = "sync check"
 """What the finding about the last sync check is about."""
 _ABSENT = (MISSING, LOST, HALF_DELETED)
-_TOPICS = {USERS: StatusTopic.USERS, POLICIES: StatusTopic.USERS, KEYS: StatusTopic.KEYS}
-"""The topic of a stored problem, by the first word of its subject."""
+_TOPICS = {Topic.USERS: StatusTopic.USERS, Topic.POLICIES: StatusTopic.USERS, Topic.CLIENT: StatusTopic.REACH}
 
 
 def of_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageReport) -> Iterator[Problem]:
     """Findings from the cluster's own evidence, except counts that the stored problems explain."""
     evidence = report.evidence
+    partly_read = {
+        problem.finding.name
+        for problem in facts.open_problems
+        if problem.found_in.scope.method is Method.READING
+        and problem.found_in.verdict
+        and not problem.found_in.scope.subjects
+    }
+    stored = [problem for problem in stored if problem.about not in partly_read]
     for finding in report.findings:
         if finding.name in evidence.moving or finding.kind is EvidenceKind.HSM:
             continue  # its state or its health says so already
@@ -67,7 +78,9 @@ def _counts_are_explained(finding: CoverageFinding, report: CoverageReport, stor
 def _absent_keys(problem: Problem, gap: CoverageFinding) -> int:
     """How many keys of a gap a stored problem accounts for. A key that is newer than a lasting gap is not its cause."""
     key = problem.details
-    if key is None or not (key.cause in _ABSENT or problem.cause is Cause.COPYING):
+    if key is None or problem.severity is StatusSeverity.UNKNOWN:
+        return 0
+    if not (key.cause in _ABSENT or problem.cause is Cause.COPYING):
         return 0
     if gap.cause == LASTING_GAP and gap.since and is_newer_than_gap(key.made_after, gap.since):
         return 0
@@ -83,7 +96,9 @@ def _of_finding(finding: CoverageFinding, facts: Facts, at: datetime | None = No
     if cause in (Cause.CHANGING, Cause.COPYING):
         severity = StatusSeverity.PENDING
     brief = str(finding.kind)
-    if finding.severity is EvidenceSeverity.DRIFT:
+    if finding.cause == GONE:
+        brief = f"{finding.kind} gone"
+    elif finding.severity is EvidenceSeverity.DRIFT:
         brief = f"{topic} differ"
     elif cause is Cause.COPYING:
         brief = "new key"
@@ -123,7 +138,7 @@ def _cause_of(finding: CoverageFinding) -> Cause:
     if finding.severity is EvidenceSeverity.NOTE:
         # Counts differ for a while after a key was created. The other note is about too few approvers.
         return Cause.CHANGING if finding.kind is EvidenceKind.COUNT else Cause.TOO_FEW
-    if finding.cause in (MISSING, LOST):
+    if finding.cause in (MISSING, LOST, GONE):
         return Cause.MISSING
     return Cause.DIFFERS
 
@@ -173,48 +188,44 @@ def _of_count(topic: StatusTopic, metric: str, count: int, noun: str, evidence: 
     )
 
 
-def of_last_check(facts: Facts, troubled_clients: set[str], last: LastCheck | None) -> Iterator[Problem]:
-    """Result of the last sync check, with its age. It is no problem beside the problems that explain it."""
-    if last is None:
-        return
-    finding = Problem(
-        topic=StatusTopic.KEYS,
-        severity=StatusSeverity.OK,
-        brief=last.verdict,
-        says=f"last sync check: {last.says}",
-        about=LAST_CHECK,
-        at=last.at,
-        time=last.at,
-    )
-    check_again = Fix.run("sync", "check", facts.cluster.cluster_id)
-    gaps = gaps_of(last.at, facts.stored_problems)
-    open_gaps = [gap for gap in gaps if not _has_own_problem(gap, facts, troubled_clients)]
-    if last.passed:
-        yield finding
-    elif is_itemized(last.at, facts.stored_problems):
-        says = "last sync check: failed; its problems stay listed until they are fixed"
-        if last.verdict == SyncVerdict.INCOMPLETE:
-            says = "last sync check: incomplete; what it found is listed for as long as it matters"
-        yield replace(finding, brief="checked", says=says)
-    elif open_gaps:
-        yield replace(
-            finding,
-            severity=StatusSeverity.UNKNOWN,
-            cause=_cause_of(open_gaps[0]),
-            brief="incomplete",
-            says=f"last sync check: incomplete: {open_gaps[0].sentence}",
-            fix=check_again,
-            suggestion=open_gaps[0].fix,
+def of_last_check(facts: Facts, troubled_clients: set[str]) -> Iterator[Problem]:
+    """The last sync check with its age, and what checks have left open that is no problem of its own."""
+    last = facts.last_check
+    results = []
+    for problem in filter(_is_about_check, facts.open_problems):
+        gap = from_details(problem.finding.details)
+        which = "last" if problem.found_in is last else "earlier"
+        result = replace(
+            _of_sentence(problem, facts), brief=problem.found_in.verdict, says=f"{which} {problem.finding.says}"
         )
-    elif gaps:
-        says = "last sync check: incomplete; its cause is listed as a problem of its own"
-        yield replace(finding, brief="checked", says=says)
-    elif last.found_only_new_keys and facts.at - last.at < SETTLED:
-        yield replace(finding, severity=StatusSeverity.PENDING, cause=Cause.COPYING, brief="new key", fix=check_again)
-    elif SyncVerdict(last.verdict).mark is StatusSeverity.UNKNOWN.mark:
-        yield replace(finding, severity=StatusSeverity.UNKNOWN, cause=Cause.NOT_SEEN, fix=check_again)
-    else:
-        yield replace(finding, severity=StatusSeverity.CRITICAL, cause=Cause.CHECK_FAILED, fix=check_again)
+        if gap is None:
+            results.append(result)
+        elif not _has_own_problem(gap, facts, troubled_clients):
+            says = f"{which} sync check: incomplete: {gap.sentence}"
+            result = replace(result, severity=StatusSeverity.UNKNOWN, cause=_cause_of(gap), brief="incomplete")
+            results.append(replace(result, says=says, suggestion=gap.fix))
+    if last:
+        result = Problem(
+            topic=StatusTopic.KEYS, severity=StatusSeverity.OK, brief=last.verdict, says=last.says, at=last.at
+        )
+        if last.verdict in UNFINISHED_VERDICTS:
+            result = replace(
+                result, brief="checked", says="incomplete; what it found is listed for as long as it matters"
+            )
+        elif not last.passed:
+            result = replace(result, brief="checked", says="failed; its problems stay listed until they are fixed")
+        results.append(replace(result, says=f"last sync check: {result.says}"))
+    if results:
+        worst = min(results, key=lambda result: result.severity.rank)
+        yield replace(worst, about=LAST_CHECK, part=None, time=last.at if last else None)
+
+
+def _is_about_check(problem: OpenProblem) -> bool:
+    """Whether it is what a check could not see, or the verdict of a check that stored no evidence."""
+    topic = problem.finding.subject.topic
+    if topic is Topic.KEYS:
+        return bool(problem.found_in.verdict) and problem.finding.key is None
+    return topic in (Topic.CHECK, Topic.TOKENS)
 
 
 def _has_own_problem(gap: CoverageFinding, facts: Facts, troubled_clients: set[str]) -> bool:
@@ -228,27 +239,31 @@ def _has_own_problem(gap: CoverageFinding, facts: Facts, troubled_clients: set[s
     return any(finding.identity == gap.identity for finding in facts.coverage.value.findings)
 
 
-def of_known_problems(facts: Facts, known_problems: Sequence[KnownProblem]) -> Iterator[Problem]:
-    """What other commands found recently, each once, unless its subject was seen just now."""
-    subjects_seen_now: set[str] = set()
-    if isinstance(facts.coverage, Ok):
-        subjects_seen_now = set(seen_in(facts.coverage.value))
+def of_open_problems(facts: Facts) -> Iterator[Problem]:
+    """The open problems of keys, users, policies and client set-ups; the halves of a key pair are one."""
     listed: set[Hashable] = set()
-    for stored in sorted(known_problems, key=lambda stored: stored.at, reverse=True):
-        if not stored.says or stored.kind in (ADDRESSES, PROBE):
+    further_keys = []
+    for problem in facts.open_problems:
+        stored = problem.finding
+        if stored.subject.topic in (Topic.ADDRESSES, Topic.PROBE) or _is_about_check(problem):
             continue
-        finding = stored_finding(stored)
-        is_absent_key = finding is not None and finding.cause in _ABSENT  # it stays until a check has seen it again
-        if stored.subject in subjects_seen_now or (facts.at - stored.at > RECENT and not is_absent_key):
+        if stored.subject.topic is Topic.CLIENT and facts.is_host_gone(stored.name, problem.found_in.at):
             continue
-        if finding is None:
-            yield _of_sentence(stored, facts)
-        elif finding.identity not in listed:
-            listed.add(finding.identity)
+        finding = current_finding(problem, facts.cluster, value_or(facts.backups, ()))
+        if finding is None and stored.key:
+            further_keys.append(problem)
+        elif finding is None:
+            yield _of_sentence(problem, facts)
+        elif (finding.identity, finding.cause) not in listed:
+            listed.add((finding.identity, finding.cause))
             if finding.cause == COPYING:
-                yield from _of_earlier_copy(finding, facts, stored.at)
+                yield from _of_earlier_copy(finding, facts, problem.found_in.at)
             else:
-                yield _of_finding(finding, facts, stored.at)
+                yield _of_finding(finding, facts, problem.found_in.at)
+    if differing := [problem for problem in further_keys if not problem.finding.is_new]:
+        names = [shortened(problem.finding.name) for problem in differing]
+        says = f"{counted(len(names), 'more problem')} with keys: {some(names)}"
+        yield replace(_of_sentence(differing[0], facts), says=says, part=None)
 
 
 def _of_earlier_copy(finding: CoverageFinding, facts: Facts, at: datetime) -> Iterator[Problem]:
@@ -256,7 +271,7 @@ def _of_earlier_copy(finding: CoverageFinding, facts: Facts, at: datetime) -> It
     if isinstance(facts.coverage, Ok) and _are_equal_after(facts.coverage.value, at):
         return
     problem = _of_finding(finding, facts, at)
-    if finding.made_after and facts.at - finding.made_after < SETTLED:
+    if facts.at - (finding.made_after or finding.since or at) < SETTLED:
         yield problem
         return
     yield replace(
@@ -274,23 +289,27 @@ def _are_equal_after(report: CoverageReport, at: datetime) -> bool:
     return is_later and report.smallest_gap == 1 and _common_count(report.evidence, KEY_METRIC) is not None
 
 
-def _of_sentence(stored: KnownProblem, facts: Facts) -> Problem:
+def _of_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
     """A problem of which only the sentence was stored."""
     cluster_id = facts.cluster.cluster_id
-    siblings = [other for other in facts.stored_problems if other.subject == stored.subject]
+    stored = open_problem.finding
+    seen_at = open_problem.found_in.at
     problem = Problem(
-        topic=_TOPICS.get(stored.kind, StatusTopic.REACH),
+        topic=_TOPICS.get(stored.subject.topic, StatusTopic.KEYS),
         severity=StatusSeverity.CRITICAL,
         cause=Cause.CHECK_FAILED,
         brief="unresolved",
-        says=f"{stored.says} (unresolved, last seen {age(facts.at - min(stored.at, facts.at))} ago)",
-        about=stored.subject,
-        part=siblings.index(stored),
-        at=stored.at,
+        says=f"{stored.says} (unresolved, last seen {age(facts.at - min(seen_at, facts.at))} ago)",
+        about=" ".join(stored.subject).strip(),
+        part=stored.problem_id,
+        at=seen_at,
         fix=Fix.run("sync", "check", cluster_id),
     )
-    if stored.kind != CLIENT:
+    if stored.is_new and facts.at - seen_at < SETTLED:
+        return replace(problem, severity=StatusSeverity.PENDING, cause=Cause.COPYING, brief="new key")
+    if open_problem.standing is not Standing.CURRENT or open_problem.found_in.verdict in UNFINISHED_VERDICTS:
+        problem = replace(problem, severity=StatusSeverity.UNKNOWN, cause=Cause.NOT_SEEN)
+    if stored.subject.topic is not Topic.CLIENT:
         return problem
-    client = stored.subject.partition(" ")[2]
-    fix = Fix.run("client", "check", client, "--cluster", cluster_id)
-    return replace(problem, cause=Cause.CLIENT_SETUP, client=client, fix=fix)
+    fix = Fix.run("client", "check", stored.name, "--cluster", cluster_id)
+    return replace(problem, cause=Cause.CLIENT_SETUP, client=stored.name, fix=fix)

@@ -1,36 +1,37 @@
-"""What other commands of this machine found lately, for commands that ask less than a sync check."""
+"""What other commands have found, for commands that ask less than a sync check."""
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
+from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.text_format import age
 from hsmctl.cli.session import Session
-from hsmctl.sync.known_problems import remember
-from hsmctl.sync.rules.known_problems import RECENT, Seen, is_itemized
+from hsmctl.state.recall import recall
+from hsmctl.state.rules.observation import Subject
+from hsmctl.state.rules.open_problems import open_problems
+from hsmctl.sync.rules.problem_findings import current_finding
 
 _MOST_NAMED = 3
 
 
-def exchange_findings(session: Session, cluster_id: str, seen: Seen) -> str:
-    """Store what this command has seen; returns the last sync check and the problems of other subjects, with ages."""
-    history = session.connection.history
+def other_findings(session: Session, cluster: Cluster, shown: Collection[Subject]) -> str:
+    """The last sync check, and the open problems of other subjects than those that the command shows, with ages."""
     now = session.connection.clock.now()
-    remember(history, cluster_id, seen, now)
     try:
-        checks = history.checks(cluster_id, now - RECENT)
-        problems = history.problems(cluster_id)
+        memory = recall(session.connection.history, cluster.cluster_id, now)
     except (Unreachable, Conflict) as error:
         return f"last sync check unknown: {error}"
     last_check = "no sync check in the last 24 h (run hsmctl sync check)"
-    if checks:
-        last_check = f"last sync check {age(now, checks[-1].at)} ago"
-        if not is_itemized(checks[-1].at, problems):
-            last_check += f": {checks[-1].says}"
-    recent = [problem for problem in problems if problem.says and now - problem.at <= RECENT]
-    of_other_subjects = [problem for problem in recent if problem.subject not in seen]
-    unresolved = [
-        f"unresolved, last seen {age(now, problem.at)} ago: {problem.says}"
-        for problem in of_other_subjects[:_MOST_NAMED]
-        if problem.says not in last_check
-    ]
-    return "; ".join([last_check, *unresolved])
+    if check := memory.last_check(now):
+        last_check = f"last sync check {age(now, check.at)} ago"
+        if check.passed:
+            last_check += f": {check.says}"
+    unresolved = {}
+    for problem in open_problems(memory.observations, cluster, now):
+        if problem.finding.subject not in shown:
+            finding = current_finding(problem, cluster)
+            says = finding.sentence if finding else problem.finding.says
+            unresolved[says] = f"unresolved, last seen {age(now, problem.found_in.at)} ago: {says}"
+    return "; ".join([last_check, *list(unresolved.values())[:_MOST_NAMED]])

@@ -3,22 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from datetime import datetime
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.fanout import within
 from hsmctl.cli.session import Session
 from hsmctl.connection import Connection
-from hsmctl.state.io.history_file import History
-from hsmctl.state.rules.past_check import KEYS, KnownProblem
 from hsmctl.sync.check_sources import compares_tokens
 from hsmctl.sync.commands.replica_report import progress
-from hsmctl.sync.known_problems import remember
 from hsmctl.sync.replica_check import ReplicaChecks
-from hsmctl.sync.rules.history import scope
-from hsmctl.sync.rules.known_problems import CHECK, keys_of
 from hsmctl.sync.rules.replicas.comparison import Report
-from hsmctl.sync.rules.replicas.comparison_findings import comparison_findings
 from hsmctl.sync.rules.time_limits import SHORTEST_SECONDS, comparison_seconds
 from hsmctl.token.rules.replica import Reading, Replica
 
@@ -55,25 +48,9 @@ def checked(
         if session.out.interactive:
             session.out.say(progress(reading))
 
-    report = connection.use(ReplicaChecks).check(
-        replicas, seconds=seconds_left, nonce=random_number, on_reading=show_progress
+    return connection.use(ReplicaChecks).check(
+        replicas, seconds=seconds_left, nonce=random_number, on_reading=show_progress, every_hsm=not names
     )
-    if connection.context.conveniences.hsms_are_tokens and not names:
-        cluster_id = replicas[0].cluster_id if replicas else cluster
-        user = connection.context_of(cluster_id).user
-        remember_comparison(connection.history, report, user, connection.clock.now())
-    return report
-
-
-def remember_comparison(history: History, report: Report, user: str, now: datetime) -> None:
-    """Store the result of a comparison of all HSMs of one cluster, read one by one as this crypto user."""
-    if report.unreadable or report.unsettled:
-        return
-    findings = tuple(comparison_findings(report, scope(report), user))
-    notes = []
-    if findings:
-        notes.append(KnownProblem(CHECK, now, ""))
-    remember(history, scope(report), {KEYS: (), keys_of(user): findings, CHECK: ()}, now, notes)
 
 
 def deep_nonce(connection: Connection, command: str, *, yes: bool) -> bytes:

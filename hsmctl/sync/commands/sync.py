@@ -159,6 +159,7 @@ _MODULES = {
     "canary": "canary",
     "repair": "repair",
     "hold": "hold",
+    "dismiss": "dismiss",
 }
 noun = Noun(
     "sync",

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.cli.session import Session
 from hsmctl.sync.commands.evidence_report import EvidenceOptions, check_evidence, find_cluster
 from hsmctl.sync.commands.replica_report import CHECK, CheckRequirements, document
-from hsmctl.sync.commands.replica_run import remember_comparison
+from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.replica_cli_check import ReplicaCliChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.replicas.comparison import Report
@@ -42,14 +42,13 @@ def check_each_hsm(session: Session, cluster_name: str | None, options: Evidence
         if error.hint:
             warning += f". Fix: {error.hint}"
         return check_evidence(session, cluster_name, frozenset(EvidenceLevel), options, seconds, (warning,))
-    users = report.scope.users
-    if report.differences:
-        users = users[:1]  # a problem is stored once
-    for user in users:
-        remember_comparison(connection.history, report, user, connection.clock.now())
     answer = document(report, CheckRequirements(full_scope=options.full_scope), None, connection.aws.requests)
     answer = replace(answer, reads_limit=max(report.reads, len(report.scope.users) * (1 + 2 * len(report.readings))))
-    warnings = (*answer.warnings, _EXPERIMENTAL)
+    checks = connection.use(EvidenceChecks)
+    vanished = checks.vanished(cluster, checks.recall(cluster).observations, deadline)
+    if vanished and answer.exit == ExitCode.OK:
+        answer = replace(answer, exit=min(finding.severity.exit_code for finding in vanished))
+    warnings = (*answer.warnings, *(finding.sentence for finding in vanished), _EXPERIMENTAL)
     code = session.show(CHECK, answer, region=cluster.region, warnings=warnings, code=answer.exit)
     _suggest_next_check(session, report, cluster.cluster_id, options.client)
     return code

@@ -12,11 +12,12 @@ from dataclasses import dataclass, replace
 from urllib.parse import quote
 
 from hsmctl.base.evidence import Grade
-from hsmctl.base.text_format import brief, instant
+from hsmctl.base.text_format import instant
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.state.rules.past_check import KEYS, Cell, KnownProblem, PastCheck
+from hsmctl.state.rules.observation import Topic
+from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     CoverageFinding,
@@ -26,12 +27,11 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
-from hsmctl.sync.rules.known_problems import stored_finding
+from hsmctl.sync.rules.evidence.stored_findings import from_details
 
 LAST_COPY_WAIVER = "--allow-last-copy"
 UNCHECKED_WAIVER = "--allow-unequal"
 _ABSENT = (MISSING, LOST, HALF_DELETED)
-_LACKING = (Cell.MISSING, Cell.HEALING)
 _SAME_VALUE = ("attributes", "sharing")
 """The causes with which every HSM has the key's value."""
 _MOST_NAMED_KEYS = 3
@@ -77,38 +77,17 @@ def at_risk_now(report: CoverageReport, leaving: Collection[str]) -> list[KeyAtR
     return [KeyAtRisk(finding.name, finding.sentence) for finding in risky]
 
 
-def at_risk_earlier(problems: Sequence[KnownProblem], leaving: Collection[str]) -> Iterator[KeyAtRisk]:
-    """The same for stored problems. HSMs may have joined since, so none is taken to have a key."""
+def at_risk_earlier(problems: Sequence[OpenProblem], leaving: Collection[str]) -> Iterator[KeyAtRisk]:
+    """The same for open problems. HSMs may have joined since, so none is taken to have a key."""
     for problem in problems:
-        if not problem.says or problem.subject.partition(" ")[0] != KEYS:
+        stored = problem.reading or problem.finding
+        if stored.subject.topic is not Topic.KEYS or problem.vanished_in:
             continue
-        finding = stored_finding(problem)
+        if problem.reading and stored.is_partial and {*leaving} <= {*stored.hsms}:
+            continue
+        finding = from_details(stored.details)
         if finding is None or _is_at_risk(finding, leaving, ()):
-            name = finding.name if finding else problem.says
-            yield KeyAtRisk(name, f"{problem.says} (seen {instant(problem.at)})")
-
-
-def at_risk_in_history(
-    checks: Sequence[PastCheck], problems: Sequence[KnownProblem], leaving: Collection[str], hsm_ids: Collection[str]
-) -> list[KeyAtRisk]:
-    """The same for the last check of keys if its problems are not stored here, as with a colleague's check."""
-    last = next((check for check in reversed(checks) if check.keys), None)
-    if last is None or last.passed or any(problem.at >= last.at for problem in problems):
-        return []
-    when = f"the sync check of {instant(last.at)}"
-    if not last.replicas:
-        if last.verdict == "not in sync" or last.troubles:
-            return [KeyAtRisk(last.at.isoformat(), f"{when}: {last.says}")]
-        return []
-    troubles = [trouble for trouble in last.troubles if trouble.replica in hsm_ids]
-    lacking = {(trouble.identity, trouble.replica) for trouble in troubles if trouble.cell in _LACKING}
-    names = (
-        str(trouble.identity)
-        for trouble in troubles
-        if trouble.cell in (*_LACKING, Cell.DIFFERENT)
-        and not all((trouble.identity, hsm_id) in lacking for hsm_id in leaving)
-    )
-    return [KeyAtRisk(name, f"Key {brief(name)} differed between HSMs in {when}") for name in dict.fromkeys(names)]
+            yield KeyAtRisk(stored.name or stored.says, f"{stored.says} (seen {instant(problem.found_in.at)})")
 
 
 def why_incomplete(report: CoverageReport, leaving: Collection[str]) -> str:

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from datetime import datetime
+from threading import Lock
 
 from hsmctl.base.errors import HsmctlError
-from hsmctl.state.rules.past_check import KnownProblem, PastCheck
+from hsmctl.state.rules.earlier_releases import ProblemRow
+from hsmctl.state.rules.observation import Memory
+from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.token.rules.key import Identity
+
+_TRANSACTION = Lock()
 
 
 class MemoryHistory:
@@ -16,7 +21,8 @@ class MemoryHistory:
     def __init__(self) -> None:
         self.written: list[PastCheck] = []
         self.born: dict[tuple[str, Identity], datetime | None] = {}
-        self.known: dict[str, tuple[KnownProblem, ...]] = {}
+        self.rows: dict[str, tuple[ProblemRow, ...]] = {}
+        self.memories: dict[str, Memory] = {}
         self.error: HsmctlError | None = None
         """Raised by every method, if set."""
 
@@ -37,13 +43,18 @@ class MemoryHistory:
         self._fail()
         return tuple(past for past in self.written if scope in (None, past.scope) and past.at >= since)
 
-    def problems(self, cluster_id: str) -> tuple[KnownProblem, ...]:
+    def problem_rows(self, cluster_id: str) -> tuple[ProblemRow, ...]:
         self._fail()
-        return self.known.get(cluster_id, ())
+        return self.rows.get(cluster_id, ())
 
-    def replace_problems(self, cluster_id: str, subjects: Collection[str], problems: Sequence[KnownProblem]) -> None:
-        kept = (each for each in self.problems(cluster_id) if each.subject not in subjects)
-        self.known[cluster_id] = (*kept, *problems)
+    def memory(self, cluster_id: str) -> Memory:
+        self._fail()
+        return self.memories.get(cluster_id, Memory())
+
+    def change_memory(self, cluster_id: str, change: Callable[[Memory], Memory]) -> Memory:
+        with _TRANSACTION:
+            self.memories[cluster_id] = change(self.memory(cluster_id))
+            return self.memories[cluster_id]
 
     def sighted(self, scope: str) -> Mapping[Identity, datetime]:
         self._fail()

@@ -10,15 +10,16 @@ import pytest
 from support.command_run import hsmctl
 from support.host.memory_clients import MemoryCluster
 from support.sync.busy_days import CONTEXT, RATES, Timing, simulated
-from support.world import CLUSTER, HSMS, NOW, World, three_hsms
+from support.world import HSMS, NOW, World, three_hsms
 
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.state.recall import recall_problems
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.last_copy import at_risk_earlier, at_risk_in_history, at_risk_now
+from hsmctl.sync.rules.last_copy import at_risk_earlier, at_risk_now
 from hsmctl.sync.rules.time_limits import comparison_seconds, each_hsm_seconds
 
 MINUTE = timedelta(minutes=1)
@@ -192,8 +193,10 @@ def test_status_does_not_know_what_became_of_a_new_key_unless_a_gap_stays(world)
 
 def test_a_lost_key_stays_a_problem_although_the_counts_agree(world):
     check(world)
-    world.clock.sleep(3 * 24 * 3600)
+    world.clock.sleep(23 * 3600)
     assert status(world) == [("critical", "missing")]
+    world.clock.sleep(3 * 24 * 3600)
+    assert status(world) == [("unknown", "not-seen")]
 
 
 def test_a_new_key_does_not_hide_the_lost_key_of_another_user(world):
@@ -247,8 +250,9 @@ def test_a_new_key_blocks_the_removal_of_every_hsm(world, leaving):
     report = report_of(world)
     assert report.exit_code == ExitCode.PARTIAL
     assert at_risk_now(report, [leaving])
-    assert list(at_risk_earlier(world.history.problems(CLUSTER), [leaving]))
-    assert at_risk_in_history(world.history.written, (), [leaving], HSMS), "the check of a colleague"
+    assert list(at_risk_earlier(recall_problems(world.history, three_hsms(), NOW), [leaving]))
+    world.history.memories.clear()
+    assert list(at_risk_earlier(recall_problems(world.history, three_hsms(), NOW), [leaving])), "only its verdict"
 
 
 def test_default_time_limits_grow_with_the_hsms():

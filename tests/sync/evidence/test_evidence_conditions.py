@@ -15,6 +15,7 @@ from hsmctl.cluster.rules.count_gaps import recent
 from hsmctl.cluster.rules.lasting_gaps import gap_trend
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
+from hsmctl.state.rules.observation import Subject, Topic
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
@@ -23,7 +24,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceLevel,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
-from hsmctl.sync.rules.known_problems import USERS, check_notes, gaps_of, is_itemized, seen_in
+from hsmctl.sync.rules.evidence.observed import subjects_seen
 
 USER = HsmUser(name="ops_cu", role="crypto-user", locked="false", coverage="full")
 KEY = ReportedKey(reference="0x01", label="db-kek", coverage="full", owners={"ops_cu": "full"})
@@ -148,11 +149,11 @@ def test_the_hsm_with_fewer_keys_is_the_suspected_one():
     [({}, True), ({"connected": 1}, False), ({"users": (replace(USER, coverage="unknown"),)}, False)],
 )
 def test_a_check_clears_the_problems_of_users_only_if_it_saw_them_on_every_hsm(changes, clears):
-    assert (USERS in seen_in(judged(**changes))) is clears
+    assert (Subject(Topic.USERS) in subjects_seen(judged(**changes))) is clears
 
 
 def test_only_a_finding_about_the_subject_itself_keeps_its_problems():
-    assert seen_in(judged(moving=("hsm-3",), users=(replace(USER, locked="true"),)))[USERS]
+    assert Subject(Topic.USERS) in subjects_seen(judged(moving=("hsm-3",), users=(replace(USER, locked="true"),)))
 
 
 @pytest.mark.parametrize(
@@ -205,12 +206,3 @@ def test_hsms_without_counts_do_not_differ():
 def test_recent_counts_are_those_of_the_last_15_minutes():
     samples = [Sample(NOW - timedelta(minutes=age), 5) for age in (16, 15, 1)]
     assert recent({"hsm-1": samples}, NOW) == {"hsm-1": samples[1:]}
-
-
-@pytest.mark.parametrize("age", [timedelta(), timedelta(seconds=1)], ids=["this check", "an earlier check"])
-def test_stored_notes_explain_only_the_check_that_wrote_them(age):
-    own = not age
-    itemized = check_notes(judged(users=(replace(USER, locked="true"),)), NOW - age)
-    assert (is_itemized(NOW, itemized), gaps_of(NOW, itemized)) == (own, [])
-    gaps = check_notes(judged(connected=1), NOW - age)
-    assert (is_itemized(NOW, gaps), bool(gaps_of(NOW, gaps))) == (False, own)

@@ -37,6 +37,8 @@ SESSION = "session"
 """The coverage of a session key, which exists on one HSM only."""
 COPYING = "being copied"
 """The cause of a finding about a key that is too new to be expected on every HSM."""
+GONE = "gone"
+"""The cause of a finding about a reported key or user that no HSM lists any more."""
 LASTING_GAP = "lasting gap"
 """The cause of a finding about a count that stays behind."""
 
@@ -247,6 +249,8 @@ class KeyAge:
     """When a check began that did not list it."""
     was_everywhere: bool = False
     """Whether a check has listed it on all of these HSMs."""
+    was_reported: bool = False
+    """Whether it has an open problem other than being new."""
 
     @property
     def earliest(self) -> datetime | None:
@@ -280,6 +284,8 @@ class ClusterEvidence:
     series: Mapping[str, Samples] = field(default_factory=dict)
     """All values that were read, by metric."""
     host: str = ""
+    asked_wrong_host: bool = False
+    """Whether the operator named a host that does not serve the cluster, which is no problem of the cluster."""
     hsms: tuple[Hsm, ...] = ()
     """All HSMs as AWS describes them."""
     configured: tuple[str, ...] | None = None
@@ -328,7 +334,7 @@ class ClusterEvidence:
     def is_new(self, key: ReportedKey) -> bool:
         """Whether a missing key is known to be younger than 15 minutes, and was not yet seen on every HSM."""
         age = self.ages.get(key.reference, KeyAge())
-        if age.was_everywhere or age.earliest is None or self.at is None:
+        if age.was_everywhere or age.was_reported or age.earliest is None or self.at is None:
             return False
         return self.at - age.earliest < SETTLED
 

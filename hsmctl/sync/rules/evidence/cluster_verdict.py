@@ -14,8 +14,10 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.text_format import counted, user_names
 from hsmctl.cluster.rules.count_gaps import gap_series
 from hsmctl.cluster.rules.lasting_gaps import GapTrend
+from hsmctl.state.rules.observation import Observation
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
+    GONE,
     KEY_METRIC,
     USER_METRIC,
     ClusterEvidence,
@@ -66,6 +68,8 @@ class CoverageReport:
     """How much the check could see, in one line."""
     full_scope: bool
     key_trend: GapTrend = field(default_factory=GapTrend)
+    observation: Observation | None = None
+    """What is stored of it; None if it only counted."""
 
     @property
     def smallest_gap(self) -> int:
@@ -185,7 +189,9 @@ def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) ->
         everywhere = "on every HSM"
     parts = {EvidenceKind.KEY: evidence.keys, EvidenceKind.USER: evidence.users, EvidenceKind.ANCHOR: evidence.anchors}
     for kind, part in parts.items():
-        wrong = sum(len(problem.references) or 1 for problem in problems if problem.kind is kind)
+        wrong = sum(
+            len(problem.references) or 1 for problem in problems if problem.kind is kind and problem.cause != GONE
+        )
         if part is None:
             yield ComparedItem(f"{kind.capitalize()}s", "not checked", checked=False, kind=kind)
         elif len(part) > wrong:
@@ -201,11 +207,11 @@ def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) ->
         yield ComparedItem(counted(hidden, "key"), result, checked=False, kind=EvidenceKind.KEY)
 
 
-def judge(evidence: ClusterEvidence) -> CoverageReport:
-    """The findings and the verdict that the evidence leads to."""
+def judge(evidence: ClusterEvidence, vanished: Sequence[CoverageFinding] = ()) -> CoverageReport:
+    """The findings and the verdict that the evidence leads to, with reported keys and users that are gone."""
     order = list(EvidenceSeverity)
     key_counts = CountHistory(evidence, KEY_METRIC)
-    findings = cluster_findings(evidence, key_counts)
+    findings = (*vanished, *cluster_findings(evidence, key_counts))
     ranked = tuple(sorted(findings, key=lambda finding: (order.index(finding.severity), finding.cause != COPYING)))
     scope, full = _scope(evidence)
     return CoverageReport(

@@ -8,14 +8,24 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from hsmctl.base.json_encoding import encoded
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
+from hsmctl.state.rules.observation import Memory, keys_of
+from hsmctl.state.rules.open_problems import unclosed
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel, KeyAge
 from hsmctl.sync.rules.evidence.key_events import logged_keys
+from hsmctl.sync.rules.sightings import KeyIndex, seen_key
+
+_INVENTORY = "inventory"
+_LISTING = "listing"
+"""The details of an observation: the listed keys, and when the same keys were listed as missing."""
+_BETWEEN_LISTINGS = timedelta(minutes=5)
+_LISTINGS = 13
+"""The times of an hour of listings are kept, as far back as counts are read."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,14 +91,55 @@ def key_listing(evidence: ClusterEvidence, began: datetime) -> KeyListing | None
     )
 
 
+def listing_details(evidence: ClusterEvidence, began: datetime, now: datetime) -> dict[str, object]:
+    """What the next check needs of this one to tell how old a key is, and for how long it has been missing."""
+    if evidence.keys is None:
+        return {}
+    times = evidence.listed_at
+    if evidence.overdue_keys and (not times or now - times[-1] >= _BETWEEN_LISTINGS):
+        times = (*times, now)[-_LISTINGS:]
+    details = {_LISTING: encoded({"keys": _missing_digest(evidence), "times": times})}
+    if listing := key_listing(evidence, began):
+        details[_INVENTORY] = listing.to_details()
+    return details
+
+
+def listed_at(evidence: ClusterEvidence, memory: Memory) -> tuple[datetime, ...]:
+    """When earlier checks listed exactly these missing keys, with no other result in between."""
+    match _last_details(memory, _LISTING, evidence):
+        case {"keys": digest, "times": [*times]} if digest == _missing_digest(evidence):
+            return tuple(map(datetime.fromisoformat, times))
+    return ()
+
+
 def key_ages(
-    evidence: ClusterEvidence, earlier: KeyListing | None, logs: Mapping[str, Sequence[AuditEntry]]
+    evidence: ClusterEvidence, memory: Memory, logs: Mapping[str, Sequence[AuditEntry]]
 ) -> Mapping[str, KeyAge]:
     """The age of each key that is not on every HSM, by reference. A log need not be whole to show a creation."""
+    earlier = KeyListing.from_details(_last_details(memory, _INVENTORY, evidence))
     ages = {key.reference: _by_listing(key, evidence, earlier) for key in evidence.missing_keys}
     made_after = {reference: age.made_after for reference, age in ages.items() if age.made_after}
     logged = logged_keys(evidence.missing_keys, logs, made_after)
-    return {reference: replace(age, made_at=logged[reference].created_at) for reference, age in ages.items()}
+    findings = (problem.finding for problem in unclosed(memory.observations))
+    reported = KeyIndex(finding.key for finding in findings if finding.key and not finding.is_new)
+    for key in evidence.missing_keys:
+        made_at = logged[key.reference].created_at
+        was_reported = bool(reported.same_as(seen_key(key)))
+        ages[key.reference] = replace(ages[key.reference], made_at=made_at, was_reported=was_reported)
+    return ages
+
+
+def _last_details(memory: Memory, name: str, evidence: ClusterEvidence) -> object:
+    """Those of the newest listing, if possible by the same users: a colleague may check as others."""
+    looks = [look for look in reversed(memory.observations) if name in look.details]
+    subjects = set(map(keys_of, evidence.as_users))
+    by_same_users = [look for look in looks if subjects <= look.scope.subjects]
+    return next((look.details[name] for look in by_same_users or looks), None)
+
+
+def _missing_digest(evidence: ClusterEvidence) -> str:
+    names = (*sorted(key.reference for key in evidence.overdue_keys), *sorted(evidence.active), *evidence.as_users)
+    return hashlib.sha256(" ".join(names).encode(errors="replace")).hexdigest()
 
 
 def _by_listing(key: ReportedKey, evidence: ClusterEvidence, earlier: KeyListing | None) -> KeyAge:

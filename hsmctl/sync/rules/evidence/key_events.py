@@ -9,9 +9,9 @@ from datetime import datetime, timedelta
 from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
 
-_CREATES = frozenset({"CN_GENERATE_KEY", "CN_GENERATE_KEY_PAIR", "CN_UNWRAP_KEY", "CN_CREATE_OBJECT", "CN_DERIVE_KEY"})
+CREATES = frozenset({"CN_GENERATE_KEY", "CN_GENERATE_KEY_PAIR", "CN_UNWRAP_KEY", "CN_CREATE_OBJECT", "CN_DERIVE_KEY"})
 _INSERT = "CN_INSERT_MASKED_OBJECT_USER"
-_TOMBSTONE = "CN_TOMBSTONE_OBJECT"
+TOMBSTONE = "CN_TOMBSTONE_OBJECT"
 CLOCK_DIFFERENCE = timedelta(minutes=1)
 """How far the clock of an HSM can be from that of this machine."""
 
@@ -63,7 +63,7 @@ def handle_of(key: ReportedKey) -> int:
 def _events(logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[int, _Events]:
     """The creations, copies and deletions, by handle."""
     events: dict[int, list[tuple[str, AuditEntry]]] = {}
-    wanted = {*_CREATES, _INSERT, _TOMBSTONE}
+    wanted = {*CREATES, _INSERT, TOMBSTONE}
     entries = [(hsm_id, entry) for hsm_id, log in logs.items() for entry in log if entry.opcode in wanted]
     for hsm_id, entry in sorted(entries, key=_in_time_order):
         for handle in entry.handles:
@@ -85,11 +85,11 @@ def _replayed(events: _Events) -> LoggedKey:
             if entry.opcode == _INSERT:
                 failed.add(hsm_id)
             continue
-        if entry.opcode in _CREATES:  # handles are used again
+        if entry.opcode in CREATES:  # handles are used again
             created = (hsm_id, entry)
             last_entries = {}
             failed = set()
         last_entries[hsm_id] = entry
-    deleted = {hsm_id: entry.at for hsm_id, entry in last_entries.items() if entry.opcode == _TOMBSTONE}
+    deleted = {hsm_id: entry.at for hsm_id, entry in last_entries.items() if entry.opcode == TOMBSTONE}
     holders = frozenset(last_entries.keys() - deleted.keys())
     return LoggedKey(created=created, holders=holders, deleted=deleted, failed=frozenset(failed - holders))

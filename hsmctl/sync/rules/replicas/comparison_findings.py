@@ -1,52 +1,208 @@
-"""The differences of a comparison of all HSMs of a cluster, as the problems that every command shows."""
+"""A comparison of a cluster's HSMs, or of its tokens, as an observation."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from datetime import datetime
+from typing import NamedTuple
 
+from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import brief
+from hsmctl.state.rules.observation import (
+    UNATTRIBUTED_KEYS,
+    UNEXPLAINED_VERDICT,
+    Finding,
+    Method,
+    Observation,
+    Scope,
+    SeenKey,
+    Sighting,
+    Subject,
+    Topic,
+    keys_of,
+    sentence_finding,
+)
+from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.evidence.cluster_evidence import (
+    COPYING,
     Certainty,
     CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
     EvidenceSeverity,
+    NextStep,
+    StepAction,
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.key_findings import protecting_steps
+from hsmctl.sync.rules.evidence.observed import FAILED_PROOF, MOST_DETAILED, count_keys, stored_finding
 from hsmctl.sync.rules.evidence.replacement_steps import replacement_steps
+from hsmctl.sync.rules.evidence.stored_findings import from_details
+from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.sightings import key_sightings, with_problem_ids
+from hsmctl.token.rules.key import Identity, ObjectClass, text
 
 _WORDS = {
     Cell.MISSING: "is missing on",
     Cell.DIFFERENT: "has a different key value on",
     Cell.ATTRIBUTES: "has different attributes on",
+    Cell.HEALING: "is new and probably being copied to",
 }
+_LACKING = (Cell.MISSING, Cell.HEALING)
+_NO_KEYS = (ObjectClass.CERTIFICATE, ObjectClass.DATA)
 
 
-def comparison_findings(report: Report, cluster_id: str, user: str) -> Iterator[CoverageFinding]:
-    """One finding for each key that differs; `user` listed the keys."""
-    for row in report.differences:
-        cells = zip(report.readings, row.cells, strict=True)
-        zones = {reading.replica.name: reading.replica.group for reading, cell in cells if cell is row.worst}
-        hsms = tuple(zones)
-        steps = protecting_steps(cluster_id, "a key differs between HSMs")
-        if row.worst is Cell.MISSING:
-            steps += replacement_steps(cluster_id, zones)
-        name = str(row.identity)
-        says = f"{_WORDS[row.worst]} {some_hsms(hsms)}"
-        severity = EvidenceSeverity.ATTRIBUTES if row.worst is Cell.ATTRIBUTES else EvidenceSeverity.DRIFT
-        yield CoverageFinding(
-            EvidenceKind.KEY,
-            name,
-            says,
-            severity,
-            EvidenceLevel.LOGIN,
-            headline=f"Key {brief(name)} {says}",
-            cause=row.worst,
-            hsms=hsms,
-            certainty=Certainty.CERTAIN,
-            steps=steps,
-            listed_by=user,
+class ListedKey(NamedTuple):
+    """One of the keys in a row of a comparison; cloudhsm-cli tells apart those that share a name."""
+
+    key: SeenKey
+    user: str
+    hsms: tuple[str, ...]
+    """The HSMs that have it."""
+    agrees: bool
+
+
+ListedKeys = Mapping[Identity, Sequence[ListedKey]]
+
+
+def listed_by_name(report: Report, user: str) -> ListedKeys:
+    """The keys of HSMs that were read over PKCS#11."""
+    hsm_ids = tuple(reading.replica.name for reading in report.readings)
+    listed = {}
+    for row in report.rows:
+        key = SeenKey(label=text(row.identity.label), object_class=row.identity.object_class)
+        listed[row.identity] = [ListedKey(key, user, hsm_ids, row.agrees)]
+    return listed
+
+
+def observe_tokens(report: Report, now: datetime) -> Observation:
+    """Tokens show nothing about single HSMs, so only a comparison of the same tokens closes what they found."""
+    subject = Subject(Topic.TOKENS, " ".join(sorted(reading.replica.name for reading in report.readings)))
+    observation = Observation(
+        at=now,
+        scope=Scope(subjects=frozenset(() if report.unreadable else {subject})),
+        verdict=report.verdict,
+        says=report.words,
+        key_count=count_keys(
+            row.identity.object_class for row in report.rows if row.identity.object_class not in _NO_KEYS
+        ),
+    )
+    if observation.passed:
+        return observation
+    return replace(observation, findings=(_verdict_finding(subject, report),))
+
+
+def observe_hsms(
+    report: Report,
+    listed: ListedKeys,
+    users: Sequence[str],
+    problems: Sequence[OpenProblem],
+    now: datetime,
+    *,
+    every_hsm: bool,
+) -> Observation:
+    """What these users read from each HSM. `listed` also has the keys that changed and were not compared."""
+    findings = list(with_problem_ids(_findings(report, listed, problems, now), problems))
+    subjects: set[Subject] = set()
+    sightings = {}
+    if every_hsm and not report.unreadable:
+        subjects = {UNATTRIBUTED_KEYS, UNEXPLAINED_VERDICT, *map(keys_of, users)}
+        subjects.update(Subject(Topic.LOGIN, user.lower()) for user in users)
+        subjects.update(Subject(Topic.CHECK, level) for level in EvidenceLevel)
+        sightings = _sightings(report, listed, problems, subjects)
+    hsm_ids = tuple(reading.replica.name for reading in report.readings if isinstance(reading.outcome, Ok))
+    observation = observe_tokens(report, now)
+    if not observation.passed and (not findings or (report.unreadable and not report.differences)):
+        findings.append(_verdict_finding(Subject(Topic.CHECK, EvidenceLevel.LOGIN), report))
+    return replace(
+        observation,
+        scope=Scope(method=Method.READING, subjects=frozenset(subjects), hsms=hsm_ids),
+        findings=tuple(findings),
+        sightings=sightings,
+        key_count=count_keys(entry.key.object_class for entries in listed.values() for entry in entries),
+    )
+
+
+def _verdict_finding(subject: Subject, report: Report) -> Finding:
+    finding = sentence_finding(subject, f"sync check: {report.words}")
+    return replace(finding, problem_id=" ".join((*subject, report.verdict)))
+
+
+def _sightings(
+    report: Report, listed: ListedKeys, problems: Sequence[OpenProblem], subjects: set[Subject]
+) -> dict[str, Sighting]:
+    if not problems:
+        return {}
+    in_order: dict[SeenKey, bool] = {}
+    for entries in listed.values():
+        for entry in entries:
+            in_order[entry.key] = entry.agrees and in_order.get(entry.key, True)
+    sightings = key_sightings(problems, in_order, subjects - {UNATTRIBUTED_KEYS})
+    unseen_causes = {"sharing"} if report.uses else {"sharing", FAILED_PROOF}
+    for problem in problems:
+        if problem.finding.cause in unseen_causes and sightings.get(problem.finding.problem_id) is Sighting.IN_ORDER:
+            del sightings[problem.finding.problem_id]
+    return sightings
+
+
+def _findings(report: Report, listed: ListedKeys, problems: Sequence[OpenProblem], now: datetime) -> Iterator[Finding]:
+    earlier = (from_details(problem.finding.details) for problem in problems if problem.finding.key)
+    first_seen = {finding.name: finding.since for finding in earlier if finding and finding.since}
+    rows = [row for row in report.rows if row.worst in _WORDS]
+    references: dict[object, list[str]] = {}  # the halves of a pair with the same problem are shown as one
+    for row in rows:
+        differing = [entry.key.reference for entry in listed[row.identity] if not entry.agrees]
+        references.setdefault((row.identity.label, row.cells), []).extend(filter(None, differing))
+    for number, row in enumerate(rows):
+        cells = {reading.replica.name: cell for reading, cell in zip(report.readings, row.cells, strict=True)}
+        finding = row_finding(report, row, report.readings[0].replica.cluster_id)
+        finding = replace(
+            finding,
+            since=first_seen.get(finding.name, now),
+            references=tuple(references[row.identity.label, row.cells]),
         )
+        for entry in listed[row.identity]:
+            if entry.agrees:
+                continue
+            own_finding = replace(finding, listed_by=entry.user)
+            stored = stored_finding(own_finding, keys_of(entry.user), detailed=number < MOST_DETAILED)
+            doubtful = (*_LACKING, Cell.DIFFERENT, Cell.CHANGING, Cell.UNREADABLE)
+            holders = tuple(hsm_id for hsm_id in entry.hsms if cells[hsm_id] not in doubtful)
+            if lacking := tuple(hsm_id for hsm_id in cells if hsm_id not in entry.hsms):
+                stored = replace(stored, is_partial=True, hsms=lacking)
+            yield replace(stored, key=entry.key, holders=holders)
+
+
+def row_finding(report: Report, row: ComparedKey, cluster_id: str) -> CoverageFinding:
+    """The finding about a key that differs or is being copied."""
+    cells = zip(report.readings, row.cells, strict=True)
+    zones = {reading.replica.name: reading.replica.group for reading, cell in cells if cell is row.worst}
+    name = str(row.identity)
+    says = f"{_WORDS[row.worst]} {some_hsms(tuple(zones))}"
+    finding = CoverageFinding(
+        EvidenceKind.KEY,
+        name,
+        says,
+        EvidenceSeverity.DRIFT,
+        EvidenceLevel.LOGIN,
+        headline=f"Key {brief(name)} {says}",
+        cause=row.worst,
+        hsms=tuple(zones),
+        certainty=Certainty.CERTAIN,
+        steps=protecting_steps(cluster_id, "a key differs between HSMs"),
+    )
+    check = NextStep(StepAction.CHECK, "Check again", "", f"hsmctl sync check {cluster_id}")
+    if row.worst is Cell.HEALING:
+        return replace(finding, severity=EvidenceSeverity.NOTE, cause=COPYING, steps=(check,))
+    if row.worst is Cell.MISSING:
+        return replace(finding, steps=finding.steps + replacement_steps(cluster_id, zones))
+    if row.worst is Cell.ATTRIBUTES:
+        return replace(finding, severity=EvidenceSeverity.ATTRIBUTES)
+    if report.uses and len({key.material for holding in row.holdings for key in holding}) == 1:
+        deep_check = replace(check, command=f"{check.command} --deep")
+        steps = tuple(deep_check if step.action is StepAction.CHECK else step for step in finding.steps)
+        return replace(finding, cause=FAILED_PROOF, steps=steps)
+    return finding

@@ -6,26 +6,20 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from support.state.remembered import found
 from support.sync.counts import lasting
 from support.world import NOW, three_hsms
 
 from hsmctl.base.errors import Denied, PinRefused
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
+from hsmctl.state.rules.observation import Memory, Observation, Scope, Topic
+from hsmctl.state.rules.open_problems import unclosed
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Clue, ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
-from hsmctl.sync.rules.known_problems import (
-    CHECK,
-    GAP,
-    addresses_seen,
-    check_notes,
-    dated,
-    gaps_of,
-    listed_at,
-    listing_note,
-    seen_in,
-    to_store,
-)
+from hsmctl.sync.rules.evidence.key_ages import listed_at, listing_details
+from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report, subjects_seen
+from hsmctl.sync.rules.problem_findings import with_earlier_looks
 
 MINUTE = timedelta(minutes=1)
 USER = HsmUser(name="ops", role="crypto-user", locked="false", coverage="full")
@@ -46,22 +40,39 @@ UNEQUAL_COUNTS = replace(HEALTHY, **lasting({KEY_METRIC: {"hsm-1": 1, "hsm-2": 2
 SUBJECTS = {"users", "policies", "keys", "keys of ops", "login of ops"}
 
 
+def name_of(subject):
+    return " of ".join(filter(None, subject))
+
+
+def observed(evidence):
+    return observe_report(judge(evidence), (), NOW)
+
+
+def continued(findings, *looks):
+    return with_earlier_looks(findings, unclosed(looks), three_hsms(), NOW)[0]
+
+
+def listed(evidence, at):
+    return Memory(observations=(Observation(at=at, scope=Scope(), details=listing_details(evidence, at, at)),))
+
+
 @pytest.mark.parametrize(
     ("evidence", "not_cleared"),
     [
         (HEALTHY, set()),
         (replace(HEALTHY, connected=1), SUBJECTS),
         (replace(HEALTHY, connected=None), SUBJECTS),
+        (replace(HEALTHY, total=2), {"keys", "keys of ops"}),
         (replace(HEALTHY, users=None), {"users"}),
         (replace(HEALTHY, anchors=None), {"policies"}),
-        (replace(HEALTHY, keys=None), {"keys", "keys of ops", "login of ops"}),
+        (replace(HEALTHY, keys=None, as_user=""), {"keys", "keys of ops", "login of ops"}),
         (replace(HEALTHY, as_user="other"), {"keys of ops", "login of ops"}),
         (replace(HEALTHY, keys=(replace(KEY, coverage="unknown"),)), {"keys of ops"}),
         (replace(HEALTHY, failures={EvidenceLevel.LOGIN: "cut off"}), {"keys"}),
     ],
 )
 def test_a_check_clears_only_the_subjects_that_it_saw_on_every_hsm(evidence, not_cleared):
-    assert SUBJECTS - seen_in(judge(evidence)).keys() == not_cleared
+    assert SUBJECTS - set(map(name_of, subjects_seen(judge(evidence)))) == not_cleared
 
 
 @pytest.mark.parametrize(
@@ -73,40 +84,32 @@ def test_a_check_clears_only_the_subjects_that_it_saw_on_every_hsm(evidence, not
         (replace(HEALTHY, keys=(replace(KEY, coverage="unknown"),)), []),
         (LOCKED_USER, ["users"]),
         (replace(HEALTHY, values={"user": None}), ["policies"]),
-        (replace(HEALTHY, enforcement="inconsistent"), ["keys"]),
+        (replace(HEALTHY, enforcement="inconsistent"), ["enforcement"]),
         (replace(HEALTHY, failed_logins={"other": PinRefused("login")}), ["login of other"]),
         (replace(HEALTHY, failed_logins={"other": Denied("login")}), []),
         (UNEQUAL_COUNTS, []),
     ],
 )
 def test_what_is_wrong_is_stored_under_its_subject_unless_aws_reports_it(evidence, subjects):
-    assert [problem.subject for problem in to_store(seen_in(judge(evidence)), (), NOW)] == subjects
+    assert [name_of(finding.subject) for finding in observed(evidence).findings] == subjects
 
 
 @pytest.mark.parametrize(
     ("evidence", "subjects"),
-    [(HEALTHY, []), (MISSING_KEY, [CHECK]), (UNEQUAL_COUNTS, [CHECK]), (replace(MISSING_KEY, connected=1), [GAP])],
+    [(HEALTHY, []), (UNEQUAL_COUNTS, []), (replace(MISSING_KEY, connected=1), ["keys of ops", "check of host"])],
 )
-def test_the_note_of_a_check_says_whether_its_stored_problems_are_all(evidence, subjects):
-    assert [note.subject for note in check_notes(judge(evidence), NOW)] == subjects
-
-
-@pytest.mark.parametrize(("count", "last"), [(100, "problem 99"), (102, "2 more problems with keys")])
-def test_problems_beyond_a_hundred_are_counted(count, last):
-    problems = list(to_store({"keys": [f"problem {number}" for number in range(count)]}, (), NOW))
-    assert problems[-1].says == last
-    assert len(problems) == min(count, 101)
+def test_a_sync_check_also_stores_what_it_could_not_see(evidence, subjects):
+    check = as_sync_check(observed(evidence), judge(evidence))
+    assert [name_of(finding.subject) for finding in check.findings] == subjects
 
 
 def test_a_problem_is_as_old_as_its_first_check_or_its_evidence():
-    report = judge(MISSING_KEY)
-    stored = list(to_store(seen_in(report), (), NOW - 9 * MINUTE))
-    assert dated(report, (), NOW).findings[0].since == NOW
-    assert dated(report, stored, NOW).findings[0].since == NOW - 9 * MINUTE
-    assert dated(report, [replace(stored[0], says="")], NOW).findings[0].since == NOW, "a note is no problem"
-    older = replace(report, findings=(replace(report.findings[0], since=NOW - 30 * MINUTE),))
-    assert dated(older, stored, NOW).findings[0].since == NOW - 30 * MINUTE
-    assert dated(judge(replace(UNEQUAL_COUNTS, series={})), (), NOW).findings[0].since is None, "counts are not stored"
+    (finding,) = judge(MISSING_KEY).findings
+    earlier = found(replace(finding, since=NOW - 9 * MINUTE))
+    assert continued([finding]).since == NOW
+    assert continued([finding], earlier).since == NOW - 9 * MINUTE
+    assert continued([replace(finding, since=NOW - 30 * MINUTE)], earlier).since == NOW - 30 * MINUTE
+    assert continued(judge(replace(UNEQUAL_COUNTS, series={})).findings).since is None, "counts are not stored"
 
 
 @pytest.mark.parametrize(
@@ -122,8 +125,7 @@ def test_a_problem_is_as_old_as_its_first_check_or_its_evidence():
 def test_only_a_user_who_was_merely_listed_again_keeps_the_hsm_of_an_earlier_check(evidence, changes, hsms):
     report = judge(evidence)
     (finding,) = report.findings
-    stored = list(to_store({"subject": [replace(finding, hsms=("hsm-2",))]}, (), NOW))
-    assert dated(replace(report, findings=(replace(finding, **changes),)), stored, NOW).findings[0].hsms == hsms
+    assert continued([replace(finding, **changes)], found(replace(finding, hsms=("hsm-2",)))).hsms == hsms
 
 
 @pytest.mark.parametrize(
@@ -135,24 +137,18 @@ def test_only_a_user_who_was_merely_listed_again_keeps_the_hsm_of_an_earlier_che
     ],
 )
 def test_an_earlier_listing_counts_only_for_the_same_keys_hsms_and_users(changes):
-    note = listing_note(MISSING_KEY, NOW)
-    assert listed_at(MISSING_KEY, [note]) == (NOW,)
-    assert listed_at(MISSING_KEY, [replace(note, subject=GAP)]) == ()
-    assert listed_at(replace(MISSING_KEY, **changes), [note]) == ()
+    memory = listed(MISSING_KEY, NOW)
+    assert listed_at(MISSING_KEY, memory) == (NOW,)
+    assert listed_at(MISSING_KEY, listed(HEALTHY, NOW)) == ()
+    assert listed_at(replace(MISSING_KEY, **changes), memory) == ()
 
 
 def test_frequent_checks_keep_one_listing_for_every_five_minutes_of_an_hour():
     evidence = MISSING_KEY
     for minutes in range(71):
-        note = listing_note(evidence, NOW + minutes * MINUTE)
-        evidence = replace(evidence, listed_at=listed_at(evidence, [note]))
+        memory = listed(evidence, NOW + minutes * MINUTE)
+        evidence = replace(evidence, listed_at=listed_at(evidence, memory))
     assert evidence.listed_at == tuple(NOW + minutes * MINUTE for minutes in range(10, 71, 5))
-
-
-def test_a_stored_problem_is_no_gap():
-    stored = list(to_store(seen_in(judge(MISSING_KEY)), (), NOW))
-    assert stored
-    assert gaps_of(NOW, stored) == []
 
 
 @pytest.mark.parametrize(
@@ -165,4 +161,5 @@ def test_outdated_addresses_are_stored_unless_the_host_misses_hsms(outdated, con
     if outdated:
         configured = ("192.0.2.1", *configured[1:])
     evidence = replace(HEALTHY, hsms=hsms, configured=configured, connected=connected)
-    assert [bool(problems) for problems in addresses_seen(evidence).values()] == has_problems
+    look = observed(evidence)
+    assert [bool(look.findings) for subject in look.scope.subjects if subject.topic is Topic.ADDRESSES] == has_problems

@@ -1,0 +1,145 @@
+"""The observations of one cluster as compressed JSON, in the history and in a team's bucket.
+
+The names here are a stored format. They stay when a field is renamed, and a field that is added needs a default.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from typing import Any
+
+from hsmctl.base.documents import json_document
+from hsmctl.base.errors import Conflict
+from hsmctl.state.rules.check_file import CHECKS, packed, unpacked
+from hsmctl.state.rules.observation import (
+    Finding,
+    KeyCount,
+    Memory,
+    Method,
+    Observation,
+    Scope,
+    SeenKey,
+    Sighting,
+    Subject,
+    Topic,
+)
+
+FORMAT = 1
+
+
+def memory_key(cluster_id: str) -> str:
+    """Below `checks/`, where a viewer may write, and with a suffix that earlier releases do not read."""
+    return f"{CHECKS}observations/{cluster_id}.json.gz"
+
+
+def pack_memory(memory: Memory) -> bytes:
+    """The content of the file."""
+    document = {
+        "format": FORMAT,
+        "observations": [_observation_fields(observation) for observation in memory.observations],
+        "check_times": sorted(memory.check_times),
+        "rows_until": memory.rows_until,
+    }
+    return packed([json.dumps(document, default=datetime.isoformat).encode()])
+
+
+def unpack_memory(body: bytes) -> Memory:
+    """The memory in a file.
+
+    Raises:
+        ValueError: the file is damaged.
+        Conflict: a newer hsmctl wrote it.
+    """
+    try:
+        document = json_document(unpacked(body)[0])
+        if document["format"] > FORMAT:
+            why = f"their format is {document['format']}; this hsmctl reads up to {FORMAT}"
+            raise Conflict("the stored observations", why, "update hsmctl")
+        return Memory(
+            observations=tuple(map(_observation, document["observations"])),
+            check_times=frozenset(map(_time, document["check_times"])),
+            rows_until=_time(document["rows_until"]),
+        )
+    except (KeyError, OverflowError, TypeError, ValueError) as error:
+        raise ValueError("the stored observations are damaged") from error
+
+
+def _observation_fields(observation: Observation) -> dict[str, object]:
+    return {
+        "at": observation.at,
+        "position": observation.position,
+        "follows": observation.follows,
+        "method": observation.scope.method,
+        "subjects": sorted(observation.scope.subjects),
+        "hsms": observation.scope.hsms,
+        "findings": [_finding_fields(finding) for finding in observation.findings],
+        "sightings": observation.sightings,
+        "verdict": observation.verdict,
+        "says": observation.says,
+        "key_count": observation.key_count,
+        "details": observation.details,
+        "private": observation.is_private,
+        "sent": observation.is_sent,
+    }
+
+
+def _observation(fields: Mapping[str, Any]) -> Observation:
+    subjects = frozenset(Subject(Topic(topic), name) for topic, name in fields["subjects"])
+    return Observation(
+        at=_time(fields["at"]),
+        position=_time(fields["position"]),
+        follows=_time(fields["follows"]),
+        scope=Scope(method=Method(fields["method"]), subjects=subjects, hsms=tuple(fields["hsms"])),
+        findings=tuple(map(_finding, fields["findings"])),
+        sightings={problem_id: Sighting(word) for problem_id, word in dict(fields["sightings"]).items()},
+        verdict=fields["verdict"],
+        says=fields["says"],
+        key_count=fields["key_count"] and KeyCount(*fields["key_count"]),
+        details=dict(fields["details"]),
+        is_private=fields["private"],
+        is_sent=fields["sent"],
+    )
+
+
+def _finding_fields(finding: Finding) -> dict[str, object]:
+    key = finding.key
+    return {
+        "subject": finding.subject,
+        "id": finding.problem_id,
+        "says": finding.says,
+        "name": finding.name,
+        "cause": finding.cause,
+        "key": key and (key.label, key.reference, key.object_class, key.check_value, key.owner),
+        "partial": finding.is_partial,
+        "new": finding.is_new,
+        "hsms": finding.hsms,
+        "holders": finding.holders,
+        "details": finding.details,
+    }
+
+
+def _finding(fields: Mapping[str, Any]) -> Finding:
+    topic, name = fields["subject"]
+    key = None
+    if fields["key"]:
+        label, reference, object_class, check_value, owner = fields["key"]
+        key = SeenKey(label=label, reference=reference, object_class=object_class, check_value=check_value, owner=owner)
+    return Finding(
+        subject=Subject(Topic(topic), name),
+        problem_id=fields["id"],
+        says=fields["says"],
+        name=fields["name"],
+        cause=fields["cause"],
+        key=key,
+        is_partial=fields["partial"],
+        is_new=fields["new"],
+        hsms=tuple(fields["hsms"]),
+        holders=tuple(fields["holders"]),
+        details=fields["details"],
+    )
+
+
+def _time(text: str) -> datetime:
+    return datetime.fromisoformat(text).astimezone(UTC)

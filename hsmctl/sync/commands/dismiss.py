@@ -1,0 +1,51 @@
+"""`sync dismiss`: close a stored problem with a reason."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import click
+
+from hsmctl.base.text_format import printable
+from hsmctl.cli.parameters import CLUSTER_NAME
+from hsmctl.cli.session import Session
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import View
+from hsmctl.sync.dismissals import Dismissals
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Dismissal:
+    """The problems that were dismissed."""
+
+    cluster_id: str
+    problems: tuple[str, ...]
+    reason: str
+
+
+@verb("dismiss", "hsmctl sync dismiss old-kek --cluster cluster-a2b3c4d5e6f --reason 'deleted on purpose'")
+@click.argument("name")
+@click.option("--cluster", type=CLUSTER_NAME, help="Cluster id or name. Default: the only cluster.")
+@click.option("--reason", metavar="TEXT", required=True, help="Reason (logged).")
+@click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
+def dismiss(session: Session, name: str, cluster: str | None, reason: str, break_glass: str) -> int:
+    """Dismiss a problem that an earlier check found, such as a lost key that is not needed.
+
+    NAME is a key's label or reference, a user, a client host, or "check" for an incomplete check. The problem no longer
+    shows in `status` or blocks the removal of an HSM, until a check finds it again.
+    """
+    session.connection.break_glass = break_glass
+    target = session.connection.account.only(cluster)
+    problems = session.connection.use(Dismissals).dismiss(target, name, reason)
+    dismissal = Dismissal(cluster_id=target.cluster_id, problems=problems, reason=reason)
+    return session.show(DISMISSED, dismissal, region=target.region)
+
+
+DISMISSED: View[Dismissal] = View(
+    schema="sync.dismiss@1",
+    document=Dismissal,
+    lines=lambda dismissal, _: [f"Dismissed: {printable(says)}" for says in dismissal.problems],
+    names=lambda dismissal: [dismissal.cluster_id],
+)
+
+verbs = (dismiss,)

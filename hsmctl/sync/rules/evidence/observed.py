@@ -1,0 +1,226 @@
+"""A check by a cluster's own evidence as an observation. Counts are not stored, because `status` reads them itself."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from datetime import datetime
+
+from hsmctl.aws.cluster import HsmState
+from hsmctl.cluster.rules.client_addresses import address_problems
+from hsmctl.host.rules.user import FULL, Trouble
+from hsmctl.state.rules.observation import (
+    UNATTRIBUTED_KEYS,
+    UNEXPLAINED_VERDICT,
+    Finding,
+    KeyCount,
+    Observation,
+    Scope,
+    Sighting,
+    Subject,
+    Topic,
+    keys_of,
+    sentence_finding,
+)
+from hsmctl.state.rules.open_problems import OpenProblem
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    COPYING,
+    GONE,
+    ClusterEvidence,
+    CoverageFinding,
+    EvidenceKind,
+    EvidenceLevel,
+    EvidenceSeverity,
+)
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
+from hsmctl.sync.rules.evidence.stored_findings import to_details
+from hsmctl.sync.rules.sightings import key_sightings, seen_key, with_problem_ids
+from hsmctl.token.rules.key import ObjectClass
+
+MOST_DETAILED = 100
+"""The most keys of one look whose evidence and steps are stored."""
+FAILED_PROOF = "failed proof"
+"""The cause of a difference that only the use of the key shows."""
+
+
+def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now: datetime) -> Observation:
+    """What a check could see, what it found, and what it saw of the problems that were open when it began."""
+    evidence = report.evidence
+    subjects = subjects_seen(report)
+    findings = list(with_problem_ids(_findings(report), problems))
+    if evidence.configured is not None:
+        sentences = address_problems(evidence.host, evidence.hsms, evidence.configured)
+        if _reaches_all(evidence) or not sentences:  # a host that misses HSMs has a finding already
+            addresses = Subject(Topic.ADDRESSES, evidence.host)
+            subjects.add(addresses)
+            findings += [sentence_finding(addresses, says) for says in sentences]
+    key_count = None
+    if evidence.keys is not None:
+        key_count = count_keys(key.object_class for key in evidence.keys if key.token)
+    return Observation(
+        at=now,
+        scope=Scope(subjects=frozenset(subjects), hsms=evidence.active),
+        findings=tuple(findings),
+        sightings=_sightings(report, problems, subjects),
+        key_count=key_count,
+    )
+
+
+def as_sync_check(observation: Observation, report: CoverageReport) -> Observation:
+    """The observation with the check's verdict, and with what kept it from reading a level that it tried."""
+    evidence = report.evidence
+    levels = {EvidenceLevel.CONTROL, *evidence.failures}
+    if evidence.users is not None:
+        levels.add(EvidenceLevel.HOST)
+    if evidence.keys is not None:
+        levels.add(EvidenceLevel.LOGIN)
+    if evidence.asked_wrong_host:
+        levels = {EvidenceLevel.CONTROL}
+    subjects = {Subject(Topic.CHECK, level) for level in levels}
+    if EvidenceLevel.HOST in levels:
+        subjects.add(UNEXPLAINED_VERDICT)
+    gaps = [
+        stored_finding(finding, Subject(Topic.CHECK, finding.source))
+        for finding in report.problems
+        if finding.source in levels
+        and not is_kept(finding)
+        and finding.kind is not EvidenceKind.COUNT
+        and finding.cause != GONE
+    ]
+    return replace(
+        observation,
+        scope=replace(observation.scope, subjects=observation.scope.subjects | subjects),
+        findings=(*observation.findings, *gaps[:MOST_DETAILED]),
+        verdict=report.verdict,
+        says=report.summary,
+    )
+
+
+def count_keys(object_classes: Iterable[str]) -> KeyCount:
+    """The number of keys, given the class of each."""
+    classes = list(object_classes)
+    return KeyCount(len(classes), classes.count(ObjectClass.PRIVATE) + classes.count(ObjectClass.PUBLIC))
+
+
+def subjects_seen(report: CoverageReport) -> set[Subject]:
+    """The subjects that a check saw completely, on every HSM."""
+    evidence = report.evidence
+    subjects: set[Subject] = set()
+    if not _reaches_all(evidence):
+        return subjects
+    if evidence.users is not None:
+        subjects.add(Subject(Topic.USERS))
+    if evidence.anchors is not None:
+        subjects.add(Subject(Topic.POLICIES))
+    if evidence.enforcement:
+        subjects.add(Subject(Topic.ENFORCEMENT))
+    subjects.update(Subject(Topic.LOGIN, user.lower()) for user in evidence.as_users)
+    if evidence.keys is not None and (evidence.total or 0) <= len(evidence.keys):
+        subjects.update(map(keys_of, evidence.as_users))
+        if EvidenceLevel.LOGIN not in evidence.failures:
+            subjects.add(UNATTRIBUTED_KEYS)
+    unseen = (finding for finding in report.findings if finding.severity is EvidenceSeverity.UNSEEN)
+    return subjects.difference(map(subject_of, unseen))
+
+
+def subject_of(finding: CoverageFinding) -> Subject | None:
+    """What a later look must see to judge a finding; None for what AWS reports."""
+    if finding.source is EvidenceLevel.CONTROL:
+        return None
+    if finding.source is EvidenceLevel.HOST:
+        return Subject(Topic.USERS if finding.kind is EvidenceKind.USER else Topic.POLICIES)
+    if finding.kind is EvidenceKind.KEY:
+        return keys_of(finding.listed_by)
+    if finding.kind is EvidenceKind.ANCHOR:
+        return Subject(Topic.ENFORCEMENT)
+    return Subject(Topic.LOGIN, finding.listed_by.lower())
+
+
+def is_kept(finding: CoverageFinding) -> bool:
+    """Whether a finding is a problem of its subject, and not only of the check."""
+    is_wrong = finding.severity in (EvidenceSeverity.DRIFT, EvidenceSeverity.ATTRIBUTES)
+    is_refused_password = finding.kind is EvidenceKind.CONNECTION and bool(finding.listed_by)
+    return subject_of(finding) is not None and (is_wrong or is_refused_password or finding.cause == COPYING)
+
+
+def stored_finding(finding: CoverageFinding, subject: Subject, *, detailed: bool = True) -> Finding:
+    """A finding of a sync check as one of an observation."""
+    return Finding(
+        subject=subject,
+        problem_id=" ".join((*subject, finding.kind, finding.name)),
+        says=finding.sentence,
+        name=finding.name,
+        cause=finding.cause,
+        is_partial=finding.cause in (MISSING, LOST, HALF_DELETED, COPYING) or Trouble.COVERAGE in finding.troubles,
+        is_new=finding.cause == COPYING,
+        hsms=finding.hsms,
+        details=to_details(finding) if detailed else None,
+    )
+
+
+def _findings(report: CoverageReport) -> Iterator[Finding]:
+    keys = {key.reference: key for key in report.evidence.keys or ()}
+    key_findings = 0
+    for finding in report.findings:
+        subject = subject_of(finding)
+        if subject is None or not is_kept(finding):
+            continue
+        if subject.topic is not Topic.KEYS:
+            yield stored_finding(finding, subject)
+            continue
+        key_findings += 1
+        stored = stored_finding(finding, subject, detailed=key_findings <= MOST_DETAILED)
+        for reference in finding.references:
+            yield replace(stored, key=seen_key(keys[reference]))
+
+
+def _reaches_all(evidence: ClusterEvidence) -> bool:
+    return (evidence.connected or 0) >= max(1, len(evidence.active))
+
+
+def _sightings(report: CoverageReport, problems: Sequence[OpenProblem], subjects: set[Subject]) -> dict[str, Sighting]:
+    evidence = report.evidence
+    if not problems or not _reaches_all(evidence):
+        return {}
+    troubled = {reference for finding in report.findings for reference in finding.references}
+    in_order = {seen_key(key): key.coverage == FULL and key.reference not in troubled for key in evidence.keys or ()}
+    if not evidence.sees_every_key:
+        subjects = subjects - {UNATTRIBUTED_KEYS}
+    sightings = key_sightings(problems, in_order, subjects)
+    for problem in problems:
+        if problem.finding.cause == FAILED_PROOF and sightings.get(problem.finding.problem_id) is Sighting.IN_ORDER:
+            del sightings[problem.finding.problem_id]
+    if Subject(Topic.USERS) in subjects:
+        sightings = sightings | dict(_user_sightings(evidence, problems)) | _in_order(sightings)
+    degraded = sum(hsm.state is HsmState.DEGRADED and not hsm.creation_failed for hsm in evidence.hsms)
+    if (evidence.connected or 0) < len(evidence.active) + degraded:
+        return _in_order(sightings)  # what is not listed may be on the degraded HSM
+    return sightings
+
+
+def _in_order(sightings: dict[str, Sighting]) -> dict[str, Sighting]:
+    return {problem_id: sighting for problem_id, sighting in sightings.items() if sighting is Sighting.IN_ORDER}
+
+
+def _user_sightings(evidence: ClusterEvidence, problems: Sequence[OpenProblem]) -> Iterator[tuple[str, Sighting]]:
+    """What the list of users shows. Keys and password go with a user, unless the user is lost."""
+    users = {user.name.lower(): user for user in evidence.users or ()}
+    maybe_lost = {
+        problem.finding.name
+        for problem in problems
+        if problem.finding.subject.topic is Topic.USERS and not problem.deleted_in
+    }
+    for problem in problems:
+        finding = problem.finding
+        if finding.subject.topic is Topic.USERS and finding.name:
+            if finding.name.lower() not in users:
+                yield finding.problem_id, Sighting.ABSENT
+            elif not users[finding.name.lower()].troubles:
+                yield finding.problem_id, Sighting.IN_ORDER
+        elif finding.subject.topic in (Topic.KEYS, Topic.LOGIN):
+            owner = finding.subject.name
+            if finding.key and finding.key.owner:
+                owner = finding.key.owner
+            if owner and owner not in users:
+                yield finding.problem_id, Sighting.ABSENT if finding.key and owner in maybe_lost else Sighting.DELETED

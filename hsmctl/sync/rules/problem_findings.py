@@ -1,0 +1,171 @@
+"""What an open problem says now, with its evidence and the steps that still apply."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import datetime
+
+from hsmctl.aws.cluster import Backup, BackupState, Cluster
+from hsmctl.base.text_format import brief, shell_word, some
+from hsmctl.state.rules.open_problems import OpenProblem, Standing
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    GONE,
+    Certainty,
+    Clue,
+    CoverageFinding,
+    EvidenceKind,
+    EvidenceLevel,
+    EvidenceSeverity,
+    NextStep,
+    StepAction,
+    minute,
+)
+from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
+from hsmctl.sync.rules.evidence.observed import is_kept
+from hsmctl.sync.rules.evidence.stored_findings import from_details
+from hsmctl.sync.rules.sightings import CLOCKS_APART
+
+
+def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Backup] = ()) -> CoverageFinding | None:
+    """The problem as a finding of a sync check; None if only its sentence was stored."""
+    if problem.vanished_in:
+        return _gone(problem, problem.vanished_in.at, cluster.cluster_id, backups)
+    finding = from_details(problem.finding.details)
+    if finding is None:
+        return None
+    if problem.standing is Standing.CURRENT:
+        return _with_reading(finding, problem, cluster)
+    seen = minute(problem.found_in.at)
+    headline = f"{finding.sentence} (not checked since {seen})"
+    if problem.standing is Standing.HSM_GONE:
+        thing = f"{finding.kind.capitalize()} {brief(finding.name)}"
+        headline = f"{thing} differed between HSMs at {seen}, and was not checked since an HSM was removed"
+    steps = (_check_step(cluster.cluster_id, finding.listed_by),)
+    return replace(
+        finding,
+        severity=EvidenceSeverity.UNSEEN,
+        headline=headline,
+        hsms=(),
+        candidates=(),
+        certainty=Certainty.UNKNOWN,
+        repair="",
+        steps=steps,
+    )
+
+
+def with_earlier_looks(
+    findings: Sequence[CoverageFinding], problems: Sequence[OpenProblem], cluster: Cluster, now: datetime
+) -> tuple[CoverageFinding, ...]:
+    """New findings, each as old as the first look that found it, and on the HSMs that a better look has named."""
+    earlier_by_name = {}
+    for problem in problems:
+        if not problem.vanished_in and (stored := from_details(problem.finding.details)):
+            for reference in stored.references or ("",):
+                earlier_by_name[stored.kind, stored.name, reference] = stored, problem
+    continued = []
+    for finding in findings:
+        names = [(finding.kind, finding.name, reference) for reference in (*finding.references, "")]
+        earlier = next((earlier_by_name[name] for name in names if name in earlier_by_name), None)
+        if not is_kept(finding):
+            continued.append(finding)
+        elif earlier:
+            continued.append(_continued(finding, *earlier, cluster, now))
+        else:
+            continued.append(replace(finding, since=finding.since or now))
+    return tuple(continued)
+
+
+def _continued(
+    finding: CoverageFinding, earlier: CoverageFinding, problem: OpenProblem, cluster: Cluster, now: datetime
+) -> CoverageFinding:
+    """A command that only lists users keeps the HSM that a check has named."""
+    same_user_troubles = bool(finding.troubles) and finding.troubles == earlier.troubles
+    only_listed = len(finding.clues) <= 1
+    if same_user_troubles and only_listed and problem.standing is not Standing.HSM_GONE:
+        finding = replace(earlier, effect=finding.effect)
+    since = finding.since or now
+    is_of_older_key = earlier.since and finding.made_after and earlier.since < finding.made_after
+    if earlier.since and not is_of_older_key:
+        since = min(since, earlier.since)
+    return _with_reading(replace(finding, since=since), problem, cluster)
+
+
+def _with_reading(finding: CoverageFinding, problem: OpenProblem, cluster: Cluster) -> CoverageFinding:
+    """The finding on the HSMs where it was read, if it guesses others and those are still there."""
+    if problem.reading is None or problem.read_in is None or finding.cause == HALF_DELETED:
+        return finding
+    reading = from_details(problem.reading.details)
+    if reading is None or {*reading.hsms} == {*finding.hsms} or reading.cause != finding.cause.replace(LOST, MISSING):
+        return finding
+    if not reading.hsms or not {*reading.hsms} <= {hsm.hsm_id for hsm in cluster.hsms}:
+        return finding
+    says = f"{reading.says} (read at {minute(problem.read_in.at)})"
+    return replace(
+        finding,
+        says=says,
+        headline=f"Key {brief(finding.name)} {says}",
+        hsms=reading.hsms,
+        candidates=(),
+        certainty=reading.certainty,
+        clues=(*finding.clues[:1], Clue("Each HSM was read", f"The key {says}.", "cloudhsm-cli")),
+        steps=reading.steps if problem.reading.is_partial else finding.steps,
+    )
+
+
+def _gone(problem: OpenProblem, missed_at: datetime, cluster_id: str, backups: Sequence[Backup]) -> CoverageFinding:
+    stored = problem.finding
+    finding = from_details(stored.details) or CoverageFinding(
+        EvidenceKind.KEY, stored.name, "", EvidenceSeverity.DRIFT, EvidenceLevel.LOGIN, listed_by=stored.subject.name
+    )
+    name = stored.name
+    if stored.key and stored.key.reference and (name.startswith("-") or not name.isprintable()):
+        name = stored.key.reference
+    dismiss = f"hsmctl sync dismiss {shell_word(name)} --cluster {cluster_id} --reason 'it is not needed'"
+    advice = "Keep one from expiring, and restore it into a new cluster: hsmctl help backup"
+    steps = [
+        NextStep(StepAction.REPAIR, "Find a backup that has it", advice, f"hsmctl backup list {cluster_id}"),
+        NextStep(StepAction.RELEASE, "Dismiss the problem", "Only if it is no longer needed.", dismiss),
+    ]
+    severity = EvidenceSeverity.DRIFT
+    says = "is lost: no HSM has it, and none logged its deletion"
+    if problem.standing is Standing.VANISHED:
+        severity = EvidenceSeverity.UNSEEN
+        says = "is no longer on any HSM and may be lost: no deletion was found in the audit logs, which can be late"
+        steps.insert(0, _check_step(cluster_id, finding.listed_by))
+    if backup_ids := _backups_between(backups, finding.made_after, missed_at):
+        says += f". Backups that may have it: {some(backup_ids)}"
+    listed = f"It was listed at {minute(problem.found_in.at)}, and not at {minute(missed_at)}."
+    return CoverageFinding(
+        finding.kind,
+        finding.name,
+        says,
+        severity,
+        finding.source,
+        headline=f"{finding.kind.capitalize()} {brief(finding.name)} {says}",
+        cause=GONE,
+        since=missed_at,
+        effect="Applications that need it fail. It can be restored only while a backup has it.",
+        references=finding.references,
+        facts=finding.facts,
+        clues=(Clue("It is no longer listed", listed, "cloudhsm-cli"),),
+        steps=tuple(steps),
+        listed_by=finding.listed_by,
+    )
+
+
+def _backups_between(backups: Sequence[Backup], made_after: datetime | None, missed_at: datetime) -> list[str]:
+    """The ids of the backups from the time in which it can have existed, newest first."""
+    dated_ids = [
+        (backup.created, backup.backup_id)
+        for backup in backups
+        if backup.state in (BackupState.READY, BackupState.CREATE_IN_PROGRESS)
+        and backup.created
+        and (made_after or backup.created) <= backup.created <= missed_at + CLOCKS_APART
+    ]
+    return [backup_id for _, backup_id in sorted(dated_ids, reverse=True)]
+
+
+def _check_step(cluster_id: str, user: str) -> NextStep:
+    says = f"The check must log in as {user}." if user else ""
+    return NextStep(StepAction.CHECK, "Check again", says, f"hsmctl sync check {cluster_id}")

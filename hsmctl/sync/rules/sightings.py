@@ -1,0 +1,148 @@
+"""Finds the keys and users that were reported earlier in a new listing, or their deletion in the audit logs."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from datetime import timedelta
+
+from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, gaps
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import INCONSISTENT
+from hsmctl.state.rules.observation import Finding, Observation, SeenKey, Sighting, Subject, keys_of
+from hsmctl.state.rules.open_problems import OpenProblem
+from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, CREATES, TOMBSTONE, handle_of
+from hsmctl.sync.rules.evidence.key_location import HALF_DELETED
+from hsmctl.token.rules.key import ObjectClass, text
+
+CLOCKS_APART = timedelta(minutes=10)
+"""How far before and after a look the logs are searched, because it may have been made by another clock."""
+LOG_DELAY = timedelta(minutes=15)
+"""After this time a deletion is expected in the audit logs."""
+_CREATES = {*CREATES, "CN_CREATE_USER", "CN_CREATE_CO"}
+_DELETES = {TOMBSTONE, "CN_DELETE_USER"}
+
+
+def seen_key(key: ReportedKey) -> SeenKey:
+    """A key of cloudhsm-cli, without the values about which HSMs disagree."""
+
+    def agreed(value: str) -> str:
+        return "" if value == INCONSISTENT else value
+
+    return SeenKey(
+        label=text(agreed(key.label).encode(errors="replace")),
+        reference=key.reference,
+        object_class=agreed(key.object_class),
+        check_value=agreed(key.check_value),
+        owner=next(iter(key.owners), "").lower(),
+    )
+
+
+class KeyIndex:
+    """Finds a key again. References are used again, labels change and repeat, and PKCS#11 shows no reference."""
+
+    def __init__(self, keys: Iterable[SeenKey]) -> None:
+        self._by_reference = defaultdict(list)
+        self._by_label = defaultdict(list)
+        for key in keys:
+            self._by_label[key.label].append(key)
+            if key.reference:
+                self._by_reference[key.reference].append(key)
+
+    def same_as(self, key: SeenKey) -> list[SeenKey]:
+        """The keys that can be this one."""
+        candidates = dict.fromkeys((*self._by_reference[key.reference], *self._by_label[key.label]))
+        return [candidate for candidate in candidates if _is_same(key, candidate)]
+
+    def copies_of(self, key: SeenKey) -> list[SeenKey]:
+        """The keys with its label and value, as one that was imported again."""
+        if not key.check_value:
+            return []
+        return [copy for copy in self._by_label[key.label] if replace(copy, reference=key.reference) == key]
+
+
+def _is_same(first: SeenKey, second: SeenKey) -> bool:
+    if first.object_class and second.object_class and first.object_class != second.object_class:
+        return False
+    if not (first.reference and second.reference):
+        return first.label == second.label
+    if first.reference != second.reference:
+        return False
+    if first.check_value and second.check_value:
+        return first.check_value == second.check_value
+    return first.label == second.label or not (first.label and second.label)
+
+
+def with_problem_ids(findings: Iterable[Finding], problems: Sequence[OpenProblem]) -> Iterator[Finding]:
+    """The findings, in which a key that was reported before continues its problem."""
+    unused_ids = {problem.finding.key: problem.finding.problem_id for problem in problems if problem.finding.key}
+    reported = KeyIndex(unused_ids)
+    for finding in findings:
+        key = finding.key
+        if key is None:
+            yield finding
+            continue
+        problem_ids = [unused_ids.pop(earlier) for earlier in reported.same_as(key) if earlier in unused_ids]
+        for problem_id in problem_ids or [f"key {key.reference} {key.object_class} {key.check_value} {key.label}"]:
+            yield replace(finding, problem_id=problem_id)
+
+
+def key_sightings(
+    problems: Sequence[OpenProblem], in_order: Mapping[SeenKey, bool], subjects: Collection[Subject]
+) -> dict[str, Sighting]:
+    """What a listing of every HSM shows of the reported keys; it can miss none of these subjects."""
+    listed = KeyIndex(in_order)
+    sightings = {}
+    for problem in problems:
+        finding = problem.finding
+        if finding.key is None:
+            continue
+        keys = listed.same_as(finding.key) or listed.copies_of(finding.key)
+        is_listed_by_owner = bool(finding.key.owner) and keys_of(finding.key.owner) in subjects
+        if keys and all(in_order[key] for key in keys):
+            sightings[finding.problem_id] = Sighting.IN_ORDER
+        elif not keys and (finding.subject in subjects or is_listed_by_owner):
+            sightings[finding.problem_id] = Sighting.ABSENT
+    return sightings
+
+
+def logged_sighting(
+    problem: OpenProblem, logs: Mapping[str, Sequence[AuditEntry]], look: Observation
+) -> Sighting | None:
+    """What the logs say about a key or user that a look no longer lists. Those of HSMs that are gone count too."""
+    key = problem.finding.key
+    hsms_then = {*problem.found_in.scope.hsms}
+    deleted_earlier = problem.finding.hsms if problem.finding.cause == HALF_DELETED else ()
+    if any(_has_deletion(problem, log) for hsm_id, log in logs.items() if hsm_id not in deleted_earlier):
+        return Sighting.DELETED
+    if key and key.owner and key.object_class != ObjectClass.PUBLIC and keys_of(key.owner) not in look.scope.subjects:
+        # Its owner may only have stopped sharing it.
+        return None if hsms_then.issubset(look.scope.hsms) else Sighting.ABSENT
+    whole_logs = {hsm_id for hsm_id, log in logs.items() if not any(gaps(log))}
+    are_read = whole_logs >= {*hsms_then, *look.scope.hsms}
+    are_due = problem.vanished_in is not None and look.at - problem.vanished_in.at >= LOG_DELAY
+    if are_read and are_due and (key is None or key.reference):
+        return Sighting.NO_DELETION
+    return Sighting.ABSENT
+
+
+def _has_deletion(problem: OpenProblem, log: Sequence[AuditEntry]) -> bool:
+    """Whether an HSM deleted it, and not an earlier or later holder of its handle or name."""
+    last_seen = problem.found_in.at
+    key = problem.finding.key
+    entries = [entry for entry in log if entry.code == SUCCESS and entry.at >= last_seen - CLOCKS_APART]
+    if key:
+        handle = handle_of(ReportedKey(reference=key.reference))
+        entries = [entry for entry in entries if handle and handle in entry.handles]
+    else:
+        entries = [entry for entry in entries if not entry.handles and entry.user.lower() == problem.finding.name]
+    is_deleted = False
+    for entry in entries:
+        if entry.opcode in _CREATES and entry.at > last_seen + CLOCK_DIFFERENCE:
+            break
+        if entry.opcode in _CREATES:
+            is_deleted = False
+        elif entry.opcode in _DELETES:
+            is_deleted = True
+    return is_deleted
