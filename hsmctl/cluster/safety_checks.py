@@ -67,7 +67,7 @@ class SafetyChecks(Service):
     def counts(self, cluster: Cluster) -> Precondition:
         """Check that all ACTIVE HSMs hold the same number of token keys, apart from those on their way."""
         active_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
-        return safety_checks.equal_counts(active_ids, self._key_counts(cluster), self.clock.now())
+        return safety_checks.equal_counts(active_ids, self._key_counts(cluster), self.clock.now(), can_wait=True)
 
     def caught_up(self, cluster: Cluster, replaced: str, remaining: Sequence[str]) -> Precondition:
         """Check that the HSMs which joined hold as many token keys as those that remain."""

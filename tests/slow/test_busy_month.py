@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.sync.busy_days import RATES, simulated, table_row
+from support.sync.busy_days import RATES, simulated, table_row, tried_removals
 
 pytestmark = pytest.mark.slow
 
@@ -19,3 +19,11 @@ def test_a_month_has_no_false_alarm_and_losses_are_reported(rate, pytestconfig):
         assert tally["listed losses reported"] == tally["listed losses"]
     reported = sum(tally["counted losses reported"] for tally in tallies.values())
     assert reported >= 0.99 * sum(tally["counted losses"] for tally in tallies.values())
+
+
+@pytest.mark.parametrize("rate", RATES)
+def test_on_healthy_days_a_removal_needs_no_waiver(rate, pytestconfig, tmp_path):
+    days = max(12, int(30 * pytestconfig.getoption("--scale")))
+    tally = tried_removals(rate, tmp_path, days=days, seed=int(pytestconfig.getoption("--seed") or 0))
+    print(f"{rate:>5} changes/h, removals: {dict(tally)}")  # noqa: T201 - the figures of the manual
+    assert tally["passed"] >= 0.99 * tally["tries"]

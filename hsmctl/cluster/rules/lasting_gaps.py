@@ -232,7 +232,11 @@ class _Comparison:
         if lasting := self.lasting_gap(now, self.overshoots):
             return PresentGap(size=lasting.size, smallest=self.smallest_loss, is_doubtful=False)
         if is_quiet(self._pair):
-            return PresentGap(size=max(0, self._gaps[-1]), smallest=1, is_doubtful=False)
+            triples = zip(self._gaps, self._gaps[1:], self._gaps[2:], strict=False)
+            size = self._gaps[-1]
+            if size == 1 and any(before == after != gap for before, gap, after in triples):
+                size = min(self._gaps[-2:])  # here a change can show a minute later on one HSM
+            return PresentGap(size=max(0, size), smallest=1, is_doubtful=False)
         largest_steps = [max(_steps(counts), default=0) for counts in self._pair]
         if len(self._gaps) < _FEWEST_VALUES:
             # How much the gap moves is not known yet; it can be all that changes in a minute.

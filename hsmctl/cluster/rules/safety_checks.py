@@ -279,8 +279,13 @@ def unreadable(base: Precondition, failed: Failed) -> Precondition:
     return replace(base, holds=False, unknown=True, why=f"unknown: {failed.error}")
 
 
-def equal_counts(active_ids: Sequence[str], samples: Outcome[Samples], now: datetime) -> Precondition:
-    """No ACTIVE HSM is behind another by more token keys than those on their way explain."""
+def equal_counts(
+    active_ids: Sequence[str], samples: Outcome[Samples], now: datetime, *, can_wait: bool = False
+) -> Precondition:
+    """No ACTIVE HSM is behind another by more token keys than those on their way explain.
+
+    The first counts of a new HSM show only large gaps on a busy cluster; a step that `can_wait` waits for more.
+    """
     base = Precondition(
         key=SafetyCheck.COUNTS,
         what="all ACTIVE HSMs hold the same number of token keys",
@@ -302,7 +307,7 @@ def equal_counts(active_ids: Sequence[str], samples: Outcome[Samples], now: date
     counts_text = ", ".join(f"{hsm_id} {count}" for hsm_id, count in sorted(last_counts.items()))
     if any(gap.size for _, gap in gaps):
         return replace(base, why=counts_text)
-    if any(gap.is_doubtful for _, gap in gaps):
+    if any(gap.is_doubtful and (can_wait or gap.smallest == 1) for _, gap in gaps):
         return replace(base, unknown=True, why=f"unknown: CloudWatch has too few counts to compare: {counts_text}")
     smallest = max(gap.smallest for _, gap in gaps)
     most_keys = max(last_counts.values())

@@ -2,7 +2,8 @@
 
 Applications create and delete keys at random moments, and every fourth key belongs to the crypto user that checks.
 Counts arrive 1 to 4 minutes late and one in twenty never does; audit logs arrive 3 minutes late. A fourth HSM joins
-during the day. Every two hours one HSM loses keys for 45 minutes. Times are seconds since NOW.
+during the day. Every two hours one HSM loses keys for 45 minutes. On a healthy day none does, and a removal is
+planned every half hour instead, through a host that cannot read single HSMs. Times are seconds since NOW.
 """
 
 from __future__ import annotations
@@ -15,14 +16,17 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from enum import StrEnum
 from itertools import cycle, islice, product
+from pathlib import Path
 
 from support.host.memory_clients import MemoryCluster
 from support.world import HSMS, NOW, ZONES, World, hsm, three_hsms
 
+from hsmctl.app.plans import with_key_check
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.io.audit_log import AuditLogEntries, AwsAuditLog
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules.audit_log import AuditEntry
@@ -105,6 +109,7 @@ class BusyDay:
             self.second = {hsm_id: self.chance.uniform(0, MINUTE) for hsm_id in ALL_HSMS}
         self.published: dict[str, list[tuple[float, Sample]]] = {hsm_id: [] for hsm_id in ALL_HSMS}
         self.counted_minutes = 0
+        self.counts_by_itself = False
 
     def _moments(self, rate: int, end: float) -> Iterator[float]:
         moment = 0.0
@@ -155,10 +160,15 @@ class BusyDay:
             arrives = start + self.chance.uniform(MINUTE, 4 * MINUTE)
             self.published[hsm_id].append((arrives, Sample(NOW + timedelta(seconds=start), count)))
 
+    def samples(self, cluster_id, hsm_ids, metric, span):
+        return self.samples_across(hsm_ids, metric, span)
+
     def samples_across(self, hsms, metric, span):
         now = self.world.clock.monotonic()
         if metric != KEY_METRIC:
             return {hsm_id: [Sample(self.world.clock.now(), 1020)] for hsm_id in hsms}
+        if self.counts_by_itself:
+            self._count_until(now)
         return {
             hsm_id: [sample for arrives, sample in self.published[hsm_id][-60:] if arrives <= now] for hsm_id in hsms
         }
@@ -213,7 +223,31 @@ class BusyDay:
             tally[f"{kind} losses reported"] += loss.is_reported
         return tally
 
-    def _service(self, *, every_key: bool) -> EvidenceChecks:
+    def tried_removals(self, hours: int, password: Path, *, every_key: bool) -> Counter[str]:
+        """Plan the removal of some HSM without a waiver, up to five minutes after a check."""
+        context = replace(CONTEXT, password=Source(SourceKind.FILE, (str(password),)))
+        service = self._service(context, every_key=every_key)
+        connection = service.connection
+        self.counts_by_itself = True
+        tally = Counter[str]()
+        for number in range(hours * 2):
+            checked_at = HOUR + number * 30 * MINUTE
+            for moment in (checked_at - 5 * MINUTE, checked_at):
+                self._advance(moment)
+                service.check_and_record(self._cluster(moment), frozenset(EvidenceLevel))
+            began = checked_at + self.chance.uniform(10, 5 * MINUTE)
+            self._advance(began)
+            cluster = self._cluster(began)
+            self.world.plane.held[cluster.cluster_id] = cluster
+            plan = connection.use(Hsms).plan_remove(cluster, [self.chance.choice(HSMS)], {})
+            plan = with_key_check(connection, plan, {})
+            tally["tries"] += 1
+            tally["passed"] += not plan.unmet
+            tally["took over a minute"] += self.world.clock.monotonic() - began > MINUTE
+            tally.update({check.refusal for check in plan.unmet})
+        return tally
+
+    def _service(self, context: Context = CONTEXT, *, every_key: bool) -> EvidenceChecks:
         day = self
 
         class BusyCluster(MemoryCluster):
@@ -227,7 +261,7 @@ class BusyDay:
             for users in cluster.users.values():
                 users["application"] = users["crypto_user"]
         self.world.consoles.cluster = cluster
-        connection = self.world.hsmctl(CONTEXT)
+        connection = self.world.hsmctl(context)
         connection.outside |= {AwsMetrics: self, AwsAuditLog: self}
         return connection.use(EvidenceChecks)
 
@@ -247,6 +281,9 @@ class BusyDay:
 
     def _advance(self, now: float) -> None:
         self.world.clock.sleep(now - self.world.clock.monotonic())
+        self._count_until(now)
+
+    def _count_until(self, now: float) -> None:
         while (self.counted_minutes + 1) * MINUTE <= now:
             self._count_minute(self.counted_minutes * MINUTE)
             self.counted_minutes += 1
@@ -286,6 +323,18 @@ def simulated(rate: int, *, days: int, hours: int = 24, seed: int = 0) -> dict[T
         busy_day = BusyDay(f"{seed} {rate} {day}", rate, timing, grows=grows, hours=hours)
         tallies[timing].update(busy_day.checked(hours, every_key=day % 5 == 4))
     return tallies
+
+
+def tried_removals(rate: int, folder: Path, *, days: int, hours: int = 24, seed: int = 0) -> Counter[str]:
+    """The same days without losses: how many removals were tried, how many passed, and why the others did not."""
+    password = folder / "password"
+    password.touch(0o600)
+    password.write_text("correct horse")
+    tally = Counter[str]()
+    for day, (grows, timing) in enumerate(islice(cycle(product((False, True), Timing)), days)):
+        busy_day = BusyDay(f"{seed} {rate} {day}", rate, timing, grows=grows, hours=hours)
+        tally.update(busy_day.tried_removals(hours, password, every_key=day % 5 == 4))
+    return tally
 
 
 def table_row(rate: int, timing: Timing, tally: Counter[str]) -> str:

@@ -9,7 +9,10 @@ from itertools import accumulate
 import pytest
 from support.world import NOW
 
-from hsmctl.cluster.rules.lasting_gaps import gap_trend
+from hsmctl.aws.metrics import Sample
+from hsmctl.base.evidence import Ok
+from hsmctl.cluster.rules.lasting_gaps import gap_trend, present_gap
+from hsmctl.cluster.rules.safety_checks import caught_up, equal_counts
 
 MINUTE = timedelta(minutes=1)
 AGES = range(60, 0, -1)
@@ -120,3 +123,27 @@ def test_a_repair_of_the_fullest_hsm_does_not_shrink_what_growth_explains():
     plain = trend(gaps.__getitem__, lambda age: WANDERING[age] - 30 * age)
     repaired = trend(gaps.__getitem__, lambda age: WANDERING[age] - 30 * age - 500 * (age > 30))
     assert repaired.smallest > 0.8 * plain.smallest
+
+
+@pytest.mark.parametrize(
+    ("gaps", "count", "size"),
+    [
+        ({1: 1}, lambda age: 500, 1),
+        ({1: 1, 30: 1}, lambda age: 500, 0),
+        ({1: 1, 2: 1, 30: 1}, lambda age: 500, 1),
+        ({1: 1, 2: 1}, WANDERING.__getitem__, 0),
+        ({1: 1, 2: 1, 3: 1}, WANDERING.__getitem__, 1),
+        ({1: 50}, WANDERING.__getitem__, 50),
+    ],
+    ids=["quiet", "as before", "longer than before", "busy", "busy, three minutes", "busy, large"],
+)
+def test_a_removal_does_not_wait_until_a_gap_has_lasted(gaps, count, size):
+    assert present_gap(counted(count), counted(lambda age: count(age) - gaps.get(age, 0)), NOW).size == size
+
+
+def test_a_replacement_waits_while_a_new_hsm_of_a_busy_cluster_has_only_been_behind():
+    counts = {"old": counted(WANDERING.__getitem__), "new": counted(lambda age: WANDERING[age] - 2, (2, 1))}
+    samples = Ok({hsm_id: [Sample(*value) for value in values.items()] for hsm_id, values in counts.items()})
+    assert not equal_counts(["old", "new"], samples, NOW, can_wait=True).holds
+    assert not caught_up(["new"], ["old"], samples, NOW).holds
+    assert "can miss a gap" in equal_counts(["old", "new"], samples, NOW).why
