@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
 from concurrent.futures import Future
+from contextlib import suppress
 from functools import cached_property
 from threading import Lock, Thread
 from typing import Any, TypeVar
@@ -11,7 +12,7 @@ from typing import Any, TypeVar
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState
 from hsmctl.aws.session import Aws, Caller, StsIdentity
 from hsmctl.base.clock import SystemClock
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each as in_parallel
 from hsmctl.base.settings import Context
@@ -57,6 +58,24 @@ class Account:
             Denied: AWS refuses the credentials, or they belong to another account.
         """
         return self.once("caller", self._identity.caller)
+
+    def location(self, regions: str = "") -> str:
+        """The region, or these, and the account, for a message that no cluster was found there."""
+        account = "unknown"
+        with suppress(HsmctlError):
+            account = self.caller().account
+        location = f"{regions or self.region}, account {account}"
+        if self._wanted:
+            location += f", among the context's clusters ({some(self._wanted)})"
+        return location
+
+    def listed_so_far(self) -> tuple[Cluster, ...] | None:
+        """The clusters of the region or of the context if this command has read them already; it sends nothing."""
+        for question in (("clusters",), ("clusters", *self._wanted)):
+            answer = (self._kept or {}).get(question)
+            if answer is not None and answer.done() and answer.exception() is None:
+                return tuple(answer.result())
+        return None
 
     def described(self, ids: Sequence[str] = ()) -> tuple[Cluster, ...]:
         """The clusters with these ids, or all of the region; deleted ones too, unknown ids are left out."""
@@ -116,7 +135,7 @@ class Account:
             return self.cluster(cluster_id)
         clusters = self.clusters()
         if not clusters:
-            raise Conflict(f"no cluster in {self.region}", "", "hsmctl cluster create, or another --region")
+            raise Conflict(f"no cluster in {self.location()}", "", "hsmctl cluster create, or another --region")
         if len(clusters) > 1:
             found = ", ".join(cluster.cluster_id for cluster in clusters)
             raise Conflict(f"{len(clusters)} clusters in {self.region}", found, "specify the cluster's ID or name")

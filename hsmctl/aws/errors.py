@@ -15,6 +15,7 @@ from hsmctl.aws.connection_errors import proxy_error
 from hsmctl.aws.foreign_answers import not_from_aws
 from hsmctl.base.aws_profiles import invalid_aws_file
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
+from hsmctl.base.extras import package_install_command
 
 if TYPE_CHECKING:
     from botocore.exceptions import ClientError
@@ -122,9 +123,7 @@ def translated(action: str) -> Iterator[None]:
     except (boto.InvalidConfigError, boto.UnknownCredentialError) as error:
         raise UsageError("AWS configuration", one_line(error), _PROFILE) from error
     except boto.MissingDependencyException as error:
-        raise UsageError(
-            "AWS configuration", one_line(error), "install the dependency, or use another profile"
-        ) from error
+        raise _missing_crt() from error
     except boto.InvalidRegionError as error:
         raise UsageError("no AWS region", one_line(error), "write the region like eu-central-1") from error
     except boto.NoRegionError as error:
@@ -150,6 +149,15 @@ def translated(action: str) -> Iterator[None]:
 
 _UNTRANSLATED = (AttributeError, LookupError, OSError, RuntimeError, TypeError, ValueError)
 """What botocore raises for wrong values of a profile, and for answers that it cannot parse."""
+
+
+def _missing_crt() -> UsageError:
+    """Botocore's own advice, pip install, does not reach an installation by pipx or uv."""
+    import botocore
+
+    command = package_install_command(f"botocore[crt]=={botocore.__version__}")
+    why = "this sign-in needs the package awscrt, as every profile of aws login does"
+    return UsageError("AWS configuration", why, f"{command} (or see credential_process in: hsmctl help configuration)")
 
 
 def refusal(action: str, error: ClientError, renewal: str) -> HsmctlError:

@@ -21,7 +21,12 @@ def system_install_command(*, apt: str, brew: str) -> str:
 
 def install_command(extra: str) -> str:
     """A command that installs the packages of an extra into this environment."""
-    wanted = " ".join(shlex.quote(each) for each in packages(extra))
+    return package_install_command(*packages(extra))
+
+
+def package_install_command(*requirements: str) -> str:
+    """A command that installs packages into this environment."""
+    wanted = shlex.join(requirements)
     prefix = Path(sys.prefix)
     if (prefix / "pipx_metadata.json").exists():
         return f"pipx inject {shlex.quote(prefix.name)} {wanted}"

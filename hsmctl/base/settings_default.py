@@ -22,7 +22,7 @@ _SET = re.compile(rf"^default_context[ \t]*=[ \t]*{_VALUE}", re.MULTILINE)
 _COMMENTED = re.compile(rf"^#[ \t]*default_context[ \t]*=[ \t]*{_VALUE}", re.MULTILINE)
 
 
-def save_first_context(path: Path, context: Context) -> None:
+def save_first_context(path: Path, context: Context, examples: str = "") -> None:
     """Create the configuration file, with the profile, region, account and access of its default context.
 
     Raises:
@@ -38,7 +38,7 @@ def save_first_context(path: Path, context: Context) -> None:
         "",
         f"[context.{context.name}]",
         *(f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in values.items() if value is not None),
-        "",
+        examples,
     )
     with explained(path, "written"):
         private_folder(path.parent)

@@ -1,13 +1,14 @@
-"""Which table of the configuration a hint names for a setting of one cluster."""
+"""Which table of the configuration a hint names for a setting of one cluster, and which apply to none."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_clusters import ID_PREFIX
 from hsmctl.base.settings_hints import toml_key
+from hsmctl.base.text_format import some
 
 
 def cluster_table(context: Context, cluster: Cluster) -> str:
@@ -31,6 +32,20 @@ def own_table(context: Context, cluster: Cluster, list_clusters: Callable[[], It
         if is_namesake and other.state is not ClusterState.DELETED and _uses_table_by_name(context, other):
             return f"{by_id}, a new table that starts as a copy of {by_name}"
     return by_name
+
+
+def unmatched_tables(context: Context, clusters: Sequence[Cluster] | None) -> tuple[str, ...]:
+    """A warning for each table that names none of these clusters; None stands for clusters that were not listed."""
+    if clusters is None:
+        return ()
+    existing = [cluster for cluster in clusters if cluster.state is not ClusterState.DELETED]
+    keys = {key for cluster in existing for key in (cluster.cluster_id, cluster.name)}
+    names = some([cluster.name or cluster.cluster_id for cluster in existing]) or "none"
+    return tuple(
+        f"{_head(context, key)} matches no cluster here, so its settings were not used (clusters: {names})"
+        for key in context.cluster
+        if key not in keys
+    )
 
 
 def _uses_table_by_name(context: Context, cluster: Cluster) -> bool:

@@ -11,7 +11,7 @@ import pytest
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.clock import SystemClock
-from hsmctl.base.errors import Denied
+from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.host.io.client_hosts import HostConnections
@@ -201,3 +201,16 @@ def test_the_provider_that_breaks_workers_is_named(version, is_faulty):
     assert (level is FindingLevel.WARN) == is_faulty
     assert ("fixed in 5.18.1" in says) == is_faulty
     assert "NGINX" not in judge_release(version, "hsm2m.medium", "pkcs11")[1]
+
+
+def test_sdk_3_is_named(folder):
+    (folder / "cloudhsm-cli.cfg").rename(folder / "cloudhsm_client.cfg")
+    with pytest.raises(Conflict, match="it has Client SDK 3"):
+        clients(folder).look("local")
+
+
+def test_windows_behind_exec_is_named(folder):
+    program(folder / "cmd", "echo \"'sh' is not recognized as an internal or external command,\" >&2")
+    entry = ClientEntry(name="win", exec=(str(folder / "cmd"),))
+    with pytest.raises(Unreachable, match="win is a Windows host"):
+        HostClients(HostConnections({}, commands={"win": entry.exec}), [entry], SystemClock()).look("win")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, fields
 from importlib import import_module
@@ -13,11 +14,11 @@ from hsmctl.base.errors import Conflict, ExitCode, explained
 from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings import Settings, Ui
+from hsmctl.base.settings import Context, Settings, Ui
 from hsmctl.base.settings_check import problems
 from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.base.settings_lines import key_lines, line_of
-from hsmctl.base.settings_loader import LAB, VARIABLES, config_path, config_text, read, read_ui
+from hsmctl.base.settings_loader import LAB, VARIABLES, Flags, config_path, config_text, context_from, read, read_ui
 from hsmctl.base.settings_values import nearest
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import Completed
@@ -433,16 +434,41 @@ def path(session: Session) -> int:
     return session.show_local(PATH, str(config_path(session.environ)))
 
 
-@verb("init", "hsmctl config init")
+@verb("init", "hsmctl config init --profile prod --region eu-central-1", "hsmctl config init")
 def init(session: Session) -> int:
-    """Create a configuration file with examples as comments; an existing file is never changed."""
+    """Create a configuration file with examples as comments; an existing file is never changed.
+
+    With --profile or --region it gets a read-only default context for them, named by --context or after the profile.
+    """
+    from hsmctl.base.settings_default import save_first_context
+
     where = config_path(session.environ)
     if where.exists() or where.is_symlink():
         raise Conflict(f"{where} exists", "an existing configuration is never overwritten", "hsmctl config check")
-    with explained(where, "written"):
-        write_private(where, EXAMPLE.encode())
-    session.out.say("created; uncomment the lines that you need, then run hsmctl config check")
+    flags = session.flags
+    if flags.profile or flags.region:
+        context = _first_context(flags, where)
+        examples = EXAMPLE[EXAMPLE.index("# account_id") :].replace("[context.prod", f"[context.{context.name}")
+        save_first_context(where, context, examples)
+        session.out.say(f"created the read-only context {context.name}, which is the default")
+        mistakes = [problem for problem in problems(context, session.environ) if not problem.is_note]
+        for mistake in mistakes:
+            session.out.say(f"warning: {mistake.key}: {mistake.why}")
+        session.out.say("next: hsmctl config check" if mistakes else "next: hsmctl status")
+    else:
+        with explained(where, "written"):
+            write_private(where, EXAMPLE.encode())
+        session.out.say("created; uncomment the lines that you need, then run hsmctl config check")
     return session.show_local(INIT, str(where))
+
+
+def _first_context(flags: Flags, where: Path) -> Context:
+    """A read-only context for the typed profile and region; raises UsageError for what the file could not hold."""
+    name = "-".join(re.findall(r"[A-Za-z0-9]+", flags.profile or ""))[:64]
+    if name in ("", LAB):
+        name = "default"
+    settings = {"profile": flags.profile, "region": flags.region, "read_only": True}
+    return context_from(flags.context or name, {key: value for key, value in settings.items() if value}, where)
 
 
 @verb("use-context", "hsmctl config use-context prod")

@@ -32,6 +32,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table, wrapped
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.cluster.cluster_table import unmatched_tables
 from hsmctl.lab_client.lab import LabRunner
 
 if TYPE_CHECKING:
@@ -127,6 +128,9 @@ def _tested(session: Session, name: str | None) -> tuple[Cluster | None, Mapping
         clusters = [account.cluster(name)] if name else account.clusters()
     except HsmctlError as error:
         return None, {"all": Tested(FindingLevel.UNKNOWN, "not tested: no cluster was read", error.hint, str(error))}
+    if not name:
+        for warning in unmatched_tables(session.connection.context, clusters):
+            session.out.say(f"warning: {warning}")
     usable = [each for each in clusters if each.active_hsms and each.state is ClusterState.ACTIVE]
     if not usable:
         return None, {"all": Tested(FindingLevel.UNKNOWN, "not tested: no ACTIVE cluster has an HSM", "hsmctl status")}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
 import click
@@ -241,7 +241,6 @@ CHECK: View[tuple[FreshnessRow, ...]] = View(
     lines=_check_lines,
     names=lambda rows: [row.cluster_id for row in rows],
     items=lambda rows: rows,
-    nothing="no clusters in this region",
     check=_check,
 )
 
@@ -301,7 +300,10 @@ def check_backups(session: Session, cluster: str | None, max_age: float) -> int:
         if drill := backup_age.failed_drill:
             warnings.append(f"{drill} ({next_drill(drill, backup_age.newest)})")
     rows = tuple(map(freshness_row, backup_ages))
-    return session.show(CHECK, rows, region=connection.aws.plane.region, code=code, warnings=tuple(warnings))
+    view = CHECK
+    if not rows:
+        view = replace(CHECK, nothing=f"no clusters in {connection.account.location()}")
+    return session.show(view, rows, region=connection.aws.plane.region, code=code, warnings=tuple(warnings))
 
 
 @verb("copy", "hsmctl backup copy backup-q2w3e4r5t6y --to eu-west-1")

@@ -43,11 +43,11 @@ class Ownership:
     former: Mapping[str, str]
 
     def entries(self, state: ClientState, cluster_id: str) -> list[OwnEntry]:
-        """The entries on a host that belong to a cluster."""
+        """The entries on a host that belong to a cluster, without tunnels, whose addresses must stay."""
         own_entries = []
         for component in state.components:
             entry = component.configuration.of(cluster_id) if component.configuration else None
-            if entry and self._owners(entry) == {cluster_id}:
+            if entry and not entry.tunnel and self._owners(entry) == {cluster_id}:
                 own_entries.append(OwnEntry(component, entry))
         return own_entries
 

@@ -27,7 +27,7 @@ from hsmctl.host.io.cli_prompt import PASSWORD, CliDialog
 from hsmctl.host.io.cli_session import CliSession
 from hsmctl.host.io.cli_version import read_version
 from hsmctl.host.io.context_clients import CONNECT_SECONDS, ConnectedClient, ContextClients
-from hsmctl.host.io.host_files import parse_configuration
+from hsmctl.host.io.host_files import check_no_sdk3, parse_configuration
 from hsmctl.host.io.trusted_ca import read_trusted_ca
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientConfiguration, ConfiguredCluster
 from hsmctl.host.rules.mtls import Anchor
@@ -262,7 +262,13 @@ class CliConsole:
 
     @cached_property
     def _configuration(self) -> ClientConfiguration:
-        return parse_configuration(f"{self.host}: {self._config}", self._files.read(self._config))
+        try:
+            text = self._files.read(self._config)
+        except Conflict:
+            if not self._has_own_file:
+                check_no_sdk3(self._files, self.host, self._config.rpartition("/")[0])
+            raise
+        return parse_configuration(f"{self.host}: {self._config}", text)
 
     @property
     def _cluster_option(self) -> tuple[str, ...]:

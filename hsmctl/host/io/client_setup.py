@@ -23,7 +23,7 @@ from hsmctl.base.settings_hints import ALLOW_SUDO
 from hsmctl.base.text_format import printable
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.context_clients import ContextClients
-from hsmctl.host.io.host_files import HostFiles, parse_configuration
+from hsmctl.host.io.host_files import HostFiles, check_no_sdk3, parse_configuration
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientState, Component, ConfiguredCluster
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.host.rules.sudo import sudo_fix
@@ -95,6 +95,7 @@ class HostClients:
             lines = [line.split(" ", 3) for line in run.stdout.decode(errors="replace").splitlines()]
             components = tuple(_components(lines, folder))
             if not components:
+                check_no_sdk3(files, host, folder)
                 raise Conflict(
                     f"no CloudHSM client on {host}",
                     f"no configuration in {folder}",

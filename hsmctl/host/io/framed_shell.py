@@ -45,6 +45,8 @@ except OSError:
 """
 """Runs a shell command in a terminal, which hangs up when standard input ends."""
 _LIST_PROGRAMS = "$(for p in python3 script; do command -v $p >/dev/null && echo $p; done; [ -t 0 ] && echo terminal)"
+_WINDOWS = re.compile(r"is not recognized as|CommandNotFoundException|Microsoft Windows|Windows PowerShell")
+"""What cmd.exe and PowerShell print instead of starting sh."""
 _KEPT_ERROR_BYTES = 64 * 1024
 _QUOTED_CHARACTERS = 400
 _SEND_SECONDS = 1.0
@@ -284,6 +286,10 @@ class FramedShells:
         outcome = "timed out" if time.monotonic() >= deadline else "the session ended"
         session.close()
         quotation = session.quotation()
+        if _WINDOWS.search(quotation):
+            why = f'hsmctl needs a POSIX shell, and Windows answered "{quotation}"'
+            fix = "use a Linux host for cloudhsm-cli; net explain needs only the source of this client"
+            raise Unreachable(f"{self._host} is a Windows host", why, fix)
         why = f'{outcome} after "{quotation}"' if quotation else f"{outcome} without any output"
         raise Unreachable(f"no shell on {self._host}", why, self._no_shell_fix)
 

@@ -22,6 +22,7 @@ SECONDS = 30.0
 _READ = ("sh", "-c", 'IFS= read -r path && LC_ALL=C cat -- "$path"')
 _WRITE = ("sh", "-c", 'umask 077; IFS= read -r path && cat > "$path"')
 _MAKE_FOLDER = ("sh", "-c", "umask 077; mktemp -d")
+_EXISTS = ("sh", "-c", 'IFS= read -r path && test -e "$path"')
 _REMOVE = ("sh", "-c", 'IFS= read -r path && rm -rf -- "$path"')
 _FULL_OR_READ_ONLY = "check that the login can write to /tmp there, or to its TMPDIR, and the free space"
 
@@ -87,6 +88,15 @@ class HostFiles:
                 self.run(_REMOVE, f"{folder}\n".encode())
             except Unreachable:
                 return
+
+
+def check_no_sdk3(files: HostFiles, host: str, folder: str) -> None:
+    """Raise Conflict if a folder that lacks the configuration of Client SDK 5 has that of SDK 3."""
+    path = f"{folder}/cloudhsm_client.cfg"
+    if files.run(_EXISTS, f"{path}\n".encode()).status == 0:
+        why = "hsmctl needs cloudhsm-cli of SDK 5, and SDK 3 cannot connect to hsm2m.medium"
+        fix = "install and configure cloudhsm-cli there, or use another host: hsmctl help client-hosts"
+        raise Conflict(f"{host} cannot be used", f"it has Client SDK 3 ({path}); {why}", fix)
 
 
 def parse_configuration(path: str, text: str) -> ClientConfiguration:

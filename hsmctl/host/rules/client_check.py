@@ -47,6 +47,9 @@ UNCONFIGURED = "%%HSM_IP_ADDRESS%%"
 CLI_FOLDER = "/opt/cloudhsm/etc"
 CLI = "/opt/cloudhsm/bin/cloudhsm-cli"
 LEAST_CA_LIFE = timedelta(days=180)
+_LOCALHOST = re.compile(r"127\.0\.\d+\.\d+|::1|localhost")
+TUNNEL = "tunnel"
+"""The finding about a component that connects through a forwarded port."""
 MOST_SKEW = timedelta(seconds=60)
 
 
@@ -63,6 +66,11 @@ class ConfiguredCluster:
     availability_check: bool = True
     client_certificate: str = ""
     client_key: str = ""
+
+    @property
+    def tunnel(self) -> str:
+        """Its addresses that are the host itself, where a forwarded port must listen; empty if it has none."""
+        return ", ".join(filter(_LOCALHOST.fullmatch, self.addresses))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -115,6 +123,12 @@ class ClientState:
     """The client certificates and keys that a configuration names and that do not exist."""
     unreadable: frozenset[str] = frozenset()
     """Those that the login cannot read, although they may exist."""
+
+    @property
+    def has_tunnel(self) -> bool:
+        """Whether a component connects through a forwarded port."""
+        configurations = [component.configuration for component in self.components if component.configuration]
+        return any(entry.tunnel for configuration in configurations for entry in configuration.clusters)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -182,8 +196,12 @@ def _check_component(
         return
     retry = component.configuration.retry_mode or "standard"
     addresses = expected_addresses(expected.hsms, entry.addresses)
-    yield "addresses", *_check_addresses(entry, addresses, expected.foreign), configure
-    yield from _check_ports(entry, configure)
+    if entry.tunnel:
+        says = f"{entry.tunnel} is the host itself, as with a tunnel, so hsmctl cannot tell which cluster answers"
+        yield TUNNEL, FindingLevel.WARN, says, f"only to connect without the tunnel: {configure}"
+    else:
+        yield "addresses", *_check_addresses(entry, addresses, expected.foreign), configure
+        yield from _check_ports(entry, configure)
     yield "CA", *_check_ca(entry, now, expected.trusted), f"hsmctl client install-ca {shell_word(state.host)}"
     yield _availability_check(entry)
     yield "retry mode", _warn_unless(retry == "standard"), retry, "--default-retry-mode standard"

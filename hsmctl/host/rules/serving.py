@@ -24,6 +24,7 @@ class Serving:
     """If it does not serve the cluster, the other clusters that it is configured for."""
     why: str = ""
     """If it does not, the words that follow the host's name, such as `serves cluster-a2b3c4d5e6f`."""
+    has_tunnel: bool = False
 
 
 class NotServed(Conflict):
@@ -51,6 +52,9 @@ def serving(configuration: ClientConfiguration, cluster: Cluster, clusters: Iter
         return Serving(serves=False, other_clusters=other_ids, why=why)
     if other_ids:
         return Serving(serves=False, other_clusters=other_ids, why=f"serves {some(other_ids)}")
+    if entry.tunnel:
+        why = f"connects through a tunnel ({entry.tunnel}), so hsmctl cannot tell which cluster answers"
+        return Serving(serves=False, why=why, has_tunnel=True)
     addresses = [address for address in entry.addresses if address != UNCONFIGURED]
     if not addresses:
         return Serving(serves=False, why="was never configured")
@@ -68,12 +72,14 @@ def not_served(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotSer
     cluster_id = cluster.cluster_id
     names = [name for name, _ in hosts]
     reasons = [f"{name} {verdict.why}" for name, verdict in hosts]
-    unused_hosts = [name for name, verdict in hosts if not verdict.other_clusters]
+    unused_hosts = [name for name, verdict in hosts if not verdict.other_clusters and not verdict.has_tunnel]
     if not hsm_addresses(cluster):
         reasons.insert(0, "it has no HSM")
         hint = f"hsmctl hsm add {cluster_id}"
     elif unused_hosts:
         hint = f"hsmctl client configure {shell_word(unused_hosts[0])} --cluster {cluster_id}"
+    elif any(verdict.has_tunnel for _, verdict in hosts):
+        hint = "add a client host that connects to the HSMs' own addresses: hsmctl help client-hosts"
     else:
         switch = f"hsmctl client configure {shell_word(names[0])} --cluster {cluster_id}"
         hint = f"use another client host, or switch this one and its applications to the cluster: {switch}"

@@ -15,6 +15,7 @@ from hsmctl.base.output_files import check_outputs, write_output
 from hsmctl.base.pem import pem_blocks, read_certificates
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.base.text_file import read_bytes
+from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.io.certificate_rules import in_issuing_order
 from hsmctl.cluster.output_kinds import NEW_CA_FILE, NEW_CA_KEY
@@ -36,6 +37,8 @@ def passphrases(ask: Callable[[Prompt], Secret]) -> Callable[[CaChoice], Secret]
     """Reads the passphrase of a named CA; one for a key that is yet to be made is typed twice."""
 
     def read(choice: CaChoice) -> Secret:
+        if choice["ca"] == "file":
+            _check_encrypted(choice["key"])
         file = choice.get("passphrase_file")
         prompt = Prompt(PromptKind.PASSPHRASE, choice["key"])
         if file:
@@ -46,6 +49,16 @@ def passphrases(ask: Callable[[Prompt], Secret]) -> Callable[[CaChoice], Secret]
         return passphrase
 
     return read
+
+
+def _check_encrypted(path: str) -> None:
+    """Refuse a key without a passphrase before one is asked for."""
+    pem = _read(path, _all_blocks)
+    if "PRIVATE KEY-----" in pem and "ENCRYPTED" not in pem:
+        encrypted = shell_word(f"{path}.encrypted")
+        why = "it is not encrypted, so anyone who can read the file could sign cluster certificates"
+        fix = f"run openssl pkcs8 -topk8 -in {shell_word(path)} -out {encrypted}, then use --ca-key {encrypted}"
+        raise Conflict("the CA's key is refused", why, fix)
 
 
 def _has_new_key(choice: CaChoice) -> bool:
