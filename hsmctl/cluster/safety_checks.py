@@ -87,7 +87,7 @@ class SafetyChecks(Service):
         """Whether AWS reports the HSM as DEGRADED or unhealthy."""
         if hsm.state is HsmState.DEGRADED:
             return True
-        unhealthy = self._unhealthy(cluster)
+        unhealthy = self.unhealthy(cluster)
         return isinstance(unhealthy, Ok) and hsm.hsm_id in unhealthy.value
 
     def _recheck(self, precondition: Precondition, results: StepResults) -> Precondition:
@@ -128,7 +128,7 @@ class SafetyChecks(Service):
             SafetyCheck.CUSTOMER_CA: lambda: safety_checks.ca_located(
                 _outcome(lambda: self.use(FileCustomerCa).located(cluster))
             ),
-            SafetyCheck.HEALTHY: lambda: safety_checks.healthy(cluster, removal, self._unhealthy(cluster)),
+            SafetyCheck.HEALTHY: lambda: safety_checks.healthy(cluster, removal, self.unhealthy(cluster)),
         }
         check = checks[key]()
         if check.waiver == LAST_COPY_WAIVER:
@@ -145,7 +145,8 @@ class SafetyChecks(Service):
         span = self.context.conveniences.counts_span
         return _outcome(lambda: self.use(AwsMetrics).samples(cluster.cluster_id, ids, name, span))
 
-    def _unhealthy(self, cluster: Cluster) -> Outcome[frozenset[str]]:
+    def unhealthy(self, cluster: Cluster) -> Outcome[frozenset[str]]:
+        """The HSMs that CloudWatch reports as unhealthy."""
         samples = self._metric(cluster, UNHEALTHY)
         if isinstance(samples, Failed):
             return samples

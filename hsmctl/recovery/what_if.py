@@ -8,8 +8,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.key_stores import AwsKeyStores
-from hsmctl.cluster.io.metrics import AwsMetrics
-from hsmctl.cluster.safety_checks import UNHEALTHY, SafetyChecks
+from hsmctl.cluster.safety_checks import SafetyChecks
 from hsmctl.connection import Service
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
@@ -46,10 +45,10 @@ class WhatIfs(Service):
         )
 
     def _unhealthy(self, cluster: Cluster) -> frozenset[str]:
-        ids = [hsm.hsm_id for hsm in cluster.active_hsms]
-        checks = self.use(SafetyChecks)
-        samples = self.use(AwsMetrics).samples(cluster.cluster_id, ids, UNHEALTHY, checks.span) if ids else {}
-        return frozenset(name for name, values in samples.items() if values and values[-1].value)
+        unhealthy = self.use(SafetyChecks).unhealthy(cluster)
+        if isinstance(unhealthy, Failed):
+            raise unhealthy.error
+        return unhealthy.value & {hsm.hsm_id for hsm in cluster.active_hsms}
 
     def _clients(self, cluster: Cluster, reads: TimedReads) -> tuple[ClientFacts, ...]:
         entries = self.connection.context_of(cluster).clients

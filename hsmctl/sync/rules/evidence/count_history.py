@@ -40,7 +40,7 @@ class CountHistory:
             return {}
         if self._has_series and not self._is_recent:
             now = self._evidence.at
-            if now is None or not all(self._counts.values()):
+            if now is None or not self._counts or not all(self._counts.values()):
                 return {}
             return {hsm_id: gap.size for hsm_id, gap in present_gaps(self._counts, now) if gap.size}
         return {hsm_id: gap for hsm_id, gap in behind(self._latest).items() if gap}
