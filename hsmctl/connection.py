@@ -375,6 +375,11 @@ class Connection:
         def remote(name: str, deadline: float) -> Host:  # SSH takes long to import, and most tokens need none
             return self.hosts.remote(name, deadline)
 
+        def locate(replica: Replica, deadline: float) -> Replica:
+            _ = self.hosts  # made now, so that both threads use the same connections
+            user_check.read_ahead(replica.cluster_id)
+            return self.libraries.locate(replica, deadline)
+
         def python_of(host: str) -> str:
             return next((entry.python for entry in self.context.clients if entry.name == host), "")
 
@@ -386,7 +391,7 @@ class Connection:
             gate=gate,
             hosts=remote,
             python_of=python_of,
-            locate=lambda replica, deadline: self.libraries.locate(replica, deadline),
+            locate=locate,
         )
 
     @property

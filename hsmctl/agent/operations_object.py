@@ -5,10 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from hsmctl.agent.ckr import Refused
+from hsmctl.agent.ckr import Refused, numbers
 from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
 from hsmctl.agent.operations_mechanism import NAMES, prepare_mechanism
-from hsmctl.agent.operations_token import CERTIFICATE, find_handle, find_one, open_session, packed, template
+from hsmctl.agent.operations_token import (
+    CERTIFICATE,
+    find_handle,
+    find_one,
+    open_session,
+    search_template,
+    template,
+)
 
 _CKO_DATA = 0
 """The only class whose objects can have equal fingerprints and different public values."""
@@ -20,16 +27,23 @@ _PUBLIC_VALUES: Mapping[int, tuple[str, ...]] = {
     4: (),
 }
 """The public values by object class. CKA_VALUE of a private or secret key is never read."""
+_NUMBERS = numbers("""
+    application 010 value 011 object_id 012 issuer 081 serial_number 082 subject 101 modulus 120 public_exponent 122
+    ec_params 180 ec_point 181
+""")
+"""The numbers of those attributes, CKA_*."""
+WITHOUT_PACKAGE = ("find", "read")
+"""The operations that do not need python-pkcs11."""
 
 
 def find(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
-    """The token objects that have the attributes of `template`, as they are listed.
+    """The token objects that have the class, id and label of `template`, as they are listed.
 
     Raises:
         Refused: The template is invalid.
     """
-    wanted = {**template(args.get("template") or {}), **template({"token": True})}
-    found = module.reader(session).page(module.direct.find(session.handle, packed(wanted)))
+    wanted = search_template(args.get("template") or {})
+    found = module.reader(session).page(module.direct.find(session.handle, wanted))
     return {"keys": [key for key in found if key]}
 
 
@@ -39,12 +53,10 @@ def read(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dic
     Raises:
         Refused: The object does not exist.
     """
-    from pkcs11 import Attribute
-
     reference = args.get("key") or {}
     handle = find_handle(module, session, reference, any_equal=reference.get("class") != _CKO_DATA)
     names = _PUBLIC_VALUES[reference["class"]]
-    values = module.reader(session).attributes(handle, [Attribute[name.upper()] for name in names]) if names else []
+    values = module.reader(session).attributes(handle, [_NUMBERS[name] for name in names]) if names else []
     return {"values": {name: value.hex() for name, value in zip(names, values, strict=True) if value is not None}}
 
 

@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from functools import cache
 from typing import TYPE_CHECKING, Any, cast
 
-from hsmctl.agent.ckr import NOT_LOADED, RETURN_VALUES, Refused, ckr_name
+from hsmctl.agent.ckr import NOT_LOADED, RETURN_VALUES, Refused, ckr_name, numbers
 from hsmctl.agent.inventory import Module, ModuleSession
 from hsmctl.agent.object_reader import CKK_CLOUDHSM_ML_DSA, ObjectReader
 
@@ -35,6 +35,9 @@ CLOUDHSM_PARAMETER_SET = cast("pkcs11.Attribute", 0x8000061D)
 """UNCONFIRMED: the number of CKA_PARAMETER_SET with the vendor bit, like CloudHSM's mechanisms."""
 _NSS_DB = cast("pkcs11.Attribute", 0xD5A0DB00)
 """CKA_NSS_DB, `nss_db` in requests: the public value of a private key. NSS unwraps an EC key only with it."""
+_CKA_TOKEN = 0x001
+_NAMES = numbers("class 000 id 102 label 003")
+"""The attributes that name an object, CKA_*."""
 Template = dict["pkcs11.Attribute", Any]
 _BYTES = (
     "LABEL",
@@ -116,6 +119,21 @@ def packed(wanted: Template) -> dict[int, bytes]:
     return {int(attribute): _mapper().pack_attribute(attribute, value) for attribute, value in wanted.items()}
 
 
+def search_template(names: Mapping[str, Any]) -> dict[int, bytes]:
+    """The template that finds token objects by class, id or label. It does not need python-pkcs11.
+
+    Raises:
+        Refused: It has another attribute, or a value of the wrong type.
+    """
+    wanted = {_CKA_TOKEN: b"\1"}
+    try:
+        for name, value in names.items():
+            wanted[_NAMES[name]] = struct.pack("L", value) if name == "class" else bytes.fromhex(value)
+    except (KeyError, TypeError, ValueError, struct.error) as error:
+        raise Refused("CKR_ARGUMENTS_BAD", f"invalid attributes: {error!r}") from error
+    return wanted
+
+
 def find_one(
     session: pkcs11.Session, reader: ObjectReader, reference: Mapping[str, Any], *, any_equal: bool = False
 ) -> Any:  # noqa: ANN401 - of python-pkcs11's many classes
@@ -134,12 +152,12 @@ def find_handle(
     module: Module, session: ModuleSession, reference: Mapping[str, Any], *, any_equal: bool = False
 ) -> int:
     """The handle of the object that `find_one` finds."""
-    found = module.direct.find(session.handle, packed(_names(reference)))
+    found = module.direct.find(session.handle, search_template({name: reference.get(name) for name in _NAMES}))
     return _chosen(found, module.reader(session), reference, any_equal=any_equal)
 
 
 def _names(reference: Mapping[str, Any]) -> Template:
-    return template({**{name: reference.get(name) for name in ("class", "id", "label")}, "token": True})
+    return template({**{name: reference.get(name) for name in _NAMES}, "token": True})
 
 
 def _chosen(found: list[int], reader: ObjectReader, reference: Mapping[str, Any], *, any_equal: bool) -> int:

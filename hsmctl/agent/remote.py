@@ -1,7 +1,7 @@
 """The agent on a client host, where hsmctl is not installed and no file is written.
 
 Standard input carries one line of JSON that describes what follows, then the agent's source code, then frames. Python
-3.9 and the standard library are enough for listings and proofs; the other operations need python-pkcs11.
+3.9 and the standard library are enough to list, read and prove keys; the other operations need python-pkcs11.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from hsmctl.agent.inventory import Module, ModuleSession
 from hsmctl.agent.listing import LISTINGS
 from hsmctl.agent.module_start import answer_requests, reserve_output, start_module
 from hsmctl.agent.operations import OPERATIONS
+from hsmctl.agent.operations_object import WITHOUT_PACKAGE
 
 _GRACE_SECONDS = 3.0
 """How long a call into the library may go on once nobody waits for its result."""
@@ -67,7 +68,7 @@ def _end_after_hangup() -> None:
 
 
 def _run_operation(name: str, module: Module, session: ModuleSession, args: Mapping[str, Any]) -> Mapping[str, object]:
-    if reason := _load_package_once():
+    if name not in WITHOUT_PACKAGE and (reason := _load_package_once()):
         raise _PackageMissing("", reason)
     return OPERATIONS[name](module, session, args)
 

@@ -12,8 +12,8 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.errors import HsmctlError
-from hsmctl.base.fanout import within
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import FanOut, late
 from hsmctl.host.approval import LoginGate
 from hsmctl.host.rules.user import HsmUser, Role, check_may_log_in, find
 from hsmctl.token.login import Login
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from hsmctl.host.io.console_chooser import ConsoleChooser
 
 _logger = logging.getLogger(__name__)
+_Reading = FanOut[str, tuple[HsmUser, ...]]
 
 
 class LockedUserCheck:
@@ -33,6 +34,13 @@ class LockedUserCheck:
         self._gate = gate
         self._clock = clock
         self._checked_users: set[tuple[str, str]] = set()
+        self._early_readings: dict[str, _Reading] = {}
+
+    def read_ahead(self, cluster_id: str) -> None:
+        """Before the first login to a cluster, start to read its users while its library is found and started."""
+        self._early_readings.pop(cluster_id, None)
+        if all(checked_cluster != cluster_id for checked_cluster, _ in tuple(self._checked_users)):
+            self._early_readings[cluster_id] = self._start_reading(cluster_id)
 
     @contextmanager
     def gate(self, replica: Replica, login: Login, deadline: float) -> Iterator[None]:
@@ -54,12 +62,15 @@ class LockedUserCheck:
         """Refuse a login that would count as a failed attempt. Without an answer, log a warning and allow it."""
         now = self._clock.monotonic()
         half_time = now + max(0.0, deadline - now) / 2  # the login needs the other half
-        try:
-            users = within(lambda: self._users(cluster_id), "user list", clock=self._clock, deadline=half_time)
-        except HsmctlError as error:
-            _logger.warning("cannot check whether user %s is locked; attempts left: unknown (%s)", name, error)
+        reading = self._early_readings.pop(cluster_id, None) or self._start_reading(cluster_id)
+        _, users = next(reading.outcomes(half_time), (0, late("user list")))
+        if isinstance(users, Failed):
+            _logger.warning("cannot check whether user %s is locked; attempts left: unknown (%s)", name, users.error)
             return
-        check_may_log_in(find(users, name), Role.CRYPTO_USER)
+        check_may_log_in(find(users.value, name), Role.CRYPTO_USER)
+
+    def _start_reading(self, cluster_id: str) -> _Reading:
+        return FanOut([cluster_id], self._users, self._clock)
 
     def _users(self, cluster_id: str) -> tuple[HsmUser, ...]:
         with self._console().open(cluster_id) as console:

@@ -39,3 +39,13 @@ def test_the_library_needs_its_own_configuration_to_reach_an_hsm(lab):
         hsmctl("token show", (7,), "C_Initialize failed: CKR_GENERAL_ERROR")
     finally:
         configuration.write_text(original)
+
+
+def test_the_users_are_read_before_the_login(lab):
+    original = lab.config.read_text()
+    lab.config.write_text(original.replace('user = "ops_cu"', 'user = "admin"'))
+    try:
+        refusal = hsmctl("token show", (5,), "admin")
+    finally:
+        lab.config.write_text(original)
+    assert "CKR_" not in refusal.text

@@ -97,6 +97,7 @@ def test_without_the_package_keys_are_listed_and_the_error_says_how_to_install_i
     hsmctl("key generate generic --label mac")
     configure(python_without_packages())
     hsmctl("key list", says="mac")
+    hsmctl("key show mac", says="mac")
     refusal = hsmctl("key generate aes --label new", (2,), "does not have the package python-pkcs11").err
     assert f"-m venv ~/.local/share/hsmctl/{NAME} && " in refusal
     assert "may have been" not in refusal

@@ -45,7 +45,7 @@ class TokenObjects:
         self._keys = keys
 
     def find(self, template: Template) -> tuple[Key, ...]:
-        """The token objects that have all of these attributes."""
+        """The token objects that have all of these attributes: class, id or label."""
         return self._keys(self._ask("find", {"template": to_json(template)}))
 
     def values(self, key: Key) -> Mapping[str, bytes]:
