@@ -196,7 +196,8 @@ class LibraryCheck:
         has_entry = any(entry.name == replica.name for entry in self._context.tokens)
         library = f"token {replica.name}" if has_entry else installation.host
         what = f"cannot read {cluster_id} through {library}"
-        if has_entry and configuration.of(cluster_id) is not None and not names_aws(self._context):
+        names_cluster = has_entry and bool(replica.cluster_id)
+        if names_cluster and configuration.of(cluster_id) is not None and not names_aws(self._context):
             _logger.info("the addresses of %s were not checked, because the context names no AWS account", library)
             return
         try:
@@ -210,7 +211,7 @@ class LibraryCheck:
             if configuration.of(cluster_id) is None:
                 why = "its library is configured for another cluster"
                 raise _OtherCluster(what, why, "hsmctl config show") from error
-            if not (has_entry and replica.cluster_id):  # then nothing but its addresses ties it to the cluster
+            if not names_cluster:  # then nothing but its addresses ties it to the cluster
                 raise
             # Keys must stay usable while AWS's API is not.
             _logger.warning("cannot check that %s serves %s: %s", library, cluster_id, error)

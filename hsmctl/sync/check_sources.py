@@ -12,11 +12,13 @@ from hsmctl.base.setting_repairs import has_client_host
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_tokens import has_only_tokens, is_cluster_token, names_aws
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.token.replicas import cluster_tokens, no_entry, no_token_error
 
 
-def has_evidence(context: Context) -> bool:
+def has_evidence(context: Context, cluster_id: str | None) -> bool:
     """Whether the context has a cluster to ask. Client hosts may also be there only for tokens outside AWS."""
-    if not (context.tokens or context.conveniences.hsms_are_tokens):
+    has_token = bool(cluster_tokens(context, cluster_id) if cluster_id else context.tokens)
+    if not (has_token or context.conveniences.hsms_are_tokens):
         return True
     if not (context.clients or context.clusters):
         return False
@@ -39,6 +41,12 @@ def compares_tokens(context: Context, cluster_id: str | None) -> bool:
     if len(context.tokens) < 2:
         return False
     return cluster_id is None or any(token.cluster in ("", cluster_id) for token in context.tokens)
+
+
+def check_has_token(context: Context, cluster_id: str) -> None:
+    """Refuse a check of a cluster that would read only tokens, none of which is the cluster's."""
+    if not (context.conveniences.hsms_are_tokens or cluster_tokens(context, cluster_id)):
+        raise no_token_error(context, cluster_id, no_entry(cluster_id))
 
 
 def joined_exit(comparison: ExitCode, evidence: Sequence[ExitCode]) -> ExitCode:

@@ -281,15 +281,14 @@ class ContextSession:
         except HsmctlError as error:
             self._set_fleet(self.fleet._replace(holds_error=error))
 
-    @property
-    def by_coverage(self) -> bool:
-        """Whether clusters are checked by what they report, because a real cluster is one replica to its clients.
+    def by_coverage(self, cluster: Cluster) -> bool:
+        """Whether the cluster is checked by what it reports, because a real cluster is one replica to its clients.
 
         As in `sync check`, so is the lab. Several tokens of a context are compared as well.
         """
         from hsmctl.sync.check_sources import has_evidence
 
-        return has_evidence(self.connection.context)
+        return has_evidence(self.connection.context, cluster.cluster_id)
 
     async def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
         """Check the cluster with these options, or as before; results are published as they arrive.
@@ -357,14 +356,16 @@ class ContextSession:
         from hsmctl.screens.state.run_sync_check import check_replicas
         from hsmctl.screens.state.sync_check import CheckOptions
 
-        from hsmctl.sync.check_sources import compares_tokens
+        from hsmctl.sync.check_sources import check_has_token, compares_tokens
 
         options = options or CheckOptions(plain=True)
-        wants_evidence = options.plain and self.by_coverage
+        wants_evidence = options.plain and self.by_coverage(cluster)
         compares = compares_tokens(self.connection.context, cluster.cluster_id)
         if options.levels or options.each_hsm or (wants_evidence and not compares):
             yield await check_cluster(self.connection, cluster, check)
             return
+        if not wants_evidence:
+            check_has_token(self.connection.context, cluster.cluster_id)
         latest = check
         async for latest in check_replicas(self.connection, self._replicas(cluster), check, options.nonce):
             yield latest

@@ -12,9 +12,8 @@ from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
-from hsmctl.sync.check_sources import joined_exit
+from hsmctl.sync.check_sources import joined_exit, plain_levels
 from hsmctl.sync.evidence_check import EvidenceChecks
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS, each_hsm_seconds
 
 COVERAGE_SECONDS = EVIDENCE_SECONDS
@@ -58,7 +57,7 @@ async def with_evidence(connection: Connection, cluster: Cluster, compared: Sync
 
 
 def _evidence(connection: Connection, cluster: Cluster, before: SyncCheck, options: CheckOptions) -> SyncCheck:
-    levels = options.levels or frozenset(EvidenceLevel)
+    levels = options.levels or plain_levels(connection.context)
     clock = connection.clock
     deadline = options.seconds and clock.monotonic() + options.seconds
     report = connection.use(EvidenceChecks).check_and_record(cluster, levels, options.client, deadline)

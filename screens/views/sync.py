@@ -397,7 +397,7 @@ class SyncScreen(ClusterOrTokenScreen):
         elif self.cluster and (error := self.fleet.holds_error):
             lines += note_lines(sign(Mark.UNREADABLE), f"Cannot tell whether it is on hold: {error}", room.width)
         if scope := check_scope(check):
-            if check.replicas and self.cluster and self.session.by_coverage:
+            if check.replicas and self.cluster and self.session.by_coverage(self.cluster):
                 scope += " :check --via login asks the whole cluster."
             lines += wrap_spans((SPACE, (scope, TextRole.MUTED)), room.width)
         return lines
@@ -473,7 +473,7 @@ class SyncScreen(ClusterOrTokenScreen):
     def _ways_to_check(self) -> Sequence[tuple[str, str]]:
         of_cluster = self.cluster is not None
         lab = of_cluster and self.session.conveniences.hsms_are_tokens
-        by_coverage = of_cluster and self.session.by_coverage
+        by_coverage = self.cluster is not None and self.session.by_coverage(self.cluster)
         has_tokens = bool(self.session.tokens) and CHECK.runs(self)
         ways = (
             (":check --via login", "Asks the cluster, as a crypto user. Uses no key.", by_coverage),

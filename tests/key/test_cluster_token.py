@@ -11,6 +11,8 @@ from support.world import CLUSTER, World, aes, aws_context
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.token.replicas import NoLibrary
 
 DEV = TokenEntry(name="dev", module="/lib/libsofthsm2.so")
 ENTRY = TokenEntry(name="entry", module="/lib/proxy.so", cluster=CLUSTER, user="app")
@@ -103,3 +105,32 @@ def test_a_token_of_no_cluster_never_gets_the_password_of_a_crypto_user(world) -
     ran = hsmctl(world, "key", "list", "--crypto-user", "alice", context=replace(WITH_HOST, tokens=(DEV,)))
     assert ran.code == ExitCode.USAGE
     assert world.tokens.logins == []
+
+
+def test_a_named_cluster_does_not_pass_on_other_tokens_that_agree(world) -> None:
+    world.tokens.held["twin"] = world.tokens.held["dev"]
+    context = replace(NO_HOST, tokens=(DEV, replace(DEV, name="twin")))
+    assert hsmctl(world, "sync", "check", CLUSTER, "--min-copies", "2", context=context).code == ExitCode.UNKNOWN
+    answer = hsmctl(world, "sync", "check", CLUSTER, "-o", "json", context=context).document["data"]
+    assert [cluster["cluster_id"] for cluster in answer["clusters"]] == [CLUSTER]
+
+
+def test_without_the_library_keys_are_listed_and_shown_and_the_rest_names_the_package(world) -> None:
+    world.tokens.errors[CLUSTER] = NoLibrary("no library", "app1 has none", "install cloudhsm-pkcs11")
+    attributes = {"key-reference": "0x00000000000000a1", "modulus": "0xc0ffee"}
+    world.consoles.cluster.keys = (
+        ReportedKey(
+            reference="0x00000000000000a1",
+            label="tls",
+            key_type="rsa",
+            object_class="public-key",
+            attributes=attributes,
+        ),
+    )
+    assert hsmctl(world, "key", "list", "-o", "name", context=WITH_HOST).out == "tls\n"
+    for name in ("tls", "0x00000000000000a1"):
+        assert "c0ffee" in hsmctl(world, "key", "show", name, context=WITH_HOST).out
+    for line in ("key export tls", "key generate aes --label new", "key lint", "token list", "sync canary"):
+        ran = hsmctl(world, *line.split(), context=WITH_HOST)
+        assert ran.code != ExitCode.OK
+        assert "install cloudhsm-pkcs11" in ran.err

@@ -159,3 +159,15 @@ def test_a_key_that_an_hsm_of_the_clone_lacks_is_sent_again_and_not_called_repli
     ran = clones.copy()
     assert (ran.code, clones.sent) == (ExitCode.PARTIAL, ["a"])
     assert f"{CLONE} is not in sync" in ran.err
+
+
+def test_another_crypto_user_replicates_its_own_keys_also_after_an_interruption(clones: Clones) -> None:
+    for cluster in (clones.cluster, clones.clone):
+        cluster.each(lambda users: users.update(alice=users[ME]))
+    clones.cluster.keys = (key(1, "a", "alice"), key(2, "b", "alice"))
+    clones.lost_at = "a"
+    assert clones.copy("--crypto-user", "alice").code == ExitCode.UNKNOWN
+    ran = clones.run("operation", "resume", clones.run("operation", "list", "-o", "name").out.split()[0])
+    assert ran.code == ExitCode.OK, ran.err
+    assert clones.sent == ["a", "b"]
+    assert {*clones.cluster.attempts, *clones.clone.attempts} == {"alice"}

@@ -137,6 +137,8 @@ def _row(session: Session, replica: Replica, seconds: float) -> TokenRow:
     except Denied:
         raise
     except HsmctlError as error:
+        if replica.is_implied and error.hint:
+            session.out.advise(error.hint)
         nothing = dict.fromkeys(("uri", "label", "serial", "manufacturer", "model", "firmware", "mechanisms"))
         return TokenRow(name=replica.name, error=str(error), **nothing)
     return TokenRow(

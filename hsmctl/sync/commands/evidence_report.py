@@ -145,14 +145,14 @@ def levels(context: Context, options: EvidenceOptions, cluster: str | None) -> f
         all_levels = list(EvidenceLevel)
         highest = all_levels.index(EvidenceLevel(str(options.via)))
         return frozenset(all_levels[: highest + 1])
-    if wants_evidence(context, options) and not compares_tokens(context, cluster):
+    if wants_evidence(context, options, cluster) and not compares_tokens(context, cluster):
         return frozenset(EvidenceLevel) if options.client else plain_levels(context)
     return frozenset()
 
 
-def wants_evidence(context: Context, options: EvidenceOptions) -> bool:
+def wants_evidence(context: Context, options: EvidenceOptions, cluster: str | None) -> bool:
     """Whether the cluster's own evidence is read because no option chooses anything else."""
-    return options.via is None and not options.replicas and has_evidence(context)
+    return options.via is None and not options.replicas and has_evidence(context, cluster)
 
 
 def check_evidence(

@@ -10,6 +10,7 @@ from hsmctl.base.errors import Unreachable
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, typed, verb
+from hsmctl.sync.check_sources import check_has_token
 from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load, save
 from hsmctl.sync.commands.evidence_report import LAB_NODE, EvidenceOptions, check_evidence, levels, wants_evidence
 from hsmctl.sync.commands.replica_report import CHECK, CheckRequirements, document
@@ -119,6 +120,8 @@ def check_sync(
         return check_each_hsm(session, cluster, options, typed_seconds)
     if evidence_levels := levels(session.connection.context, options, cluster):
         return check_evidence(session, cluster, evidence_levels, options, typed_seconds)
+    if cluster and needs_replicas and not names:
+        check_has_token(session.connection.context, cluster)
 
     def nonce() -> bytes | None:
         if not deep:
@@ -139,7 +142,7 @@ def check_sync(
             _save(save_to, report, session)
     requirements = CheckRequirements(proved=bool(require), full_scope=bool(require_scope), copies=min_copies or 0)
     answer = document(report, requirements, baseline_changes, session.connection.aws_requests)
-    if wants_evidence(session.connection.context, options):
+    if wants_evidence(session.connection.context, options, cluster):
         until = None
         if typed_seconds is not None:
             until = session.connection.clock.monotonic() + typed_seconds - session.age()

@@ -210,7 +210,7 @@ def watch_sync(
     context = session.connection.context
     rounds: Iterator[tuple[Report | CoverageReport | TokenRound | HsmctlError, tuple[SyncChange, ...]]]
     options = EvidenceOptions(via=via, replicas=bool(names))
-    adds_evidence = bool(context.tokens) and wants_evidence(context, options)
+    adds_evidence = bool(context.tokens) and wants_evidence(context, options, cluster)
     if via is None and context.conveniences.hsms_are_tokens:
         options = replace(options, via=LAB_NODE)
     if evidence_levels := levels(context, options, cluster):
