@@ -13,6 +13,9 @@ from support.forked_runs import require
 
 PROGRAM = Path(sys.executable).with_name("hsmctl")
 _POLL_SECONDS = 0.2
+_ENDED = "hsmctl ended with"
+_SHELL = ("sh", "-c", f'trap : INT; "$0" "$@"; echo "{_ENDED} $?."; exec cat')
+"""Shows the exit code, which tmux itself can miss, and keeps the terminal open."""
 
 
 class RealTerminal:
@@ -34,8 +37,8 @@ class RealTerminal:
         self.hang_up()
         self._starts += 1
         columns, lines = map(str, size)
-        options = ("set", "-g", "remain-on-exit", "on", ";", "set", "-g", "status", "off", ";")
-        self._tmux(*options, "new-session", "-d", "-x", columns, "-y", lines, str(PROGRAM), *words)
+        options = ("set", "-g", "status", "off", ";")
+        self._tmux(*options, "new-session", "-d", "-x", columns, "-y", lines, *_SHELL, str(PROGRAM), *words)
 
     def hang_up(self) -> None:
         """Lose the terminal, as when an SSH connection breaks."""
@@ -60,12 +63,12 @@ class RealTerminal:
             missing = [pattern for pattern in patterns if not re.search(pattern, screen)]
             if not missing:
                 return screen
-            assert "Pane is dead" not in screen, f"hsmctl ended without showing {missing}:\n{screen}"
+            assert _ENDED not in screen, f"hsmctl ended without showing {missing}:\n{screen}"
             assert time.monotonic() < deadline, f"{missing} did not appear:\n{screen}"
             time.sleep(_POLL_SECONDS)
 
     def ends(self, code: int = 0) -> None:
-        self.sees(rf"Pane is dead \(status {code},")
+        self.sees(rf"{_ENDED} {code}\.")
 
     def run(self, *words: str) -> str:
         """The output of a command that the same user runs beside the terminal; it must succeed."""
