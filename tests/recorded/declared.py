@@ -12,6 +12,8 @@ from collections.abc import Iterator, Mapping
 
 import click
 
+NO_CLUSTER = "it declares no cluster at that position"
+
 
 def lines(root: click.Group) -> list[str]:
     """A line for each command."""
@@ -30,7 +32,12 @@ def commands(
         for name in (*command.list_commands(context), *getattr(command, "_aliases", ())):
             yield from commands(command.get_command(context, name), context, (*path, name))
     else:
-        yield path, [word(each) for each in command.params]
+        yield path, [word(parameter) for parameter in parameters(command)]
+
+
+def parameters(command: click.Command) -> list[click.Parameter]:
+    """What the parser takes, without --help. That is more than `params`: a verb adds a second way to its cluster."""
+    return [parameter for parameter in command.get_params(click.Context(command)) if "--help" not in parameter.opts]
 
 
 def word(parameter: click.Parameter) -> str:
@@ -58,7 +65,7 @@ def refused(line: str, shared: str, root: click.Group) -> list[str]:
     typed += [each for each in shared.split()[1:] if own.isdisjoint(spellings(each)) and each != "--version"]
     options = {
         name: each
-        for each in command.params
+        for each in parameters(command)
         if isinstance(each, click.Option)
         for name in (*each.opts, *each.secondary_opts)
     }
@@ -95,13 +102,17 @@ def option(recorded: str, options: Mapping[str, click.Option]) -> Iterator[tuple
 
 
 def fitting(recorded: list[str], command: click.Command) -> Iterator[str]:
-    """What is wrong with the number of arguments."""
-    arguments = [each for each in command.params if isinstance(each, click.Argument)]
+    """What is wrong with the arguments."""
+    arguments = [each for each in parameters(command) if isinstance(each, click.Argument)]
     if sum(each.required for each in arguments) > sum(not each.startswith("[") for each in recorded):
         yield "an argument must be given"
     endless = any(each.nargs == -1 for each in arguments)
     if not endless and (any("…" in each for each in recorded) or len(arguments) < len(recorded)):
         yield "it takes fewer arguments"
+    for position, name in enumerate(recorded):
+        now = arguments[position : position + 1]
+        if name.strip("[]") == "CLUSTER" and not any("cluster" in argument.name for argument in now):
+            yield NO_CLUSTER
 
 
 if __name__ == "__main__":

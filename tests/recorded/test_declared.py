@@ -10,12 +10,16 @@ from hsmctl.app.root import root
 
 DECLARED = {release: (play.DATA / release / "declared.txt").read_text().splitlines() for release in play.RELEASES}
 SHARED = DECLARED[play.RELEASES[0]][0]
+TRAILING_CLUSTER = ("key export ", "client configure ", "client fix ")
+"""These find the cluster among their names; tests/cli/test_trailing_cluster.py runs them."""
 
 
 @pytest.mark.parametrize("release", DECLARED)
 def test_what_could_be_typed_can_be_typed(release: str) -> None:
     lines = DECLARED[release]
-    assert {line: why for line in lines if (why := declared.refused(line, lines[0], root))} == {}
+    refusals = [(line, why) for line in lines for why in declared.refused(line, lines[0], root)]
+    handled = {(line, declared.NO_CLUSTER) for line in lines if line.startswith(TRAILING_CLUSTER)}
+    assert sorted(set(refusals) - handled) == []
 
 
 def test_metrics_variables_and_the_commands_and_keys_of_the_ui_keep_their_names() -> None:
@@ -35,6 +39,7 @@ def test_metrics_variables_and_the_commands_and_keys_of_the_ui_keep_their_names(
         ("cluster wait --for=active|molten", "--for: it does not take molten"),
         ("key show", "an argument must be given"),
         ("key show KEY…", "it takes fewer arguments"),
+        ("hsm remove HSM [CLUSTER]", declared.NO_CLUSTER),
         ("backup share BACKUP", "--with must be given"),
     ],
 )
