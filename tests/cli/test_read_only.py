@@ -135,10 +135,25 @@ def test_every_verb_is_listed():
     assert {verb for verb, words in words_by_verb.items() if "--break-glass=TEXT" in words} <= changing
 
 
-@pytest.mark.parametrize(("verb", "arguments"), list(command_lines(CHANGES)))
-def test_a_read_only_context_refuses_a_change(verb, arguments, files, tmp_path, monkeypatch):
+class WorldWithoutFirstCheck(World):
+    """Lets a command's own check pass, to reach that of its service."""
+
+    def hsmctl(self, *arguments, **named):
+        connection = super().hsmctl(*arguments, **named)
+        connection.check_may_write = lambda: delattr(connection, "check_may_write")
+        return connection
+
+
+CHECKED_TWICE = ("key generate", "key import", "key wrap", "key unwrap", "key derive", "key cert import")
+RUNS = [(verb, arguments, World) for verb, arguments in command_lines(CHANGES)]
+RUNS += [(verb, arguments, WorldWithoutFirstCheck) for verb, arguments, _ in RUNS if verb in CHECKED_TWICE]
+
+
+@pytest.mark.parametrize(("verb", "arguments", "new_world"), RUNS)
+def test_a_read_only_context_refuses_a_change(verb, arguments, new_world, files, tmp_path, monkeypatch):
     monkeypatch.chdir(files)
-    world = World()
+    world = new_world()
+    clusters = dict(world.plane.held)
     context = replace(
         aws_context(),
         read_only=True,
@@ -150,5 +165,5 @@ def test_a_read_only_context_refuses_a_change(verb, arguments, files, tmp_path, 
     assert "the context is read-only" in ran.err
     assert ran.code == ExitCode.DENIED
     assert world.journal.written == []
-    assert world.plane.held == World().plane.held
+    assert world.plane.held == clusters
     assert not (files / "new").exists()
