@@ -17,8 +17,8 @@ from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.loopback import check_endpoint
 from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind
-from hsmctl.base.setting_repairs import has_client_host
 from hsmctl.base.settings import Context, ContextKind, Settings, check_may_write
+from hsmctl.base.settings_clients import has_client_host
 from hsmctl.base.settings_clusters import (
     ID_PREFIX,
     PLACEHOLDER,

@@ -9,8 +9,8 @@ from urllib.parse import quote
 
 from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
-from hsmctl.base.setting_repairs import client_hint, has_client_host
 from hsmctl.base.settings import Context
+from hsmctl.base.settings_clients import client_hint, has_client_host
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.base.settings_hints import ADD_CRYPTO_USER, SET_TOKEN_CLUSTER, toml_hint
 from hsmctl.base.settings_tokens import is_cloudhsm_library, names_aws

@@ -13,7 +13,7 @@ from hsmctl.base.alarm import stopped_after
 from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.marks import Mark
-from hsmctl.base.setting_repairs import client_hint, has_client_host
+from hsmctl.base.settings_clients import client_hint, has_client_host
 from hsmctl.base.settings_hints import ADD_CLIENT
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option

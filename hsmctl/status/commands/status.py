@@ -15,7 +15,7 @@ import click
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.marks import Mark
-from hsmctl.base.setting_repairs import client_hint, has_client_host
+from hsmctl.base.settings_clients import client_hint, has_client_host
 from hsmctl.base.text_format import age, counted, some
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import ALL, Session, split_names

@@ -10,8 +10,9 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.fix import Fix
-from hsmctl.base.setting_repairs import client_hint, has_client_host, stored_login_hint
+from hsmctl.base.setting_repairs import stored_login_hint
 from hsmctl.base.settings import Context
+from hsmctl.base.settings_clients import client_hint, has_client_host
 from hsmctl.base.text_format import counted
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
