@@ -21,7 +21,7 @@ from hsmctl.base.fanout import each, each_within, within
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import shell_word, some
+from hsmctl.base.text_format import counted, shell_word, some
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
@@ -32,6 +32,7 @@ from hsmctl.cluster.rules.client_addresses import refusal
 from hsmctl.cluster.rules.client_ownership import Ownership, ownership
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
+    TUNNEL,
     UNCONFIGURED,
     ClientFinding,
     ClientState,
@@ -43,7 +44,7 @@ from hsmctl.host.rules.client_check import (
 )
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.reported import connected_hsms
-from hsmctl.host.rules.serving import hsm_addresses, serving
+from hsmctl.host.rules.serving import NotServed, hsm_addresses, serving
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.observation import Subject, Topic
 
@@ -387,6 +388,7 @@ class ClientSetups(Service):
         if pair:
             pair = pair.on(host)
         if pair or any(finding.fix and finding.what in FIXED_BY_ADDRESSES for finding in findings):
+            _check_no_tunnel(cluster, findings)
             steps += self._configure_steps(cluster, state, pair)
         plan = self._plan(cluster, state, f"set up the CloudHSM client of {host}", steps, pair)
         if not steps:
@@ -452,9 +454,11 @@ class ClientSetups(Service):
         to_fix = {finding.what for finding in findings if finding.fix}
         pem = self._ca(ca, cluster) if "CA" in to_fix else ""
         if to_fix.intersection(FIXED_BY_ADDRESSES):
+            _check_no_tunnel(cluster, findings)
             self._configurable_components(cluster, state)  # raises if addresses cannot be written
         steps = fix_steps(state, findings, _addresses(cluster, state), pem, cluster.cluster_id)
         if not steps:
+            _check_no_tunnel(cluster, findings, NothingToFix)
             why = "hsmctl cannot fix the remaining findings" if to_fix else "nothing to fix"
             refusal = Conflict if to_fix else NothingToFix
             raise refusal(f"client {host}", why, f"hsmctl client check {shell_word(host)} -o wide")
@@ -587,8 +591,12 @@ class ClientSetups(Service):
         self, cluster: Cluster, host: str, findings: Sequence[ClientFinding], deadline: float
     ) -> ClientFinding:
         """Whether cloudhsm-cli starts on the host and connects to the ACTIVE HSMs; `findings` may explain why not."""
+        has_tunnel = any(other.component == "cli" and other.what == TUNNEL for other in findings)
 
         def connect() -> int:
+            if has_tunnel:  # no login follows, so it does no harm if another cluster answers
+                with self.connection.console.consoles.open(host, cluster.cluster_id) as console:
+                    return len(console.hsms())
             with self.connection.console.open(cluster.cluster_id, host) as console:
                 return len(console.hsms())
 
@@ -602,8 +610,12 @@ class ClientSetups(Service):
             if any(other.component == "cli" and other.level is FindingLevel.BAD for other in findings):
                 fix = "fix the other errors of cli first"
             elif isinstance(error, Unreachable):
-                fix = probe
+                fix = "check that the tunnel is open" if has_tunnel else probe
+            if isinstance(error, NotServed):
+                return finding(level=FindingLevel.BAD, says=f"not tried: {error.why}", fix=fix)
             return finding(level=FindingLevel.BAD, says=f"cloudhsm-cli cannot connect: {error.why or error}", fix=fix)
+        if has_tunnel and connected:
+            return finding(level=FindingLevel.OK, says=f"connected to {counted(connected, 'HSM')} through the tunnel")
         says = f"connected to {connected_hsms(connected, len(cluster.active_hsms))}"
         if connected >= len(cluster.active_hsms):
             return finding(level=FindingLevel.OK, says=says)
@@ -671,6 +683,9 @@ class ClientSetups(Service):
         addresses = _addresses(cluster, state) if sets_addresses else {}
         check = check_result(state.host, addresses, pair, cluster.cluster_id)
         warnings = ["running applications keep the old configuration until they are restarted"]
+        entries = [entry for component in state.components for entry in _entries(component, cluster.cluster_id)]
+        if sets_addresses and any(entry.tunnel for entry in entries):
+            warnings.insert(0, f"{state.host} uses a tunnel now; afterwards it must reach the HSMs directly")
         if served_ids := [other.cluster_id for other in self._served_instead(cluster, state)]:
             warnings.insert(0, f"{state.host} serves {some(served_ids)} now; its applications may lose that cluster")
         return Plan(
@@ -689,6 +704,15 @@ class ClientSetups(Service):
 def _check_changeable(state: ClientState) -> None:
     if state.locked:
         raise Denied(f"the CloudHSM client of {state.host}", state.locked, state.unlock)
+
+
+def _check_no_tunnel(cluster: Cluster, findings: Sequence[ClientFinding], refusal: type[Conflict] = Conflict) -> None:
+    """Only `client configure` writes addresses on a host with a tunnel, which may have no other way to the HSMs."""
+    for finding in findings:
+        if finding.what == TUNNEL:
+            configure = f"hsmctl client configure {shell_word(finding.host)} --cluster {cluster.cluster_id}"
+            why = f"{finding.component} connects through a tunnel, so the addresses are left as they are"
+            raise refusal(f"client {finding.host}", why, f"only to connect without the tunnel: {configure}")
 
 
 def _obstacle(host: str, error: HsmctlError) -> Precondition:

@@ -79,6 +79,7 @@ class _Hosts:
     """The entries that hsmctl can update."""
     unmanaged: dict[str, list[str]] = field(default_factory=dict)
     """The files with an entry for the cluster that no configure tool writes."""
+    tunneled: list[str] = field(default_factory=list)
     unowned: list[str] = field(default_factory=list)
     """The hosts with addresses of no known cluster."""
     locked: dict[str, ClientState] = field(default_factory=dict)
@@ -241,7 +242,9 @@ def _classify(hosts: _Hosts, state: ClientState, cluster: Cluster, owners: Owner
             hosts.unread[state.host] = HsmctlError(component.path, component.problem)
     cluster_ids = owners.clusters_of(state)
     may_serve = cluster.cluster_id in cluster_ids or (not cluster_ids and _is_configured(state))
-    if may_serve and not own_entries:
+    if may_serve and state.has_tunnel:
+        hosts.tunneled.append(state.host)
+    elif may_serve and not own_entries:
         hosts.unowned.append(state.host)
 
 
@@ -389,6 +392,8 @@ def _skipped_warnings(cluster: Cluster, hosts: _Hosts) -> Iterator[str]:
     for host, error in hosts.unread.items():
         command = _configure_command([host], cluster)
         yield f"client {host} could not be read ({error}); if it serves this cluster, run afterwards: {command}"
+    for host in hosts.tunneled:
+        yield f"client {host} has a tunnel, which hsmctl does not update; check that it leads to an HSM that remains"
     for host in hosts.unowned:
         command = _configure_command([host], cluster)
         yield f"the addresses on client {host} do not show whom it serves; if this cluster, run afterwards: {command}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -97,6 +97,17 @@ class Session:
             UsageError: there is no such context.
         """
         return self.connected(load(replace(self.flags, context=context, lab=context == "lab"), self.environ))
+
+    def locations(self, regions: Iterable[tuple[str, str]]) -> str:
+        """These pairs of context and region, with their accounts; "" is the chosen context."""
+        regions_by_context: dict[str, list[str]] = {}
+        for context, region in regions:
+            regions_by_context.setdefault(context, []).append(region)
+        locations = []
+        for context, names in regions_by_context.items():
+            connection = self.elsewhere(context) if context else self.connection
+            locations.append(connection.account.location(", ".join(names)))
+        return "; ".join(locations)
 
     def in_region(self, connection: Connection, region: str) -> Connection:
         """The connection for the same context in another region."""

@@ -20,7 +20,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.base.text_format import counted
 from hsmctl.connection import Connection
-from hsmctl.host.rules.client_check import ClientFinding, ClientState
+from hsmctl.host.rules.client_check import TUNNEL, ClientFinding, ClientState
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import hsm_addresses
 from hsmctl.net.rules.finding import NetVerdict
@@ -35,6 +35,7 @@ _FIXED_BY_HSMCTL = (*FIXED_BY_ADDRESSES, "CA", "mode", "retry mode")
 _BRIEFS = {
     ("addresses", FindingLevel.WARN): "outdated HSM addresses",
     ("addresses", FindingLevel.BAD): "wrong or no HSM addresses",
+    (TUNNEL, FindingLevel.WARN): "behind a tunnel: cluster unknown",
     ("CA", FindingLevel.BAD): "not the cluster's CA",
     ("availability check", FindingLevel.WARN): "availability check is off",
 }
@@ -145,6 +146,8 @@ class ClientRow(NamedTuple):
         if problems := self.problems:
             worst = problems[0][1]
             return worst.level.mark, _BRIEFS.get((worst.what, worst.level)) or finding_words(worst)
+        if not self.reading.checks and self.reading.state.has_tunnel:
+            return Mark.UNPROVEN, "behind a tunnel: cluster unknown"
         if not self.reading.checks:
             return Mark.ATTENTION, "configured for no cluster here"
         findings = [finding for check in self.reading.checks for finding in check.findings]

@@ -190,3 +190,28 @@ def test_a_host_of_another_cluster_is_not_given_these_addresses(tmp_path):
     ran = hsmctl(made, "client", "configure", "app1", folder=tmp_path)
     assert (ran.code, made.clients.hosts["app1"]) == (ExitCode.CONFLICT, ("10.9.9.9",))
     assert f"configure-cli --cluster-id {CLUSTER}" in ran.err
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1", "localhost", "::1"])
+def test_a_tunnel_is_named_and_replaced_only_by_configure(address, tmp_path):
+    made = world()
+    made.clients.hosts["app1"] = (address,)
+    assert "3 HSMs through the tunnel" in hsmctl(made, "client", "check", "app1", "-o", "wide").out
+    assert "through a tunnel" in hsmctl(made, "client", "fix", "app1", folder=tmp_path).err
+    made.clients.retry = "off"
+    assert hsmctl(made, "client", "fix", "app1", folder=tmp_path).code == ExitCode.OK
+    assert made.clients.hosts["app1"] == (address,)
+    ran = hsmctl(made, "client", "configure", "app1", folder=tmp_path)
+    assert "uses a tunnel now" in ran.out + ran.err
+    assert made.clients.hosts["app1"] != (address,)
+
+
+def test_fix_writes_no_addresses_on_a_host_where_another_component_has_a_tunnel(tmp_path):
+    made = world()
+    made.clients.hosts.update(app1=("127.0.0.1",), app2=("10.9.9.9",))
+    tunneled = made.clients.look("app1")
+    mixed = replace(tunneled, components=(tunneled.components[0], made.clients.look("app2").components[1]))
+    made.clients.look = lambda _: mixed
+    ran = hsmctl(made, "client", "fix", "app1", folder=tmp_path)
+    assert "cli connects through a tunnel" in ran.err
+    assert made.clients.hosts["app1"] == ("127.0.0.1",)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 
 import click
@@ -218,7 +218,7 @@ LIST: View[tuple[ClusterRow, ...]] = View(
     lines=_list_lines,
     names=lambda rows: [row.cluster_id for row in rows],
     items=lambda rows: rows,
-    nothing="no clusters in this region. To try hsmctl without AWS: hsmctl lab up",
+    nothing="no clusters were listed",
 )
 SHOW: View[ClusterDetails] = View(
     schema="cluster.show@1",
@@ -245,7 +245,11 @@ def list_clusters(session: Session, regions: str | None, contexts: str | None, d
     if regions or contexts:
         return list_regions(session, regions, contexts, deadline)
     rows = worst_first(map(cluster_row, session.connection.account.clusters()))
-    return session.show(LIST, rows, region=session.connection.aws.plane.region)
+    view = LIST
+    if not rows:
+        advice = "To search all regions, add --regions all. To try hsmctl without AWS: hsmctl lab up"
+        view = replace(LIST, nothing=f"no clusters in {session.connection.account.location()}. {advice}")
+    return session.show(view, rows, region=session.connection.aws.plane.region)
 
 
 @verb("show", "hsmctl cluster show", "hsmctl cluster show cluster-a2b3c4d5e6f -o json")
@@ -392,7 +396,12 @@ def list_regions(session: Session, regions: str | None, contexts: str | None, se
             warnings.append(f"{listing.source} could not be listed: {error}")
     listed_regions = ",".join(dict.fromkeys(source.region for source in sources))
     code = _exit_code(listings, errors)
-    return session.show(LIST, worst_first(rows), region=listed_regions, warnings=tuple(warnings), code=code)
+    view = LIST
+    answered = [listing.source for listing in listings if isinstance(listing.outcome, Ok)]
+    if answered and not rows:
+        locations = session.locations((source.context, source.region) for source in answered)
+        view = replace(LIST, nothing=f"no clusters in {locations}")
+    return session.show(view, worst_first(rows), region=listed_regions, warnings=tuple(warnings), code=code)
 
 
 def _explained(error: HsmctlError, *, accepted_elsewhere: bool) -> HsmctlError:
