@@ -134,7 +134,7 @@ def with_key_check(connection: Connection, plan: Plan, waivers: Waivers) -> Plan
     """The plan with the check that the HSMs which it deletes hold no last copy of a key."""
     from hsmctl.sync.removal_check import RemovalCheck
 
-    return connection.use(RemovalCheck).guarded(plan, waivers)
+    return connection.use(RemovalCheck).add_last_copy_check(plan, waivers)
 
 
 def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:

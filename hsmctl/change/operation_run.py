@@ -34,6 +34,8 @@ Reader = Callable[[Precondition, StepResults], Precondition]
 
 _PAUSE_SECONDS = 5.0
 _CHECKS_VALID = timedelta(minutes=5)
+_MOST_CHECKS = 3
+"""How often the safety checks of a step are run, if one of them waits until the others are out of date."""
 
 _CERTAIN_FAILURES = (Conflict, Denied, DeviceError, UsageError)
 """After these errors an attempt certainly changed nothing; after any other error that is unknown."""
@@ -147,8 +149,11 @@ class OperationRun:
         if step_results is not None:
             yield StepStarted(record.number, record.step)
         else:
-            checked_at = self.clock.now()
-            before = self._prepare(record, runner, results)
+            for _ in range(_MOST_CHECKS):
+                checked_at = self.clock.now()
+                before = self._prepare(record, runner, results)
+                if not runner.fresh_checks or self.clock.now() - checked_at < _CHECKS_VALID:
+                    break
             number = record.number
             self._record("step-started", number=number, action=record.step.action, before=before)
             self._confirm_lock(record)

@@ -1,47 +1,57 @@
-"""The key check before HSMs are deleted: when the change is planned, and again before each deletion."""
+"""The check for last copies before HSMs are deleted: when the change is planned, and again before each deletion."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from itertools import count
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.progress import PROGRESS
+from hsmctl.base.text_format import counted
 from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import HsmDeletion
-from hsmctl.cluster.rules.safety_checks import has_keys
+from hsmctl.cluster.rules.safety_checks import LAST_COPY_WAIVER, has_keys
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Service, is_stored
-from hsmctl.state.recall import recall_problems
-from hsmctl.state.rules.observation import Subject
+from hsmctl.host.rules.user import HsmUser
+from hsmctl.state.recall import recall
+from hsmctl.state.rules.observation import Finding, Topic
+from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.evidence_check import EvidenceChecks
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.evidence.observed import subjects_seen
+from hsmctl.sync.replica_cli_check import ReplicaCliChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.last_copy import (
-    LAST_COPY_WAIVER,
-    KeyAtRisk,
-    KeyRisks,
     LastCopyInputs,
-    at_risk_earlier,
-    at_risk_now,
+    RemovalRisks,
+    copies_at_risk,
+    is_at_risk,
     no_last_copy,
+    uneven_copies,
+    user_remains,
     why_incomplete,
     with_earlier_waiver,
 )
 
 _SECONDS = 120.0
-"""The time limit of one listing; two of them must fit into the five minutes for which safety checks are valid."""
+"""The time limit of one listing, and of the reading of each HSM; safety checks are valid for five minutes."""
+_PAUSES = 3
+"""For how many pauses of 15 seconds a key that may be new is awaited."""
+_BUSY_PAUSES = 60
+"""The same for a key that is known to be new, on a cluster whose counts show that many are on their way."""
 
 
 class RemovalCheck(Service):
-    """Keeps plans from deleting the last copy of a key. It never asks for a password."""
+    """Keeps plans from deleting the last copy of a key or user. It never asks for a password."""
 
-    def guarded(self, plan: Plan, waivers: Waivers) -> Plan:
+    def add_last_copy_check(self, plan: Plan, waivers: Waivers) -> Plan:
         """The plan with the check as a precondition of each deletion after which an HSM remains."""
         deletions = [step for step in plan.steps if _leaving(step, plan)]
         if not deletions:
@@ -49,8 +59,8 @@ class RemovalCheck(Service):
         cluster = self.account.cluster(plan.cluster_id or "")
         if not has_keys(cluster):
             return plan
-        risks = self._risks(cluster, _leaving(deletions[0], plan))
         last_copy_reason = waivers.get(SafetyCheck.LAST_COPY, "")
+        risks = self._risks(cluster, _leaving(deletions[0], plan))
         unchecked_reason = waivers.get(SafetyCheck.COUNTS) or last_copy_reason
         steps = []
         for step in plan.steps:
@@ -78,64 +88,144 @@ class RemovalCheck(Service):
     def _read(self, planned: Precondition, results: StepResults) -> Precondition:
         cluster = self.account.cluster(results["cluster_id"])
         inputs = LastCopyInputs.of(planned.inputs)
-        risks = KeyRisks()
+        risks = RemovalRisks()
         if has_keys(cluster):
             risks = self._risks(cluster, inputs.leaving)
         return with_earlier_waiver(no_last_copy(cluster.cluster_id, risks, inputs), planned)
 
-    def _risks(self, cluster: Cluster, hsm_ids: Collection[str]) -> KeyRisks:
-        """Check the keys if a login is stored, and add what earlier checks found where this one has not looked."""
+    def _risks(self, cluster: Cluster, hsm_ids: Collection[str]) -> RemovalRisks:
+        """What the removal of these HSMs can destroy, by a new check and the problems that it leaves open."""
         leaving = {*hsm_ids} - {hsm.hsm_id for hsm in cluster.hsms if hsm.creation_failed}
         if not leaving:
-            return KeyRisks(basis="AWS could not create it, so it holds no keys")
-        risks, rechecked = self._checked(cluster, leaving)
+            return RemovalRisks(basis="AWS could not create it, so it holds no keys")
+        return _Search(self, cluster, leaving).risks()
+
+
+class _Search:
+    """One search for last copies: a check, a reading of each HSM if it finds any, and more checks for new keys."""
+
+    def __init__(self, service: RemovalCheck, cluster: Cluster, leaving: Collection[str]) -> None:
+        self._service = service
+        self._cluster = cluster
+        self._leaving = leaving
+        self._lists_keys = service.reads_keys(cluster)
+        context = service.connection.context_of(cluster)
+        users = map(str.lower, context.crypto_users)
+        self._typed_users = [user for user in users if not is_stored(context.passwords.get(user))]
+        self._users_by_hsm: Mapping[str, Sequence[HsmUser]] = {}
+        self._failure = ""
+        self._obstacle = ""
+
+    def risks(self) -> RemovalRisks:
+        """Search until nothing is at risk, or waiting cannot help."""
+        began = self._service.clock.now()
+        first_listed: dict[str, int] = {}
+        shown_ids: set[str] = set()
+        has_read = False
+        for pauses in count():
+            report = self._check()
+            for key in report.evidence.keys or ():
+                first_listed.setdefault(key.reference, pauses)
+            # On a busy cluster some key is always on its way; those made during the search get their time first.
+            just_made = {reference for reference, at in first_listed.items() if at and pauses - at < _PAUSES}
+            uneven = self._uneven(report, just_made)
+            are_new = all(problem.finding.is_new for problem in uneven)
+            if uneven and not has_read and (pauses >= _PAUSES or not are_new):
+                has_read = True
+                self._read_each_hsm(uneven, report.evidence)
+                uneven_ids = {problem.finding.problem_id for problem in uneven}
+                uneven = [
+                    problem for problem in self._uneven(report, just_made) if problem.finding.problem_id in uneven_ids
+                ]
+            shown_ids.update(problem.finding.problem_id for problem in uneven if self._is_shown(problem, report))
+            at_risk = [problem for problem in uneven if problem.finding.problem_id not in shown_ids]
+            if pauses >= min((self._patience(problem.finding, report) for problem in at_risk), default=0):
+                break
+            PROGRESS.debug("waiting for AWS to copy %s", counted(len(at_risk), "new key"))
+            self._service.clock.sleep(self._service.connection.poll_interval)
+        return RemovalRisks(
+            copies=tuple(dict.fromkeys(copies_at_risk(at_risk, report, self._leaving, began))),
+            basis=self._basis(report),
+            failure=self._failure,
+            unlisted_owners=report.evidence.unlisted_owners,
+            obstacle=self._obstacle,
+        )
+
+    def _check(self) -> CoverageReport:
+        """Users need only a client host, keys also a stored login."""
+        cluster = self._cluster
+        levels = {EvidenceLevel.CONTROL}
+        if self._service.connection.host_names(cluster):
+            levels.add(EvidenceLevel.HOST)
+        if self._lists_keys:
+            levels.add(EvidenceLevel.LOGIN)
+        deadline = self._service.clock.monotonic() + _SECONDS
         try:
-            earlier = self._earlier(cluster, leaving, rechecked)
+            report = self._service.use(EvidenceChecks).check(
+                cluster, frozenset(levels), deadline=deadline, every_user=True, absent_users=self._typed_users
+            )
         except HsmctlError as error:
-            return replace(risks, failure=risks.failure or f"earlier checks cannot be read: {error}")
-        names = {key.name for key in risks.keys}
-        return replace(risks, keys=(*risks.keys, *(key for key in earlier if key.name not in names)))
+            failures = {EvidenceLevel.HOST: str(error)}
+            report = judge(ClusterEvidence(cluster_id=cluster.cluster_id, active=(), failures=failures))
+        if self._lists_keys:
+            self._failure = why_incomplete(report, self._leaving)
+        return report
 
-    def _checked(self, cluster: Cluster, leaving: Collection[str]) -> tuple[KeyRisks, Collection[Subject]]:
-        """The result of a new check, and the subjects whose stored problems it supersedes."""
-        if not self.reads_keys(cluster):
-            basis = "keys were not checked now, which needs a stored login and a client host; run hsmctl sync check"
-            return KeyRisks(basis=basis), ()
+    def _uneven(self, report: CoverageReport, just_made: Collection[str]) -> list[OpenProblem]:
+        """The open problems that a removal can turn into a loss; those of the report count even on a full disk."""
+        history = self._service.connection.history
+        now = self._service.clock.now()
         try:
-            report = self._check(cluster)
+            looks = recall(history, self._cluster.cluster_id, now).observations
         except HsmctlError as error:
-            return KeyRisks(failure=str(error)), ()
-        keys = at_risk_now(report, leaving)
-        if failure := why_incomplete(report, leaving):
-            return KeyRisks(keys=tuple(keys), failure=failure), ()
-        if keys:
-            keys = self._lasting(cluster, leaving, keys)
-        return KeyRisks(keys=tuple(keys), basis=report.checked.removesuffix(".")), subjects_seen(report)
+            self._failure = self._failure or f"earlier checks cannot be read: {error}"
+            looks = ()
+        own_look = report.observation
+        if own_look and not any(look.at == own_look.at and look.follows == own_look.follows for look in looks):
+            looks = (*looks, own_look)
+        problems = uneven_copies(open_problems(looks, self._cluster, now), report.evidence, len(self._leaving))
+        return [problem for problem in problems if _reference(problem.finding) not in just_made]
 
-    def _lasting(self, cluster: Cluster, leaving: Collection[str], keys: Sequence[KeyAtRisk]) -> list[KeyAtRisk]:
-        """Those of the keys that a second check finds too: on a busy cluster some key is always being copied."""
-        self.clock.sleep(self.connection.poll_interval)
+    def _read_each_hsm(self, problems: Sequence[OpenProblem], evidence: ClusterEvidence) -> None:
+        """A reading of keys becomes an observation. A login or host that has just failed is not tried again."""
+        topics = {problem.finding.subject.topic for problem in problems}
+        checks = self._service.use(ReplicaCliChecks)
+        self._obstacle = self._failure
+        if not self._lists_keys:
+            self._obstacle = "that needs a client host and a stored password, or hsmctl sync check --via each-hsm"
         try:
-            report = self._check(cluster)
-        except HsmctlError:
-            return list(keys)
-        if why_incomplete(report, leaving):
-            return list(keys)
-        names = {key.name for key in at_risk_now(report, leaving)}
-        return [key for key in keys if key.name in names]
+            if Topic.USERS in topics and evidence.users is not None:
+                self._users_by_hsm = checks.users(self._cluster, seconds=_SECONDS)
+            if Topic.KEYS in topics and not self._obstacle:
+                checks.check(self._cluster, seconds=_SECONDS, absent_users=self._typed_users)
+        except HsmctlError as error:
+            self._obstacle = ": ".join(filter(None, (str(error), error.hint)))
 
-    def _check(self, cluster: Cluster) -> CoverageReport:
-        context = self.connection.context_of(cluster)
-        other_users = {user.lower() for user in context.crypto_users} - {context.user.lower()}
-        every_user = all(is_stored(context.passwords.get(user)) for user in other_users)
-        deadline = self.clock.monotonic() + _SECONDS
-        levels = frozenset(EvidenceLevel)
-        return self.use(EvidenceChecks).check(cluster, levels, deadline=deadline, every_user=every_user)
+    def _is_shown(self, problem: OpenProblem, report: CoverageReport) -> bool:
+        if self._users_by_hsm and problem.finding.subject.topic is Topic.USERS:
+            return user_remains(problem.finding.name, self._users_by_hsm, self._leaving, report.evidence)
+        return not is_at_risk(problem, self._leaving, report.evidence, self._service.clock.now())
 
-    def _earlier(self, cluster: Cluster, leaving: Collection[str], rechecked: Collection[Subject]) -> list[KeyAtRisk]:
-        problems = recall_problems(self.connection.history, cluster, self.clock.now())
-        unchecked = [problem for problem in problems if problem.finding.subject not in rechecked or problem.reading]
-        return list(at_risk_earlier(unchecked, leaving))
+    def _patience(self, finding: Finding, report: CoverageReport) -> int:
+        """After how many pauses a key or user that is at risk refuses the removal."""
+        age = report.evidence.ages.get(_reference(finding))
+        if self._failure or age is None or age.was_everywhere:
+            return 0
+        if finding.is_new and report.smallest_gap > 1:
+            return _BUSY_PAUSES
+        if finding.is_new or (finding.cause == MISSING and age.earliest is None):
+            return _PAUSES
+        return 0
+
+    def _basis(self, report: CoverageReport) -> str:
+        if self._lists_keys:
+            return report.checked.removesuffix(".")
+        unchecked = "keys" if report.evidence.users is not None else "users and keys"
+        return f"{unchecked} were not checked now, which needs a stored login and a client host; run hsmctl sync check"
+
+
+def _reference(finding: Finding) -> str:
+    return finding.key.reference if finding.key else ""
 
 
 def _leaving(step: Step, plan: Plan) -> tuple[str, ...]:
@@ -162,4 +252,4 @@ def _upgraded(step: Step, plan: Plan) -> Step:
         return step
     reason = by_key[SafetyCheck.COUNTS].waived or by_key[SafetyCheck.MOST_KEYS].waived
     inputs = LastCopyInputs(leaving=leaving, unchecked_reason=reason)
-    return _with_check(step, no_last_copy(plan.target, KeyRisks(basis="checked before the deletion"), inputs))
+    return _with_check(step, no_last_copy(plan.target, RemovalRisks(basis="checked before the deletion"), inputs))

@@ -6,7 +6,7 @@ The first failure ends all readings, and logins are made one at a time, so that 
 from __future__ import annotations
 
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from typing import TYPE_CHECKING
@@ -20,6 +20,7 @@ from hsmctl.base.text_format import counted, shell_word
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
+from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.rules.observation import Memory
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.replica_check import ReplicaChecks
@@ -36,6 +37,7 @@ from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 
 if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
     from hsmctl.host.io.isolated_cli import IsolatedCli, ReadingSession
 
 _AT_ONCE = 6
@@ -49,7 +51,9 @@ _USE_LOGIN = "if this happens again, this client cannot read HSMs individually; 
 class ReplicaCliChecks(Service):
     """Compares the keys of a cluster's HSMs, as a check of replicas does."""
 
-    def check(self, cluster: Cluster, host: str | None = None, *, seconds: float) -> Report:
+    def check(
+        self, cluster: Cluster, host: str | None = None, *, seconds: float, absent_users: Collection[str] = ()
+    ) -> Report:
         """Read every ACTIVE HSM, and those that differ once more. Keys that come or go meanwhile are left out.
 
         Raises:
@@ -58,7 +62,7 @@ class ReplicaCliChecks(Service):
         login = self.connection.checking_login(cluster)
         if login is None:
             raise UsageError("the context has no crypto user", "keys cannot be listed", ADD_CRYPTO_USER)
-        logins = (login, *self.connection.further_logins(cluster))
+        logins = (login, *self.connection.further_logins(cluster, without=absent_users))
         deadline = self.clock.monotonic() + seconds
         memory = self.use(EvidenceChecks).recall(cluster)
         report, made_at, listed = within(
@@ -73,17 +77,28 @@ class ReplicaCliChecks(Service):
         checks.record(report, memory, listed, report.scope.users, deadline, every_hsm=not degraded)
         return report
 
+    def users(self, cluster: Cluster, *, seconds: float) -> Mapping[str, Sequence[HsmUser]]:
+        """The users of each ACTIVE HSM; raises as `check` does."""
+        deadline = self.clock.monotonic() + seconds
+        serials: set[str] = set()
+        users = {}
+        with self.connection.console.open(cluster.cluster_id, None) as console:
+            cli = console.isolated(())
+            for hsm_id, address in _addresses(cluster, console).items():
+                with cli.open(hsm_id, address, deadline) as session:
+                    if len(session.serials) != 1 or serials.issuperset(session.serials):
+                        raise Unreachable(hsm_id, "cloudhsm-cli did not connect to this HSM alone")
+                    serials.update(session.serials)
+                    users[hsm_id] = session.users()
+        return users
+
     def _read(
         self, cluster: Cluster, host: str | None, logins: Sequence[Login], memory: Memory, deadline: float
     ) -> tuple[Report, Mapping[Identity, datetime], ListedKeys]:
         """The comparison, when those missing keys were made that are new, and the keys of each row."""
         hsms = sorted(cluster.active_hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
-        if not hsms or not all(hsm.address or hsm.address6 for hsm in hsms):
-            raise Conflict(cluster.cluster_id, "it has no ACTIVE HSM, or one without an address", "hsmctl hsm list")
         with self.connection.console.open(cluster.cluster_id, host) as console:
-            entry = console.configuration().of(cluster.cluster_id)
-            configured = entry.addresses if entry else ()
-            addresses = {hsm.hsm_id: hsm.addresses_for(configured)[0] for hsm in hsms}
+            addresses = _addresses(cluster, console)
             run = _Run(self, console.isolated(logins), logins, addresses, deadline)
             cluster_listing = run.whole_cluster(console.host)
             listings = run.single_hsms(hsms)
@@ -254,6 +269,16 @@ class _Run:
     def _stop_after_failure(self) -> None:
         if self._failures:
             raise self._failures[0]
+
+
+def _addresses(cluster: Cluster, console: CliConsole) -> Mapping[str, str]:
+    """The address of each ACTIVE HSM, of the family that the client host uses."""
+    hsms = cluster.active_hsms
+    if not hsms or not all(hsm.address or hsm.address6 for hsm in hsms):
+        raise Conflict(cluster.cluster_id, "it has no ACTIVE HSM, or one without an address", "hsmctl hsm list")
+    entry = console.configuration().of(cluster.cluster_id)
+    configured = entry.addresses if entry else ()
+    return {hsm.hsm_id: hsm.addresses_for(configured)[0] for hsm in hsms}
 
 
 def _by_reference(keys: Sequence[ReportedKey]) -> dict[str, ReportedKey]:

@@ -26,7 +26,7 @@ from hsmctl.cluster.rules import safety_checks as key_count_checks
 from hsmctl.cluster.rules.safety_checks import Removal
 from hsmctl.connection import Connection
 from hsmctl.state.io.hold_files import FileHolds
-from hsmctl.sync.rules.last_copy import KeyAtRisk, KeyRisks, LastCopyInputs, no_last_copy
+from hsmctl.sync.rules.last_copy import CopyAtRisk, LastCopyInputs, RemovalRisks, no_last_copy
 
 
 async def test_what_does_not_hold_is_waived_with_a_reason_that_the_journal_keeps(tmp_path: Path) -> None:
@@ -130,7 +130,7 @@ def test_every_option_that_waives_is_the_one_that_its_interlock_names() -> None:
         safety_checks.recent_backup(cluster_now, Ok(()), now),
         safety_checks.restorable(cluster_now, Ok(())),
         safety_checks.settled(cluster_now),
-        no_last_copy(CLUSTER, KeyRisks(keys=(KeyAtRisk("kek", "missing"),)), LastCopyInputs(leaving=(going,))),
+        no_last_copy(CLUSTER, RemovalRisks(copies=(CopyAtRisk("kek", "missing"),)), LastCopyInputs(leaving=(going,))),
         safety_checks.ca_located(Ok("")),
     ]
     assert {each.key: each.waiver for each in seen if each.waiver} == named

@@ -1,4 +1,4 @@
-"""No HSM is deleted while it may hold the last copy of a key, unless the operator accepts exactly that."""
+"""No HSM is deleted while it may hold the last copy of a key or user, unless the operator accepts exactly that."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from support.aws.memory_aws import CREATION_FAILED
 from support.cluster.plan_world import run
 from support.command_run import hsmctl
 from support.state.remembered import keep, said
+from support.sync.busy_days import tried_removals
 from support.world import CLUSTER, HSMS, NOW, hsm, three_hsms
 from support.world_faults import FAULTS, GOOD, SICK, USER, healthy
 
@@ -21,10 +22,12 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import HsmUser
+from hsmctl.state.rules.observation import Finding, Observation, Scope, keys_of
+from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.state.rules.past_check import Cell, PastCheck, PastProblem, PastReplica
-from hsmctl.sync.evidence_check import EvidenceChecks
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.last_copy import at_risk_now
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.last_copy import is_at_risk, user_remains
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 UNEQUAL = "--allow-unequal test"
@@ -150,7 +153,7 @@ def test_the_check_of_a_colleague_counts(world, lacking, code):
         says="kek differs",
         exit=1,
         keys=1,
-        replicas=tuple(PastReplica(name=name, keys=0, wrong=1) for name in lacking),
+        replicas=tuple(PastReplica(name=name, keys=0, wrong=lacking.count(name)) for name in HSMS if lacking),
         troubles=tuple(PastProblem(identity=key, replica=name, cell=Cell.MISSING) for name in lacking),
     )
     world.history.record(check, frozenset())
@@ -223,13 +226,6 @@ def test_no_password_is_asked_for(world, stored):
     assert removal(connection).unmet == ()
 
 
-def test_the_replacement_of_an_hsm_that_lacked_a_key_may_hold_its_last_copy(world, stored):
-    lacks_a_key(world)
-    report = world.hsmctl(stored).use(EvidenceChecks).check(three_hsms(), frozenset(EvidenceLevel))
-    assert at_risk_now(report, [GOOD]) == []
-    assert [key.name for key in at_risk_now(report, ["hsm-replaced"])] == ["lacking"]
-
-
 @pytest.mark.parametrize("line", [PARK, "cluster scale --to 1 --allow-outage test --allow-single-az test"])
 def test_a_plan_is_refused_if_its_first_deletion_leaves_no_host_for_the_next_key_check(world, stored, line):
     first = three_hsms().hsms[0 if line == PARK else 1]
@@ -264,3 +260,173 @@ def test_no_override_is_advised_for_a_failed_hsm_that_may_hold_a_last_copy(world
     world.estate.sick = {SICK}
     list_keys(world, "sole")
     assert "it has failed" not in planned(world, stored, f"hsm replace {SICK}").out
+
+
+A, B, C = HSMS
+EVIDENCE = ClusterEvidence(cluster_id=CLUSTER, active=HSMS, hsms=three_hsms().hsms)
+
+
+def missing(hsms=(), holders=(), **changes):
+    finding = Finding(subject=keys_of(USER), problem_id="kek", says="", is_partial=True, hsms=hsms, holders=holders)
+    return replace(finding, **changes)
+
+
+def problem(finding, reading=None, read_hsms=HSMS, read_at=NOW):
+    read_in = Observation(at=read_at, scope=Scope(hsms=read_hsms))
+    return OpenProblem(finding=finding, found_in=replace(read_in, at=NOW), reading=reading, read_in=read_in)
+
+
+RISKS_OF_REMOVING_A = {
+    "it probably lacks the key": (problem(missing((A,))), True),
+    "an HSM that may lack the key is no holder": (problem(missing((B,))), True),
+    "counted only on it": (problem(missing((B,), (A,))), True),
+    "counted on another": (problem(missing((B,), (A, C))), False),
+    "read on another": (problem(missing(), missing((B,), (A, C))), False),
+    "read on another two days ago": (problem(missing(), missing((B,), (A, C)), read_at=NOW - timedelta(2)), True),
+    "read on an HSM that is gone": (problem(missing(), missing((B, C), (A, "hsm-gone"))), True),
+    "read on one that has fallen behind since": (problem(missing((B, C)), missing((B,), (A, C))), True),
+    "counts contradict the reading": (problem(missing((A,), (B, C)), missing((B, C), (A,))), True),
+    "an HSM has joined since the reading": (problem(missing(), missing((B,), (A,)), (A, B)), True),
+    "counted on the HSM that joined": (problem(missing((B,), (A, C)), missing((B,), (A,)), (A, B)), False),
+    "it has another value": (problem(missing(), missing((A,), (B, C), is_partial=False)), True),
+    "another has its value": (problem(missing(), missing((B,), (A, C), is_partial=False)), False),
+}
+
+
+@pytest.mark.parametrize(("reported", "at_risk"), RISKS_OF_REMOVING_A.values(), ids=RISKS_OF_REMOVING_A)
+def test_a_key_is_at_risk_until_it_is_shown_on_an_hsm_that_remains(reported, at_risk):
+    assert is_at_risk(reported, [A], EVIDENCE, NOW) is at_risk
+
+
+def test_a_holder_does_not_count_if_it_is_unhealthy_was_seen_long_ago_or_may_be_the_one_deleted():
+    reported = problem(missing((B,), (A, C)))
+    assert is_at_risk(reported, [A], replace(EVIDENCE, unhealthy=(C,)), NOW)
+    assert is_at_risk(reported, [A], EVIDENCE, NOW + timedelta(days=2))
+    assert is_at_risk(reported, ["hsm-replaced"], EVIDENCE, NOW)
+
+
+def add_bob(world, hsm_ids=HSMS):
+    for hsm_id in hsm_ids:
+        users = world.consoles.cluster.users[hsm_id]
+        users["bob"] = users[USER]
+
+
+def test_counts_show_nothing_until_every_owner_is_listed_and_the_refusal_says_what_to_do(world, stored):
+    lacks_a_key(world)
+    add_bob(world)
+    line = f"hsm remove {SICK} {UNEQUAL}"
+    refused = planned(world, stored, line)
+    assert refused.code == ExitCode.CONFLICT
+    for way_forward in ("add bob to crypto_users", "Linux namespaces", "AWS Support", "--allow-last-copy"):
+        assert way_forward in refused.out
+    assert planned(world, replace(stored, crypto_users=("bob",), passwords={"bob": stored.password}), line).code == 0
+
+
+def test_an_hsm_that_is_behind_at_all_may_lack_the_key(world, stored):
+    list_keys(world, "sole", "other")
+    world.estate.keys |= {A: (2.0, 2.0), B: (0.0, 0.0), C: (1.0, 1.0)}
+    assert "Key sole" in planned(world, stored, f"hsm remove {A} {UNEQUAL}").out
+    assert planned(world, stored, f"hsm remove {C} {UNEQUAL}").code == 0
+
+
+def test_old_counts_show_nothing(world, stored):
+    lacks_a_key(world)
+    connection = world.hsmctl(stored)
+    world.estate.now = lambda: NOW - timedelta(minutes=6)
+    assert [check.key for check in removal(connection, {SafetyCheck.COUNTS: "test"}).unmet] == [SafetyCheck.LAST_COPY]
+
+
+def copy_slowly(world, stored, *, seconds, busy):
+    """A key is made after a check, and reaches every HSM so much later."""
+    if busy:
+        world.estate.keys |= {A: (500.0, 510.0) * 15, B: (505.0,) * 30, C: (510.0, 500.0) * 15}
+    list_keys(world)
+    hsmctl(world, "sync", "check", context=stored)
+    list_keys(world, "new")
+    arrival = world.clock.monotonic() + seconds
+    sleep = world.clock.sleep
+
+    def sleep_and_copy(pause):
+        sleep(pause)
+        if world.clock.monotonic() >= arrival:
+            list_keys(world, "new", coverage="full")
+
+    world.clock.sleep = sleep_and_copy
+
+
+@pytest.mark.parametrize(
+    ("seconds", "busy", "passes"), [(40, False, True), (120, False, False), (600, True, True), (3600, True, False)]
+)
+def test_a_new_key_is_awaited_but_not_for_ever(world, stored, seconds, busy, passes):
+    copy_slowly(world, stored, seconds=seconds, busy=busy)
+    assert (removal(world.hsmctl(stored)).unmet == ()) is passes
+
+
+def test_a_long_wait_for_a_new_key_does_not_stop_the_deletion(world, stored, tmp_path):
+    connection = world.hsmctl(stored, folder=tmp_path)
+    plan = removal(connection)
+    copy_slowly(world, stored, seconds=400, busy=True)
+    run(connection, plan)
+    assert SICK not in [hsm.hsm_id for hsm in world.plane.held[CLUSTER].active_hsms]
+
+
+@pytest.mark.parametrize("line", [f"hsm remove {A}", f"hsm replace {A}", PARK])
+def test_the_last_copy_of_a_user_is_guarded_even_without_a_stored_login(world, line):
+    add_bob(world, [A])
+    refused = planned(world, world.context, f"{line} {UNEQUAL}")
+    assert refused.code == ExitCode.CONFLICT
+    assert f"hsmctl user repair bob --cluster {CLUSTER}" in refused.out
+    assert planned(world, world.context, f"{line} {LAST_COPY}").code == 0
+
+
+@pytest.mark.parametrize("has_host", [True, False])
+def test_the_counts_of_users_show_where_a_user_is(world, has_host):
+    add_bob(world, [A])
+    world.estate.free_users |= {A: (1019.0, 1019.0), B: (1020.0, 1020.0), C: (1020.0, 1020.0)}
+    context = world.context if has_host else replace(world.context, clients=())
+    assert planned(world, context, f"hsm remove {A}").code == ExitCode.CONFLICT
+    assert planned(world, context, f"hsm remove {B}").code == 0
+
+
+@pytest.mark.parametrize(
+    ("roles", "remains"),
+    [
+        (("admin", "", ""), False),
+        (("admin", "admin", ""), True),
+        (("admin", "crypto-user", "crypto-user"), False),
+        (("admin", "admin", "crypto-user"), True),
+        (("admin", "admin", "admin"), False),
+        (("", "", ""), False),
+    ],
+)
+def test_a_reading_must_show_a_user_in_each_role_and_agree_that_it_differs(roles, remains):
+    users = {hsm_id: [] for hsm_id in HSMS}
+    for hsm_id, role in zip(HSMS, roles, strict=True):
+        if role:
+            users[hsm_id].append(HsmUser(name="bob", role=role, locked="false", coverage="full"))
+    assert user_remains("bob", users, [A], EVIDENCE) is remains
+
+
+def test_a_key_that_the_other_hsms_list_does_not_keep_a_dead_hsm(world, stored):
+    list_keys(world, "kek")
+    hsmctl(world, "sync", "check", context=stored)
+    world.consoles.cluster.connected.discard(SICK)
+    line = f"hsm remove {SICK} {UNEQUAL}"
+    list_keys(world)
+    assert planned(world, stored, line).code == ExitCode.CONFLICT
+    list_keys(world, "kek", coverage="full")
+    assert planned(world, stored, line).code == 0
+
+
+def test_what_the_guard_finds_counts_even_if_it_cannot_be_stored(world, stored):
+    def fail(*_):
+        raise Unreachable("history", "the disk is full")
+
+    world.history.change_memory = fail
+    list_keys(world, "sole")
+    assert planned(world, stored, f"hsm remove {SICK} {UNEQUAL}").code == ExitCode.CONFLICT
+
+
+def test_a_busy_cluster_with_slow_copies_needs_no_waiver(tmp_path):
+    tally = tried_removals(6000, tmp_path, days=3, hours=3)
+    assert tally["passed"] == tally["tries"]

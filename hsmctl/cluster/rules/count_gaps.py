@@ -11,6 +11,8 @@ from hsmctl.aws.metrics import Sample, Samples
 
 SETTLED = timedelta(minutes=15)
 """How long a difference must last until it is no copy in progress; AWS documents no time."""
+FRESH = timedelta(minutes=5)
+"""The age up to which counts describe the present."""
 _QUIET_CHANGES = 4
 """The most minutes of an hour in which a count of a quiet cluster changes."""
 

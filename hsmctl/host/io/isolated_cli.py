@@ -1,6 +1,6 @@
 """cloudhsm-cli in namespaces of a client host, in which it reaches one HSM only.
 
-A change on one HSM would make the HSMs differ, so the session can only log in and list keys.
+A change on one HSM would make the HSMs differ, so the session can only log in, and list keys and users.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from hsmctl.host.io.terminal import Terminal
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.sudo import sudo_fix
+from hsmctl.host.rules.user import HsmUser
 from hsmctl.token.login import Login
 
 _START_SECONDS = 30.0
@@ -59,7 +60,7 @@ class IsolatedCli:
                 raise Unreachable("cloudhsm-cli", f"it did not connect to {address}", "hsmctl net probe")
             terminal.deadline = deadline
             session = CliSession(dialog, self._client.files, "")
-            yield ReadingSession(serials, session, lambda login: self._log_in(session, login, name))
+            yield ReadingSession(serials, dialog, session, lambda login: self._log_in(session, login, name))
 
     def _start(self, address: str, deadline: float, stack: ExitStack) -> tuple[_TimedTerminal, CliDialog]:
         """Start it, with sudo if the host allows namespaces only to root."""
@@ -93,10 +94,17 @@ class IsolatedCli:
 class ReadingSession:
     """A running cloudhsm-cli, with the serial numbers of the HSMs that it lists."""
 
-    def __init__(self, serials: tuple[str, ...], session: CliSession, log_in: Callable[[Login], None]) -> None:
+    def __init__(
+        self, serials: tuple[str, ...], dialog: CliDialog, session: CliSession, log_in: Callable[[Login], None]
+    ) -> None:
         self.serials = serials
         self.log_in = log_in
+        self._dialog = dialog
         self._session = session
+
+    def users(self) -> tuple[HsmUser, ...]:
+        """All users; this needs no login."""
+        return read.users(self._dialog.ask("user list"))
 
     def keys(self, only: Mapping[str, str] | None = None, *, verbose: bool = True) -> tuple[ReportedKey, ...]:
         """The token keys that the user can see.

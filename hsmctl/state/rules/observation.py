@@ -111,7 +111,7 @@ class Finding:
     hsms: tuple[str, ...] = ()
     """The HSMs on which it is wrong; a guess unless they were read."""
     holders: tuple[str, ...] = ()
-    """The HSMs on which the key was read with its usual value."""
+    """The HSMs on which the key was read with its usual value, or that counts of every owner show to have it."""
     details: object = None
     """Its evidence and next steps, as JSON values."""
 

@@ -1,40 +1,40 @@
-"""Whether HSMs that are to be removed may hold the last copy of a key.
+"""Whether HSMs that are to be removed may hold the last copy of a key or user.
 
 Equal counts prove nothing: an HSM that has the only copy of one key and lacks another has as many keys as the others.
-AWS reports that a key is not on every HSM, but not where it is. So such a key is at risk unless the evidence shows that
-the removed HSMs lack it, or that a remaining one has it.
+AWS reports that a key or user is not on every HSM, but not where it is. So it is at risk until it is shown to be on an
+HSM that remains: by a reading of each HSM, or by counts that cover every owner. A guess shows nothing.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from datetime import datetime
 from urllib.parse import quote
 
 from hsmctl.base.evidence import Grade
-from hsmctl.base.text_format import instant
+from hsmctl.base.text_format import instant, shell_word, some
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.state.rules.observation import Topic
+from hsmctl.cluster.rules.safety_checks import LAST_COPY_WAIVER
+from hsmctl.host.rules.user import FULL, HsmUser, Trouble
+from hsmctl.state.rules.observation import RECENT, Finding, Topic
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import (
-    COPYING,
-    CoverageFinding,
+    USER_METRIC,
+    ClusterEvidence,
     EvidenceKind,
     EvidenceLevel,
     EvidenceSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
-from hsmctl.sync.rules.evidence.stored_findings import from_details
+from hsmctl.sync.rules.sightings import KeyIndex, seen_key
 
-LAST_COPY_WAIVER = "--allow-last-copy"
 UNCHECKED_WAIVER = "--allow-unequal"
-_ABSENT = (MISSING, LOST, HALF_DELETED)
 _SAME_VALUE = ("attributes", "sharing")
 """The causes with which every HSM has the key's value."""
-_MOST_NAMED_KEYS = 3
+_MOST_NAMED = 3
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -44,50 +44,104 @@ class LastCopyInputs(Inputs):
     leaving: tuple[str, ...]
     """The HSM of the step, and those that later steps delete."""
     keys: tuple[str, ...] = ()
-    """The percent-encoded names of the keys at risk; a waiver covers these and no others."""
+    """The percent-encoded names of the keys and users at risk; a waiver covers these and no others."""
     unchecked_reason: str = ""
     """The operator's reason for going on if the keys cannot be checked."""
 
 
 @dataclass(frozen=True, slots=True)
-class KeyAtRisk:
-    """A key that may be lost, and the finding that shows it."""
+class CopyAtRisk:
+    """A key or user that may be lost, and the finding that shows it."""
 
     name: str
     says: str
+    is_user: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class KeyRisks:
-    """What is known about the keys of the HSMs that are removed."""
+class RemovalRisks:
+    """What is known about the keys and users of the HSMs that are removed."""
 
-    keys: tuple[KeyAtRisk, ...] = ()
+    copies: tuple[CopyAtRisk, ...] = ()
     basis: str = ""
-    """What was checked, or why no check was run."""
+    """What was checked, and what was not."""
     failure: str = ""
     """Why a check that should have run has not seen the keys of every HSM."""
+    unlisted_owners: tuple[str, ...] = ()
+    obstacle: str = ""
+    """Why the HSMs were not read one by one."""
 
 
-def at_risk_now(report: CoverageReport, leaving: Collection[str]) -> list[KeyAtRisk]:
-    """The keys of a new check whose last copy may be on these HSMs."""
-    remaining = {*report.evidence.active} - {*leaving}
-    if not {*leaving} <= report.evidence.zones.keys():
-        remaining = set()  # CloudHSM replaced one, and its replacement is deleted instead
-    risky = (finding for finding in report.findings if _is_at_risk(finding, leaving, remaining))
-    return [KeyAtRisk(finding.name, finding.sentence) for finding in risky]
+def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, leaving: int) -> list[OpenProblem]:
+    """The problems of keys and users that only some HSMs hold, or hold in that form.
+
+    What a client host finds on all HSMs that it reaches is left out, if those are more than are `leaving`.
+    """
+    if (evidence.connected or 0) <= leaving:
+        evidence = replace(evidence, keys=None, users=None)
+    even_keys = KeyIndex(seen_key(key) for key in evidence.keys or () if key.coverage == FULL and not key.differing)
+    even_users = {user.name for user in evidence.users or () if not user.troubles}
+
+    def is_uneven(finding: Finding) -> bool:
+        if finding.subject.topic is Topic.USERS:
+            return finding.cause == Trouble.ROLE or (finding.is_partial and finding.name not in even_users)
+        if finding.is_partial and finding.key and finding.key.reference:
+            return not even_keys.same_as(finding.key)
+        return finding.subject.topic is Topic.KEYS and finding.cause not in _SAME_VALUE
+
+    return [problem for problem in problems if not problem.vanished_in and is_uneven(problem.finding)]
 
 
-def at_risk_earlier(problems: Sequence[OpenProblem], leaving: Collection[str]) -> Iterator[KeyAtRisk]:
-    """The same for open problems. HSMs may have joined since, so none is taken to have a key."""
+def is_at_risk(problem: OpenProblem, leaving: Collection[str], evidence: ClusterEvidence, now: datetime) -> bool:
+    """Whether nothing of the last day shows that a healthy HSM which remains has this uneven key or user."""
+    if now - problem.found_in.at > RECENT:
+        return True
+    holders = {*problem.finding.holders}
+    reading = problem.reading
+    if reading and problem.read_in and now - problem.read_in.at <= RECENT:
+        read_hsms = {*problem.read_in.scope.hsms}
+        without_other_value = {*reading.holders}
+        if reading.is_partial:
+            without_other_value.update(reading.hsms, {*leaving} - read_hsms)
+        if not without_other_value.issuperset(leaving):
+            return True
+        # Counts speak only for HSMs that joined later, and an HSM that they suspect may have lost it since.
+        holders = (holders - read_hsms) | ({*reading.holders} - {*problem.finding.hsms})
+    return holders.isdisjoint(_remaining(evidence, leaving))
+
+
+def user_remains(
+    name: str, users: Mapping[str, Sequence[HsmUser]], leaving: Collection[str], evidence: ClusterEvidence
+) -> bool:
+    """Whether the listings of single HSMs show an uneven user, in each of its roles, on an HSM that remains."""
+    roles = {hsm_id: user.role for hsm_id, listed in users.items() for user in listed if user.name == name}
+    all_roles = {*roles.values()}
+    if not roles or (len(roles) == len(users) and len(all_roles) == 1 and not evidence.degraded):
+        return False  # they contradict the listing of the whole cluster
+    return all_roles == {roles[hsm_id] for hsm_id in _remaining(evidence, leaving) & roles.keys()}
+
+
+def _remaining(evidence: ClusterEvidence, leaving: Collection[str]) -> set[str]:
+    if not {*leaving} <= {hsm.hsm_id for hsm in evidence.hsms}:
+        return set()  # CloudHSM replaced one, and its replacement is deleted instead
+    return {*evidence.active} - {*leaving, *evidence.unhealthy}
+
+
+def copies_at_risk(
+    problems: Sequence[OpenProblem], report: CoverageReport, leaving: Collection[str], began: datetime
+) -> Iterator[CopyAtRisk]:
+    """These problems by name; if no users were listed, also counts in which every remaining HSM lacks one."""
     for problem in problems:
-        stored = problem.reading or problem.finding
-        if stored.subject.topic is not Topic.KEYS or problem.vanished_in:
-            continue
-        if problem.reading and stored.is_partial and {*leaving} <= {*stored.hsms}:
-            continue
-        finding = from_details(stored.details)
-        if finding is None or _is_at_risk(finding, leaving, ()):
-            yield KeyAtRisk(stored.name or stored.says, f"{stored.says} (seen {instant(problem.found_in.at)})")
+        finding = problem.finding
+        says = finding.says
+        if problem.found_in.at < began:
+            says += f" (seen {instant(problem.found_in.at)})"
+        name = finding.key.label if finding.key else ""
+        yield CopyAtRisk(name or finding.name or finding.says, says, finding.subject.topic is Topic.USERS)
+    for gap in report.findings:
+        is_unexplained = gap.kind is EvidenceKind.COUNT and gap.name == USER_METRIC and report.evidence.users is None
+        if is_unexplained and gap.hsms and {*gap.hsms} >= _remaining(report.evidence, leaving):
+            yield CopyAtRisk("", gap.sentence, is_user=True)
 
 
 def why_incomplete(report: CoverageReport, leaving: Collection[str]) -> str:
@@ -108,23 +162,24 @@ def why_incomplete(report: CoverageReport, leaving: Collection[str]) -> str:
     return ""
 
 
-def no_last_copy(cluster_id: str, risks: KeyRisks, inputs: LastCopyInputs) -> Precondition:
-    """No key is known to be only on the HSMs that are removed."""
-    names = tuple(sorted({quote(key.name, safe="", errors="replace") for key in risks.keys}))
+def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -> Precondition:
+    """No key or user is known to be only on the HSMs that are removed."""
+    names = tuple(sorted(set(map(_stored_name, risks.copies))))
+    kinds = sorted({"user" if copy.is_user else "key" for copy in risks.copies}) or ["key"]
     base = Precondition(
         key=SafetyCheck.LAST_COPY,
-        what="no key is known to be only on the HSMs to be removed",
-        problem="an HSM to be removed may hold the last copy of a key",
+        what="no key or user is known to be only on the HSMs to be removed",
+        problem=f"an HSM to be removed may hold the last copy of a {' and of a '.join(kinds)}",
         holds=False,
         grade=Grade.INFERRED,
         inputs=replace(inputs, keys=names).stored(),
     )
     check = f"hsmctl sync check {cluster_id}"
-    if risks.keys:
-        sentences = [key.says for key in risks.keys[:_MOST_NAMED_KEYS]]
-        if more := len(risks.keys[_MOST_NAMED_KEYS:]):
+    if risks.copies:
+        sentences = [copy.says for copy in risks.copies[:_MOST_NAMED]]
+        if more := len(risks.copies[_MOST_NAMED:]):
             sentences.append(f"and {more:,} more")
-        fix = f"follow the steps of {check}, or {LAST_COPY_WAIVER} REASON if you accept losing these keys"
+        fix = "; or ".join(_ways_forward(cluster_id, risks))
         return replace(base, why="; ".join(sentences), fix=fix, waiver=LAST_COPY_WAIVER)
     if risks.failure:
         unknown = replace(
@@ -152,17 +207,20 @@ def with_earlier_waiver(repeated: Precondition, planned: Precondition) -> Precon
     return replace(repeated, fix=fix)
 
 
-def _is_at_risk(finding: CoverageFinding, leaving: Collection[str], remaining: Collection[str]) -> bool:
-    if finding.cause == COPYING:
-        return True  # counts and logs are too late to show where a new key is
-    if finding.kind is not EvidenceKind.KEY or finding.severity is not EvidenceSeverity.DRIFT:
-        return False
-    if finding.cause not in _ABSENT:
-        return finding.cause not in _SAME_VALUE
-    if {*leaving} <= {*finding.hsms}:
-        return False
-    # Without an HSM that is known to lack the key, the evidence says nothing about the others.
-    if not finding.hsms:
-        return True
-    holders = {*remaining} - {*finding.hsms, *finding.candidates}
-    return not holders
+def _stored_name(copy: CopyAtRisk) -> str:
+    name = quote(copy.name, safe="", errors="replace")
+    return f"user:{name}" if copy.is_user else name
+
+
+def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
+    if users := [copy.name for copy in risks.copies if copy.is_user and copy.name]:
+        yield f"first run hsmctl user repair {shell_word(users[0])} --cluster {cluster_id}"
+    else:
+        yield f"follow the steps of hsmctl sync check {cluster_id}"
+    if not all(copy.is_user for copy in risks.copies):
+        if risks.obstacle and risks.unlisted_owners:
+            yield f"add {some(risks.unlisted_owners)} to crypto_users and store their passwords"
+        if risks.obstacle:
+            yield f"let hsmctl read each HSM ({risks.obstacle})"
+        yield f"ask AWS Support (hsmctl sync evidence {cluster_id} --out case.json)"
+    yield f"{LAST_COPY_WAIVER} REASON if you accept the loss"

@@ -162,6 +162,8 @@ class CoverageFinding:
     """The HSMs on which it is wrong."""
     candidates: tuple[str, ...] = ()
     """Other HSMs on which it may be wrong."""
+    holders: tuple[str, ...] = ()
+    """The HSMs that have the key or user, if recent counts that cover every owner show that."""
     certainty: Certainty = Certainty.UNKNOWN
     since: datetime | None = None
     """The earliest time at which it is known to have been wrong."""
@@ -353,5 +355,10 @@ class ClusterEvidence:
         """Whether the keys of every crypto user were listed."""
         if self.users is None or self.keys is None or (self.total or 0) > len(self.keys):
             return False
-        others = (user for user in self.users if user.name not in map(str.lower, self.as_users))
-        return all(user.role == Role.ADMIN or user.role.startswith("internal") for user in others)
+        return not self.unlisted_owners
+
+    @property
+    def unlisted_owners(self) -> tuple[str, ...]:
+        """The users who can own keys and did not log in."""
+        others = (user for user in self.users or () if user.name not in map(str.lower, self.as_users))
+        return tuple(user.name for user in others if user.role != Role.ADMIN and not user.role.startswith("internal"))

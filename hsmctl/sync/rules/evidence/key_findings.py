@@ -119,6 +119,7 @@ def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence)
         cause=location.cause,
         hsms=location.hsms,
         candidates=location.candidates,
+        holders=() if material else location.holders,
         certainty=location.certainty,
         since=location.since,
         effect="Operations with the key can fail, and removing an HSM can destroy its last copy.",

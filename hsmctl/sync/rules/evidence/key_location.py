@@ -14,7 +14,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.audit_log import OPCODES, gaps
-from hsmctl.cluster.rules.count_gaps import SETTLED, CountGaps, odd_ones
+from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED, CountGaps, odd_ones
 from hsmctl.cluster.rules.lasting_gaps import LastingGap
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.sync.rules.evidence.cluster_evidence import Certainty, Clue, ClusterEvidence, KeyAge, minute
@@ -24,8 +24,6 @@ from hsmctl.sync.rules.evidence.key_events import LoggedKey, handle_of, logged_k
 MISSING = "missing"
 LOST = "lost"
 HALF_DELETED = "half deleted"
-_FRESH = timedelta(minutes=5)
-"""The age up to which counts describe the present."""
 _SAME_TIME = timedelta(minutes=5)
 """How far the minute of a count can be from the time of the log entry about the same change."""
 _COUNTED_WITHIN = timedelta(minutes=3)
@@ -40,6 +38,7 @@ class KeyLocation:
     """The HSMs that lack it; empty if they cannot be named."""
     candidates: tuple[str, ...]
     """Other HSMs that may lack it."""
+    holders: tuple[str, ...]
     certainty: Certainty
     cause: str
     """missing, lost or half deleted."""
@@ -106,6 +105,7 @@ class KeyLocator:
         return KeyLocation(
             hsms=tuple(sorted(hsms)),
             candidates=tuple(sorted(candidates - hsms)),
+            holders=tuple(sorted(self._holders(counts) - hsms)),
             certainty=_certainty(hsms, candidates, certain=certain),
             cause=cause,
             since=min(logged.deleted.values(), default=_not_before_creation(gap_since, logged, age)),
@@ -152,6 +152,19 @@ class KeyLocator:
             return by_logs, behind, False
         return set(), behind | by_logs | logged.failed, False
 
+    def _holders(self, counts: CountGaps | None) -> set[str]:
+        """The fullest HSMs, if they have every missing key: another is behind by all, or they count all listed keys."""
+        evidence = self._evidence
+        if counts is None or evidence.at is None or evidence.at - counts.at > FRESH:
+            return set()
+        if not (evidence.sees_every_hsm and evidence.sees_every_key) or self._history.trend.smallest > 1:
+            return set()
+        counts_every_key = max(counts.counts.values()) == sum(key.token for key in evidence.keys or ())
+        gaps_show_every_key = self._history.is_quiet and sum(counts.gaps.values()) >= self._missing
+        if max(counts.gaps.values()) == self._missing or (counts_every_key and gaps_show_every_key):
+            return {hsm_id for hsm_id, gap in counts.gaps.items() if not gap}
+        return set()
+
     def _has_lost(self, hsm_id: str, logged: LoggedKey, age: KeyAge, counts: CountGaps | None) -> bool:
         """Whether the HSM had the key and logged no deletion."""
         fell = counts is not None and counts.fell(hsm_id) and self._missing == counts.gaps[hsm_id]
@@ -182,7 +195,7 @@ class KeyLocator:
         """Whether a check of 15 minutes ago or more listed the same keys, and the gaps have been steady since."""
         counts = self._counts
         now = self._evidence.at
-        if counts is None or now is None or now - counts.at > _FRESH:
+        if counts is None or now is None or now - counts.at > FRESH:
             return False
         if self._history.trend.smallest > 1 or (self._has_new_keys and sum(map(bool, counts.gaps.values())) > 1):
             return False  # a gap may be that of keys on their way

@@ -155,6 +155,7 @@ def stored_finding(finding: CoverageFinding, subject: Subject, *, detailed: bool
         is_partial=finding.cause in (MISSING, LOST, HALF_DELETED, COPYING) or Trouble.COVERAGE in finding.troubles,
         is_new=finding.cause == COPYING,
         hsms=finding.hsms,
+        holders=finding.holders,
         details=to_details(finding) if detailed else None,
     )
 

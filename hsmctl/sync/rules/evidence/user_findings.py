@@ -8,7 +8,7 @@ from datetime import datetime
 
 from hsmctl.base.text_format import shell_word
 from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, MissedChange, gaps, missed
-from hsmctl.cluster.rules.count_gaps import odd_ones
+from hsmctl.cluster.rules.count_gaps import FRESH, odd_ones
 from hsmctl.host.rules.user import HsmUser, Role, Trouble
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     USER_METRIC,
@@ -24,6 +24,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     minute,
     some_hsms,
 )
+from hsmctl.sync.rules.evidence.count_history import CountHistory
 
 _ATTEMPTS = 5
 """Failed logins that lock a user (user guide, cloudhsm_cli-login)."""
@@ -83,6 +84,7 @@ def _finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[MissedC
         cause=troubles[0],
         troubles=troubles,
         hsms=hsms,
+        holders=_holders(user, evidence),
         certainty=certainty,
         since=since,
         clues=(_listing_clue(user, evidence), *clues),
@@ -148,6 +150,16 @@ def _hsms_without_users(evidence: ClusterEvidence) -> tuple[str, ...]:
         return ()
     slots_without_users = min(free_slots.values(), default=0) + _missing_users(evidence)
     return tuple(sorted(hsm_id for hsm_id, slots in free_slots.items() if slots == slots_without_users))
+
+
+def _holders(user: HsmUser, evidence: ClusterEvidence) -> tuple[str, ...]:
+    """The HSMs with the fewest free slots, if recent counts show that they have every user."""
+    if Trouble.COVERAGE not in user.troubles or Trouble.ROLE in user.troubles or not _hsms_without_users(evidence):
+        return ()
+    counts = CountHistory(evidence, USER_METRIC).last_minute()
+    if counts is None or evidence.at is None or evidence.at - counts.at > FRESH:
+        return ()
+    return tuple(hsm_id for hsm_id, gap in counts.gaps.items() if not gap)
 
 
 def _locks(user: HsmUser, logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[str, datetime]:
