@@ -16,10 +16,8 @@ from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.state.recall import recall_problems
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.last_copy import at_risk_earlier, at_risk_now
 from hsmctl.sync.rules.time_limits import comparison_seconds, each_hsm_seconds
 
 MINUTE = timedelta(minutes=1)
@@ -249,10 +247,10 @@ def test_a_new_key_blocks_the_removal_of_every_hsm(world, leaving):
     world.estate.keys |= {hsm_id: [5.0] * 29 + [6.0] for hsm_id in HSMS[::2]}
     report = report_of(world)
     assert report.exit_code == ExitCode.PARTIAL
-    assert at_risk_now(report, [leaving])
-    assert list(at_risk_earlier(recall_problems(world.history, three_hsms(), NOW), [leaving]))
+    removal = ("hsm", "remove", leaving, "--allow-unequal", "test", "--dry-run")
+    assert "may hold the last copy" in hsmctl(world, *removal).out
     world.history.memories.clear()
-    assert list(at_risk_earlier(recall_problems(world.history, three_hsms(), NOW), [leaving])), "only its verdict"
+    assert "may hold the last copy" in hsmctl(world, *removal).out, "only its verdict"
 
 
 def test_default_time_limits_grow_with_the_hsms():

@@ -10,9 +10,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction, so
 
 _NOT_PRESCRIBED = "AWS does not prescribe this."
 _IF_IT_LACKS = "If the new HSM lacks it too, keep the hold, and add another or wait for AWS Support."
-_IF_REFUSED = (
-    "If it is refused while CloudWatch has too few key counts of the new HSM, wait some minutes and repeat it."
-)
+_IF_REFUSED = "It is refused until a reading of each HSM, or counts of every owner's keys, show the key on another."
 
 
 def replacement_steps(cluster: str, zones: Mapping[str, str], *, is_listed: bool = True) -> tuple[NextStep, ...]:
