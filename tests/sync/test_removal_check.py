@@ -143,7 +143,9 @@ def test_a_new_check_does_not_clear_the_keys_of_another_user(world, stored):
     assert planned(world, stored, f"hsm remove {SICK}").code == ExitCode.CONFLICT
 
 
-@pytest.mark.parametrize(("lacking", "code"), [((), ExitCode.CONFLICT), ((SICK,), 0), ((GOOD,), ExitCode.CONFLICT)])
+@pytest.mark.parametrize(
+    ("lacking", "code"), [((), ExitCode.CONFLICT), ((SICK,), 0), ((GOOD,), 0), (HSMS[::2], ExitCode.CONFLICT)]
+)
 def test_the_check_of_a_colleague_counts(world, lacking, code):
     key = Identity(ObjectClass.SECRET, b"", b"kek")
     check = PastCheck(

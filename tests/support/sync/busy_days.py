@@ -109,6 +109,7 @@ class BusyDay:
             self.second = {hsm_id: self.chance.uniform(0, MINUTE) for hsm_id in ALL_HSMS}
         self.published: dict[str, list[tuple[float, Sample]]] = {hsm_id: [] for hsm_id in ALL_HSMS}
         self.counted_minutes = 0
+        self.listed_at: dict[str, float] = {}
         self.counts_by_itself = False
 
     def _moments(self, rate: int, end: float) -> Iterator[float]:
@@ -266,10 +267,20 @@ class BusyDay:
         return connection.use(EvidenceChecks)
 
     def listing(self, *, every_key: bool) -> tuple[ReportedKey, ...]:
-        keys = {OLD_KEY.reference: OLD_KEY}
-        for reference in self.lacking(every_key=every_key):
-            keys[reference] = ReportedKey(reference=reference, label=f"key-{reference}", coverage="inconsistent")
-        return tuple(keys.values())
+        """The keys on their way, and for ten minutes more those that were listed so; no others can matter."""
+        now = self.world.clock.monotonic()
+        lacking = self.lacking(every_key=every_key)
+        self.listed_at = {reference: at for reference, at in self.listed_at.items() if now - at < 10 * MINUTE}
+        self.listed_at |= dict.fromkeys((OLD_KEY.reference, *lacking), now)
+        return tuple(
+            ReportedKey(
+                reference=reference,
+                label=f"key-{reference}",
+                coverage="inconsistent" if reference in lacking else "full",
+            )
+            for reference in self.listed_at
+            if reference in (OLD_KEY.reference, *lacking) or self._change(int(reference, 16) - 2).step > 0
+        )
 
     def _plan_loss(self, now: float, smallest_gap: int, *, every_key: bool) -> None:
         """One key; where counts cannot show that, as many of another user's as the last check said that it can see."""
