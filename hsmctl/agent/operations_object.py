@@ -57,7 +57,8 @@ def read(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dic
     handle = find_handle(module, session, reference, any_equal=reference.get("class") != _CKO_DATA)
     names = _PUBLIC_VALUES[reference["class"]]
     values = module.reader(session).attributes(handle, [_NUMBERS[name] for name in names]) if names else []
-    return {"values": {name: value.hex() for name, value in zip(names, values, strict=True) if value is not None}}
+    named_values = zip(names, values)  # noqa: B905 - Python 3.9 has no `strict`
+    return {"values": {name: value.hex() for name, value in named_values if value is not None}}
 
 
 def wrap(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:

@@ -15,6 +15,7 @@ import pytest
 from slow.key_table import certifies, generates_secret, key, rows, same, signs, table
 from slow.scratch_host import on_scratch_host
 from support.forked_runs import data, hsmctl, own_lab, require, shell
+from support.lab.rehearsal import rehearsal
 from support.token.other_tokens import TOKENS, Entry, entry_text, nss
 
 from hsmctl.lab.hsm.softhsm import module_path
@@ -65,6 +66,20 @@ def test_every_verb_and_key_type(mode):
         results = table(f"lab, {mode}", [*rows(), *only_in_a_lab])
     assert {name for name, result in results.items() if result != "done"} == REFUSED[mode]
     assert all(results[name].startswith("refused beforehand") for name in REFUSED[mode])
+
+
+def test_every_verb_and_key_type_through_a_client_host_of_the_cluster():
+    more = [
+        ("rename, set, rotate, disable, enable, delete", lambda: changes(confirmation)),
+        ("bench", lambda: key(f"bench --seconds 50ms --confirm {confirmation}")),
+        ("token doctor", lambda: hsmctl("token doctor")),
+        ("kms key import", lambda: hsmctl("kms key import --from data --alias data --expires 30d --yes")),
+    ]
+    with rehearsal("--hsms 2 --seed-keys 0 --delay 0 --mode FIPS"):
+        confirmation = data("cluster list", "[0].cluster_id")[-6:]
+        hsmctl("sync canary")
+        results = table("the cluster's token on app1", [*rows(), *more])
+    assert {name for name, result in results.items() if result != "done"} == REFUSED["FIPS"]
 
 
 def new_softhsm() -> str:

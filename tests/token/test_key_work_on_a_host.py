@@ -27,6 +27,8 @@ from hsmctl.token.io.remote_agent import MODULES, open_remote
 
 NAME = f"python3.{sys.version_info.minor}"
 PACKAGES = Path(f"host/.local/share/hsmctl/{NAME}/lib/{NAME}/site-packages")
+PYENV = Path.home() / ".pyenv" / "versions"
+OWN_ENVIRONMENT = dict(os.environ)
 LOSES_AN_ANSWER = """
 import os, subprocess, threading
 shell = subprocess.Popen("sh", stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
@@ -113,12 +115,34 @@ def test_without_the_package_keys_are_listed_and_the_error_says_how_to_install_i
     hsmctl("key mac mac message --out out")
 
 
+def old_python(version):
+    """A Python of pyenv, or one on the PATH."""
+    python = next(PYENV.glob(f"{version}.*/bin/python3"), None) or shutil.which(f"python{version}")
+    if not python:
+        pytest.skip(f"Python {version} is not installed")
+    return python
+
+
 @pytest.mark.slow
-def test_the_printed_commands_install_the_package(relay):
-    configure(python_without_packages())
+def test_python_3_9_lists_and_shows_keys(relay):
+    hsmctl("key generate ec --label signer")
+    configure(old_python("3.9"))
+    hsmctl("key list", says="signer")
+    hsmctl("key show signer", says="signer")
+    hsmctl("key sign signer message --out out", (2,), "needs Python 3.10 or newer")
+
+
+@pytest.mark.slow
+def test_python_3_10_encrypts_after_the_printed_commands_have_installed_the_package(relay):
+    configure(old_python("3.10"))
     refusal = hsmctl("key generate aes --label new", (2,)).err
-    shell(refusal.partition("run as the same user: ")[2], HOME=str(Path("host").absolute()))
-    hsmctl("key generate aes --label new")
+    commands = refusal.partition("run as the same user: ")[2].replace("~", str(Path("host").absolute()))
+    subprocess.run(commands, shell=True, env=OWN_ENVIRONMENT, check=True)  # with the settings of pip
+    hsmctl("key generate aes --label new --for data")
+    os.truncate("message", 3_000_000)
+    hsmctl("key encrypt new message --algorithm aes-ctr --out encrypted")
+    hsmctl("key decrypt new encrypted --algorithm aes-ctr --out plain")
+    assert Path("plain").read_bytes() == Path("message").read_bytes()
 
 
 def test_the_python_that_has_the_package_is_chosen(relay):
