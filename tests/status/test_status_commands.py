@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.command_run import SCRATCH, Ran, hsmctl
 from support.host.memory_clients import HangingConsoles
 from support.screens.operation_world import OTHER, with_operation
-from support.world import CLUSTER, HSMS, NOW, World, customer_ca, three_hsms
+from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, World, customer_ca, three_hsms
 
 from hsmctl.aws.cluster import Certificates
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
@@ -133,7 +133,7 @@ def test_an_account_without_clusters_has_no_problems() -> None:
     here = world()
     here.plane.held.clear()
     ran = status(here)
-    assert (ran.code, ran.out.splitlines()[0]) == (ExitCode.OK, "✓ No clusters found")
+    assert (ran.code, ran.out.splitlines()[0]) == (ExitCode.OK, f"✓ No clusters found in {REGION}, account {ACCOUNT}")
 
 
 def test_another_account_than_the_contexts_is_denied() -> None:

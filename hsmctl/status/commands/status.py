@@ -23,6 +23,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cluster.cluster_table import unmatched_tables
 from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.connection import Connection
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
@@ -513,7 +514,13 @@ def noun(
     shown = document(results, host=host)
     session.out.risk = _risks(results)
     names = dict.fromkeys(result.region.name for result in results)
-    code = session.show(VIEW, shown, region=",".join(names), code=shown.exit)
+    if not (shown.clusters or shown.unread or shown.unfinished):
+        locations = session.locations((reader.context, reader.name) for reader in readers)
+        shown = replace(shown, says=f"No clusters found in {locations}")
+    warnings: tuple[str, ...] = ()
+    if not contexts:
+        warnings = unmatched_tables(session.connection.context, session.connection.account.listed_so_far())
+    code = session.show(VIEW, shown, region=",".join(names), warnings=warnings, code=shown.exit)
     if shown.clusters and not contexts:
         _advise_client_host(session)
     return code

@@ -18,6 +18,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import ended_after
 from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cluster.cluster_table import unmatched_tables
 from hsmctl.connection import is_stored
 from hsmctl.sync.check_sources import compares_tokens, has_evidence, plain_levels
 from hsmctl.sync.evidence_check import EvidenceChecks
@@ -169,6 +170,7 @@ def check_evidence(
     code = report.exit_code
     if options.full_scope and not report.full_scope and code is ExitCode.OK:
         code = ExitCode.PARTIAL
+    warnings += unmatched_tables(session.connection.context, session.connection.account.listed_so_far())
     shown_code = session.show(
         COVERAGE,
         coverage_document(report, evidence_levels, session),
