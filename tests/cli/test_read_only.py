@@ -153,13 +153,14 @@ RUNS += [(verb, arguments, WorldWithoutFirstCheck) for verb, arguments, _ in RUN
 def test_a_read_only_context_refuses_a_change(verb, arguments, new_world, files, tmp_path, monkeypatch):
     monkeypatch.chdir(files)
     world = new_world()
+    world.plane.clusters()  # the first listing completes the description
     clusters = dict(world.plane.held)
     context = replace(
         aws_context(),
         read_only=True,
         canary=True,
         clients=(ClientEntry(name="app1", host="app1.internal"),),
-        tokens=(TokenEntry(name="hsm", module="libcloudhsm_pkcs11.so", cluster=CLUSTER),),
+        tokens=(TokenEntry(name="hsm", module="libsofthsm2.so"),),
     )
     ran = hsmctl(world, *f"{verb} {arguments} --break-glass urgent".split(), context=context, folder=tmp_path)
     assert "the context is read-only" in ran.err
