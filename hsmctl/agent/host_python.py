@@ -41,7 +41,7 @@ def install_advice() -> str:
     if _RUNNING < _FOR_PACKAGE:
         python = "python3.11"
         folder = f"{_FOLDER}/{python}"
-        before = f"install {python} (a client's setting python must then name it), and "
+        before = f"install {python} (if the client has the setting python, change it too), and "
     elif PathFinder.find_spec("ensurepip") is None:  # Debian packages it separately
         before = f"install the package {_NAME}-venv, and "
     install = f"{folder}/bin/pip install --force-reinstall '{REQUIREMENT}'"

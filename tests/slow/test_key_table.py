@@ -75,7 +75,8 @@ def test_every_verb_and_key_type_through_a_client_host_of_the_cluster():
         ("token doctor", lambda: hsmctl("token doctor")),
         ("kms key import", lambda: hsmctl("kms key import --from data --alias data --expires 30d --yes")),
     ]
-    with rehearsal("--hsms 2 --seed-keys 0 --delay 0 --mode FIPS"):
+    with rehearsal("--hsms 2 --seed-keys 0 --delay 0 --mode FIPS") as lab:
+        lab.add_settings("canary = true")
         confirmation = data("cluster list", "[0].cluster_id")[-6:]
         hsmctl("sync canary")
         results = table("the cluster's token on app1", [*rows(), *more])

@@ -154,6 +154,8 @@ class ClientSettings:
     """Whether its files are changed with sudo."""
     exec: str | None = None
     """The program that reaches the host instead of SSH; its arguments are left out, because they may be secret."""
+    python: str | None = None
+    """The Python that runs the token agent; null if hsmctl searches for one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -303,6 +305,7 @@ def _client(entry: ClientEntry) -> ClientSettings:
         cli=entry.cli or None,
         config_folder=entry.config_folder or None,
         sudo=entry.sudo,
+        python=entry.python or None,
         exec=entry.exec[0] if entry.exec else None,
     )
 
