@@ -88,7 +88,9 @@ def _found(finding: Finding, look: Observation, earlier: OpenProblem | None) -> 
         return earlier  # the earlier cause may be on an HSM that it did not reach
     if look.scope.method is Method.READING:
         return replace(problem, reading=finding, read_in=look)
-    if earlier and not earlier.vanished_in and earlier.finding.is_partial == finding.is_partial:
+    if earlier is None or earlier.vanished_in or earlier.finding.is_partial != finding.is_partial:
+        return problem
+    if finding.is_partial or finding.cause == earlier.finding.cause:
         return replace(problem, reading=earlier.reading, read_in=earlier.read_in)
     return problem
 
@@ -131,14 +133,20 @@ def compact(memory: Memory) -> Memory:
         return memory
     now = observations[-1].at
     needed_for: dict[int, set[str]] = defaultdict(set)
+    found_at = {}
     for problem in unclosed(observations):
+        found_at[problem.finding.problem_id] = problem.found_in.position
         for source in (problem.found_in, problem.read_in, problem.deleted_in, problem.vanished_in, problem.lost_in):
             needed_for[id(source)].add(problem.finding.problem_id)
     newest = {_kind(look): look for look in observations}
     kept = []
     for look in observations:
         problem_ids = needed_for[id(look)]
-        findings = tuple(finding for finding in look.findings if finding.problem_id in problem_ids)
+        findings = tuple(
+            finding
+            for finding in look.findings
+            if finding.problem_id in problem_ids or found_at.get(finding.problem_id, look.position) < look.position
+        )
         if newest[_kind(look)] is look and (problem_ids or look.key_count or now - look.at <= _KEPT):
             kept.append(replace(look, findings=findings))
         elif problem_ids:
