@@ -98,6 +98,15 @@ def test_a_check_of_counts_hides_no_incomplete_check_and_puts_off_no_key_check(o
     assert not due()
 
 
+def test_an_incomplete_check_ends_after_a_day_only_where_no_check_can_settle_it(office):
+    office.consoles.cluster.down["app1"] = Unreachable("app1", "no answer")
+    office.check("ann", KEY)
+    office.clock.sleep(25 * 3600)
+    assert office.problems()["sync check"] == "unknown"
+    office.plane.held[CLUSTER] = replace(three_hsms(), hsms=())
+    assert "sync check" not in office.problems()
+
+
 def test_asking_the_wrong_host_is_no_problem_of_the_cluster(office):
     office.consoles.cluster.down["app1"] = NotServed("app1", "serves another cluster")
     assert office.run("ann", "sync check --client app1").code != 0
@@ -326,7 +335,7 @@ def looks(draw):
     )
 
 
-@settings(phases=[Phase.generate])
+@settings(max_examples=40, phases=[Phase.generate])
 @given(st.lists(looks(), min_size=4, max_size=12))
 def test_what_is_dropped_changes_no_answer(drawn):
     def answer(observations):

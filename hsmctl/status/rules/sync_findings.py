@@ -194,6 +194,8 @@ def of_last_check(facts: Facts, troubled_clients: set[str]) -> Iterator[Problem]
     results = []
     for problem in filter(_is_about_check, facts.open_problems):
         gap = from_details(problem.finding.details)
+        if gap and problem.standing is Standing.OLD and not (facts.clients and facts.cluster.hsms):
+            continue  # the host or the HSMs that it could not read are gone
         which = "last" if problem.found_in is last else "earlier"
         result = replace(
             _of_sentence(problem, facts), brief=problem.found_in.verdict, says=f"{which} {problem.finding.says}"

@@ -14,6 +14,7 @@ from hsmctl.sync.replica_cli_check import ReplicaCliChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS, each_hsm_seconds
+from hsmctl.sync.rules.verdict import SyncVerdict
 
 _PART_FOR_HSMS = 2 / 3
 """The part of the time limit for reading single HSMs; the rest is for the other evidence."""
@@ -47,7 +48,9 @@ def check_each_hsm(session: Session, cluster_name: str | None, options: Evidence
     checks = connection.use(EvidenceChecks)
     vanished = checks.vanished(cluster, checks.recall(cluster).observations, deadline)
     if vanished and answer.exit == ExitCode.OK:
-        answer = replace(answer, exit=min(finding.severity.exit_code for finding in vanished))
+        is_lost = any(finding.severity.exit_code is ExitCode.NO for finding in vanished)
+        verdict = SyncVerdict.NOT_IN_SYNC if is_lost else SyncVerdict.INCOMPLETE
+        answer = replace(answer, verdict=verdict, says=vanished.pop(0).sentence, exit=verdict.exit_code)
     warnings = (*answer.warnings, *(finding.sentence for finding in vanished), _EXPERIMENTAL)
     code = session.show(CHECK, answer, region=cluster.region, warnings=warnings, code=answer.exit)
     _suggest_next_check(session, report, cluster.cluster_id, options.client)
