@@ -17,7 +17,7 @@ AWS = Context(
     name="prod",
     kind=ContextKind.AWS,
     region="eu-central-1",
-    tokens=(TokenEntry(name="token-a", module="/usr/lib/p11.so"),),
+    tokens=(TokenEntry(name="token-a", module="/usr/lib/p11.so", cluster=CLUSTER),),
 )
 
 
@@ -183,10 +183,10 @@ async def test_only_a_lab_is_checked_without_being_asked() -> None:
         await stage.sees_line("ACTIVE", "no differences")
 
 
-async def test_a_context_without_tokens_says_how_to_name_one() -> None:
+async def test_a_context_without_tokens_or_hosts_compares_the_counts() -> None:
     async with opened(World(), replace(AWS, tokens=())) as stage:
         await stage.press("c")
-        await stage.sees("context prod has no tokens")
+        await stage.sees_line("ACTIVE", "counts")
 
 
 async def test_a_refused_password_is_not_tried_again_by_itself() -> None:
