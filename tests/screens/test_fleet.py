@@ -186,7 +186,8 @@ async def test_only_a_lab_is_checked_without_being_asked() -> None:
 async def test_a_context_without_tokens_or_hosts_compares_the_counts() -> None:
     async with opened(World(), replace(AWS, tokens=())) as stage:
         await stage.press("c")
-        await stage.sees_line("ACTIVE", "counts")
+        await stage.sees_line("ACTIVE", "no differences")
+        await stage.sees("users were not checked")
 
 
 async def test_a_refused_password_is_not_tried_again_by_itself() -> None:
