@@ -147,7 +147,7 @@ class _Search:
             copies=tuple(dict.fromkeys(copies_at_risk(at_risk, report, self._leaving, began))),
             basis=self._basis(report),
             failure=self._failure,
-            unlisted_owners=report.evidence.unlisted_owners,
+            unlisted_owners=self._owners_to_list(at_risk, report.evidence),
             obstacle=self._obstacle,
         )
 
@@ -216,6 +216,13 @@ class _Search:
         if finding.is_new or (finding.cause == MISSING and age.earliest is None):
             return _PAUSES
         return 0
+
+    def _owners_to_list(self, at_risk: Sequence[OpenProblem], evidence: ClusterEvidence) -> tuple[str, ...]:
+        """Counts need every owner, a reading only those of the keys."""
+        if evidence.keys is None:
+            return ()
+        key_users = {problem.finding.subject.name for problem in at_risk}
+        return tuple(owner for owner in evidence.unlisted_owners if self._obstacle or owner in key_users)
 
     def _basis(self, report: CoverageReport) -> str:
         if self._lists_keys:

@@ -17,7 +17,7 @@ def test_the_hsm_that_lacks_a_key_is_named_and_only_it_can_be_removed():
         hsmctl(f"lab fault inject user-missing --hsm {faulty} --user admin")
         hsmctl("lab fault inject metrics-late --seconds 3600")
         removal = "--allow-unequal x --allow-outage x --allow-single-az x --update-clients --dry-run"
-        assert "last copy of a key and of a user" in hsmctl(f"hsm remove {good} {removal}", codes=(5,)).stdout
+        assert "last copy of a key and of a user" in hsmctl(f"hsm remove {good} {removal}", codes=(5,)).out
         hsmctl(f"hsm remove {faulty} {removal}")
         report = data("sync check --via each-hsm --timeout 2m", codes=(1,))
     assert {replica["name"]: replica["keys"] for replica in report["replicas"]} == {good: 1, faulty: 0}

@@ -371,8 +371,9 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
     counts = _current_counts(samples.value, removed | remaining, now)
     uncounted_ids = (removed | remaining) - counts.keys()
     fuller_hsms = []
-    for hsm_id in sorted(removed - uncounted_ids):
-        gaps = [present_gap(counts[hsm_id], counts[other_id], now) for other_id in remaining & counts.keys()]
+    # One that has stopped reporting is judged by its last counts.
+    for hsm_id, own_counts in by_minute(samples.value, sorted(removed & latest(samples.value).keys())).items():
+        gaps = [present_gap(own_counts, counts[other_id], now) for other_id in remaining & counts.keys()]
         if lead := min((gap.size for gap in gaps), default=0):
             count = latest(samples.value)[hsm_id]
             fuller_hsms.append(f"{hsm_id} holds {count}, the others {count - lead}")

@@ -68,6 +68,7 @@ class RemovalRisks:
     failure: str = ""
     """Why a check that should have run has not seen the keys of every HSM."""
     unlisted_owners: tuple[str, ...] = ()
+    """Those whose listing can show where a key is."""
     obstacle: str = ""
     """Why the HSMs were not read one by one."""
 
@@ -213,12 +214,13 @@ def _stored_name(copy: CopyAtRisk) -> str:
 
 
 def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
-    if users := [copy.name for copy in risks.copies if copy.is_user and copy.name]:
-        yield f"first run hsmctl user repair {shell_word(users[0])} --cluster {cluster_id}"
-    else:
-        yield f"follow the steps of hsmctl sync check {cluster_id}"
+    users = [copy.name for copy in risks.copies if copy.is_user and copy.name]
+    repairs = [f"run hsmctl user repair {shell_word(user)} --cluster {cluster_id}" for user in users[:_MOST_NAMED]]
+    if len(repairs) < len(risks.copies):
+        repairs.append(f"follow the steps of hsmctl sync check {cluster_id}")
+    yield ", then ".join(repairs)
     if not all(copy.is_user for copy in risks.copies):
-        if risks.obstacle and risks.unlisted_owners:
+        if risks.unlisted_owners:
             yield f"add {some(risks.unlisted_owners)} to crypto_users and store their passwords"
         if risks.obstacle:
             yield f"let hsmctl read each HSM ({risks.obstacle})"

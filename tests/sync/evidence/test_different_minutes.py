@@ -79,3 +79,13 @@ def test_changing_counts_raise_no_alarm_and_show_the_gap_that_the_check_names(st
         missed_gaps += checked(reported((0, healthy.smallest_gap, 0), count)).exit_code is not ExitCode.NO
     assert missed_gaps <= 0.01 * hours
     assert refusals <= 0.01 * hours
+
+
+@pytest.mark.parametrize("periods", [(1, 1, 1), (5, 5, 5)])
+@pytest.mark.parametrize(("lead", "waiver"), [(0, "--allow-unequal"), (1, "--allow-last-copy")])
+def test_a_dead_hsm_is_judged_by_its_last_counts(lead, waiver, periods):
+    samples = reported((-lead, 0, 0), lambda age: 500 - 9 * (age < 20), periods)
+    samples[HSMS[0]] = [sample for sample in samples[HSMS[0]] if NOW - sample.at > timedelta(minutes=30)]
+    check = most_keys_remain(three_hsms(), Removal(hsm_ids=frozenset(HSMS[:1]), keep={}), Ok(samples), NOW)
+    assert not check.holds
+    assert check.waiver == waiver
