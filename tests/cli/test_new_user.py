@@ -70,3 +70,8 @@ def test_updates_of_addresses_leave_out_a_tunnel():
     owners = Ownership(current={}, former={})
     assert owners.entries(clients.look("app2"), CLUSTER)
     assert not owners.entries(clients.look("app1"), CLUSTER)
+
+
+def test_init_writes_nothing_for_an_invalid_region(tmp_path):
+    assert "not an AWS region" in hsmctl(World(), "config", "init", "--region", "x y", folder=tmp_path).err
+    assert not (tmp_path / "config.toml").exists()

@@ -10,15 +10,15 @@ from pathlib import Path
 
 import click
 
-from hsmctl.base.errors import Conflict, ExitCode, explained
+from hsmctl.base.errors import Conflict, ExitCode, UsageError, explained
 from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings import Context, Settings, Ui
+from hsmctl.base.settings import Context, Flags, Settings, Ui
 from hsmctl.base.settings_check import problems
 from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.base.settings_lines import key_lines, line_of
-from hsmctl.base.settings_loader import LAB, VARIABLES, Flags, config_path, config_text, context_from, read, read_ui
+from hsmctl.base.settings_loader import LAB, VARIABLES, config_path, config_text, context_from, read, read_ui
 from hsmctl.base.settings_values import nearest
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import Completed
@@ -451,10 +451,13 @@ def init(session: Session) -> int:
     flags = session.flags
     if flags.profile or flags.region:
         context = _first_context(flags, where)
+        mistakes = [problem for problem in problems(context, session.environ) if not problem.is_note]
+        for mistake in mistakes:
+            if flags.region and mistake.key == "region":  # a missing profile can still be created
+                raise UsageError("--region", mistake.why, "write the region like eu-central-1")
         examples = EXAMPLE[EXAMPLE.index("# account_id") :].replace("[context.prod", f"[context.{context.name}")
         save_first_context(where, context, examples)
         session.out.say(f"created the read-only context {context.name}, which is the default")
-        mistakes = [problem for problem in problems(context, session.environ) if not problem.is_note]
         for mistake in mistakes:
             session.out.say(f"warning: {mistake.key}: {mistake.why}")
         session.out.say("next: hsmctl config check" if mistakes else "next: hsmctl status")
