@@ -121,7 +121,7 @@ class UpSteps(Service):
         return (yield from create(step, results))
 
     def _check_ca(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        yield "reading the passphrase"
+        yield "opening the CA"
         self.use(NamedAuthorities).check_usable(step.inputs)
         return {}
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import sys
 from pathlib import Path
 
 import boto3
 import pytest
 from support.forked_runs import data, hsmctl, shell
 from support.lab.rehearsal import rehearsal
+from support.token.softhsm_token import MODULE, PASSWORD, USER, make_token
 
 
 @pytest.fixture(scope="module")
@@ -49,3 +51,25 @@ def test_the_users_are_read_before_the_login(lab):
     finally:
         lab.config.write_text(original)
     assert "CKR_" not in refusal.text
+
+
+def test_no_cluster_is_created_if_the_host_of_the_ca_cannot_sign(lab):
+    shell(f"{sys.executable} -m venv --without-pip bare")
+    Path("pin").touch(0o600)
+    Path("pin").write_text(f"{USER}:{PASSWORD}")
+    original = lab.config.read_text()
+    lab.config.write_text(f"""{original}
+        python = "{lab.folder}/bare/bin/python3"
+        [[context.prod.tokens]]
+        name = "vault"
+        host = "app1"
+        module = "{MODULE}"
+        environment = {{ SOFTHSM2_CONF = "{make_token(lab.folder / "vault")}" }}
+        password = {{ file = "pin" }}
+    """)
+    options = "--ca-token vault --ca-key ca --ca-cert lab/ca/customer-ca.pem --switch-client test"
+    try:
+        hsmctl(f"cluster up second {options} --confirm second", (2,), "does not have the package python-pkcs11")
+    finally:
+        lab.config.write_text(original)
+    assert len(data("cluster list")) == 1

@@ -122,15 +122,18 @@ class NamedAuthorities(Service):
         raise UsageError("no CA given", "a CA is needed to sign the CSR", _HINT)
 
     def check_usable(self, choice: CaChoice) -> None:
-        """Find out, without signing, whether a CA in files can sign later.
+        """Find out, without signing, whether a CA in files or on a token can sign later.
 
         Raises:
             Denied: as `open`, or the passphrase is wrong.
             Conflict: the key is not that of the certificate.
-            UsageError: there is no passphrase.
+            UsageError: there is no passphrase, or the token's host lacks python-pkcs11.
         """
         from hsmctl.cluster.io.ca_signing import matching_key
 
+        if choice.get("ca") == "token":  # unlike reading a key, describing a token needs all that signing needs
+            replica = self.connection.token(choice["token"])
+            self.connection.token_opener.look([replica], _LOGIN_SECONDS, lambda _, token: token.objects.describe())
         if choice.get("ca") not in _SOFTWARE:
             return
         self._check_software(choice)
@@ -147,7 +150,7 @@ class NamedAuthorities(Service):
             token = partial(connection.token, choice["token"])
             yield StepSecret(
                 read=lambda: connection.login(token()),
-                test=lambda: connection.token_opener.look([token()], _LOGIN_SECONDS, lambda _, __: None),
+                test=partial(self.check_usable, choice),
             )
         elif choice.get("ca") in _SOFTWARE and not choice.get("passphrase_file"):
             yield StepSecret(read=partial(self.check_usable, choice), is_new=_has_new_key(choice))

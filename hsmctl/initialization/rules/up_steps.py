@@ -200,7 +200,11 @@ def new_zones(steps: Iterable[Step]) -> set[str]:
 def _check_steps(target: UpTarget) -> Iterator[Step]:
     if target.authority.get("ca") in ("file", "new"):
         says = "check the passphrase of the CA's key"
-        yield Step(action=UpAction.CHECK_CA, says=says, effect=Effect.WAIT, inputs=target.authority)
+    elif target.authority.get("ca") == "token":
+        says = "log in to the token of the CA's key"
+    else:
+        return
+    yield Step(action=UpAction.CHECK_CA, says=says, effect=Effect.WAIT, inputs=target.authority)
 
 
 def _cluster_steps(cluster: Cluster, target: UpTarget) -> Iterator[Step]:
