@@ -12,6 +12,7 @@ from support.world import HSMS, World, aws_context
 
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.token.rules.key import Identity, Key, ObjectClass
 
 LABEL, REFERENCE = "db-kek-001", "0x00000000000027c1"
 
@@ -138,3 +139,18 @@ def test_a_public_key_is_left_out(tmp_path: Path) -> None:
     ran = hsmctl(world, "key", "unshare", "db-partner", "--with", "bob", context=aws_context(), folder=tmp_path)
     assert ran.code == ExitCode.CONFLICT
     assert "every crypto user can use" in ran.err
+
+
+def test_the_public_half_of_a_shared_pair_is_not_selected_as_unshared(tmp_path: Path) -> None:
+    world = cluster()
+    (secret,) = world.consoles.cluster.keys
+    for kind, shared in ((ObjectClass.PRIVATE, {"bob": "full"}), (ObjectClass.PUBLIC, {})):
+        attributes = {"class": kind, "label": "shop", "id": "0x77"}
+        report = replace(secret, reference=kind, label="shop", object_class=kind, attributes=attributes, shared=shared)
+        world.consoles.cluster.keys += (report,)
+        for keys in world.tokens.held.values():
+            keys.append(Key(identity=Identity(kind, b"\x77", b"shop"), key_type="RSA"))
+    for value, count in (("false", 0), ("bob", 2)):
+        options = ("--filter", f"shop shared:{value}", "-o", "json", "--query", "length(keys)")
+        ran = hsmctl(world, "key", "list", *options, folder=tmp_path)
+        assert ran.out.strip() == str(count), ran.err

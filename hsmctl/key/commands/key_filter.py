@@ -21,6 +21,7 @@ from hsmctl.key.rules.key_conditions import (
     parse_condition,
     unknown_conditions,
     unreported_attributes,
+    with_sharing_of_pairs,
 )
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Replica
@@ -129,10 +130,11 @@ class KeyFilter:
             why = f"only the keys of a cluster have owners, sharing and a quorum, and {replica.name} names no cluster"
             raise UsageError(f"cannot filter by {names[0]}", why, "hsmctl token list")
         try:
-            return self._choice.session.connection.use(ClusterKeys).reports(replica, keys, self._choice.seconds)
+            reports = self._choice.session.connection.use(ClusterKeys).reports(replica, keys, self._choice.seconds)
         except HsmctlError as error:
             why = f"only cloudhsm-cli reports it: {error.what}: {error.why}"
             raise Conflict(f"cannot filter by {names[0]}", why, error.hint) from error
+        return with_sharing_of_pairs(keys, reports)
 
     def _ages(self, keys: Sequence[Key], replica: Replica | None) -> dict[Key, KeyAge]:
         if all(condition.name != AGE for condition in self._conditions):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from fnmatch import fnmatchcase
 from functools import partial
@@ -19,6 +19,7 @@ from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
 from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES
 
 _OF_OBJECTS = ("token", "private", "modifiable", "destroyable", "copyable")
@@ -94,6 +95,19 @@ def unknown_conditions(conditions: Iterable[KeyCondition], facts: KeyFacts) -> l
         if holds is None:
             names.append(condition.name)
     return names
+
+
+def with_sharing_of_pairs(keys: Sequence[Key], reports: Sequence[ReportedKey | None]) -> list[ReportedKey | None]:
+    """The reports of these keys. A public half is never shared itself, so it counts as shared like its private key."""
+    reports_by_key = dict(zip(keys, reports, strict=True))
+    private_reports = {public: reports_by_key[group.key] for group in group_pairs(keys) for public in group.public}
+    completed = []
+    for key, report in zip(keys, reports, strict=True):
+        private_report = private_reports.get(key)
+        if report is not None and private_report is not None:
+            report = replace(report, shared=private_report.shared)
+        completed.append(report)
+    return completed
 
 
 def unreported_attributes(key: Key) -> frozenset[str]:
