@@ -21,7 +21,13 @@ from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.rules.capacity import LEAST_DAYS, Days, LimitUse, by_day, measured
 from hsmctl.recovery.rules.finding import MORE_QUOTA, OK, UNKNOWN, WARN
 from hsmctl.recovery.timed_reads import TimedReads
+from hsmctl.state.remember import remember
+from hsmctl.state.rules.observation import RECENT, Observation, Scope
+from hsmctl.status.rules.asymmetric_keys import count_asymmetric
+from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
+from hsmctl.sync.rules.evidence.observed import count_keys
+from hsmctl.token.login import Login
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
 _NOW = timedelta(minutes=15)
@@ -85,20 +91,32 @@ class Capacities(Service):
         bound = measured(replace(base, note="at most this many; the count includes symmetric keys"), total)
         if bound.level is OK:
             return bound
-        if (login := self.connection.stored_login(cluster)) is None:
+        memory = self.use(EvidenceChecks).recall(cluster)
+        listings = [look for look in memory.observations if self.clock.now() - look.at <= RECENT]
+        if login := self.connection.stored_login(cluster):
+            listing = self._list_keys(cluster, login)
+            remember(self.connection.history, cluster.cluster_id, memory, [listing])
+            listings.append(listing)
+        count = count_asymmetric(listings, total)
+        if count is None:
             fix = stored_login_hint(has_user=bool(self.connection.context_of(cluster).user))
             return replace(base, note="only a crypto user can count them", fix=fix)
+        seen = count.listed
+        hidden = count.unlisted
+        use = measured(replace(base, note=f"lower bound ({hidden:,} keys are not visible)" if hidden else ""), seen)
+        if use.level is OK and measured(base, seen + hidden).level is not OK:
+            return replace(use, level=UNKNOWN)
+        return use
+
+    def _list_keys(self, cluster: Cluster, login: Login) -> Observation:
+        """A look that only counts the keys, and so closes no problem."""
         with (
             self.connection.console.open(cluster.cluster_id) as console,
             console.login(login, Role.CRYPTO_USER) as session,
         ):
             keys = [key for key in session.keys()[0] if key.token]
-        seen = sum(key.object_class in ("private-key", "public-key") for key in keys)
-        hidden = max(0, total - len(keys))
-        use = measured(replace(base, note=f"lower bound ({hidden:,} keys are not visible)" if hidden else ""), seen)
-        if use.level is OK and measured(base, seen + hidden).level is not OK:
-            return replace(use, level=UNKNOWN)
-        return use
+        key_count = count_keys(key.object_class for key in keys)
+        return Observation(at=self.clock.now(), scope=Scope(), key_count=key_count)
 
     def _region_hsms(self, cluster: Cluster, base: LimitUse) -> LimitUse:
         used = sum(len(existing_hsms(each)) for each in self.plane.clusters())

@@ -49,7 +49,12 @@ def remember(history: History, cluster_id: str, earlier: Memory, observations: S
     news = [
         replace(look, follows=earlier.position)
         for look in observations
-        if look.findings or look.sightings or look.verdict or look.details or troubled & look.scope.subjects
+        if look.findings
+        or look.sightings
+        or look.verdict
+        or look.details
+        or look.key_count
+        or troubled & look.scope.subjects
     ]
     if not news:
         return

@@ -196,6 +196,10 @@ def _meters(cluster: Cluster, status: ClusterStatus | None) -> Iterator[_Meter]:
         ("users", type_limits.users),
     ):
         finding = by_subject.get(what)
+        asymmetric = by_subject.get("asymmetric keys")
+        if what == "keys" and asymmetric and asymmetric.mark.tone is not Tone.GOOD:
+            yield _Meter("RSA, EC", asymmetric.figure, type_limits.asymmetric, asymmetric.mark)
+            continue
         part: float | None = None
         if what == "HSMs":
             part = len(cluster.hsms) / HSMS

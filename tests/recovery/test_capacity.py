@@ -7,13 +7,16 @@ from types import SimpleNamespace
 import pytest
 from support.command_run import hsmctl
 from support.recovery.drill_world import reported
+from support.state.remembered import keep
 from support.world import CLUSTER, HSMS, NOW, World, lab_context, with_clients
 
 from hsmctl.base.errors import Denied
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.recovery.rules.capacity import LimitUse, measured
+from hsmctl.state.rules.observation import KeyCount, Observation, Scope, keys_of
 from hsmctl.state.rules.past_check import PastCheck
+from hsmctl.status.rules.asymmetric_keys import count_asymmetric
 
 
 def limits(world, **more):
@@ -81,3 +84,58 @@ def test_months_of_a_metric_are_asked_for_by_the_day():
     for span in (timedelta(minutes=15), timedelta(days=90)):
         metrics.samples(CLUSTER, HSMS, "HsmSessionCount", span)
     assert periods == [60, 86_400]
+
+
+def listing(total, asymmetric, *users, at=NOW):
+    scope = Scope(subjects=frozenset(map(keys_of, users)))
+    return Observation(at=at, scope=scope, key_count=KeyCount(total, asymmetric))
+
+
+def large_world():
+    world = World()
+    world.estate.keys = dict.fromkeys(HSMS, (3_308,))
+    return world
+
+
+@pytest.mark.parametrize("command", [("sync", "check", "--via", "login"), ("cluster", "capacity")])
+def test_status_and_metrics_know_the_asymmetric_keys_that_a_command_counted(command, tmp_path):
+    world = large_world()
+    password = tmp_path / "password"
+    password.touch(0o600)
+    password.write_text("correct horse")
+    world.consoles.cluster.keys = tuple(reported(number, object_class="private-key") for number in range(3_308))
+    assert "asymmetric keys (limit 3,333) were not counted" in hsmctl(world, "status", "-o", "json").out
+    hsmctl(
+        world, *command, context=replace(lab_context(), tokens=(), password=Source(SourceKind.FILE, (str(password),)))
+    )
+    status = hsmctl(world, "status")
+    assert "3,308 of 3,333 asymmetric keys (99 %)" in status.out
+    assert status.code == 1
+    hsmctl(world, "metrics", "write", str(tmp_path / "hsmctl.prom"))
+    assert 'limit="asymmetric keys"' in (tmp_path / "hsmctl.prom").read_text()
+
+
+def test_capacity_uses_the_count_of_a_check_if_it_cannot_log_in():
+    world = large_world()
+    keep(world, listing(3_308, 3_300, "ops_cu"))
+    assert limits(world)["asymmetric keys"]["used"] == 3_300
+
+
+def test_an_old_count_near_the_limit_is_unknown():
+    world = large_world()
+    keep(world, listing(3_308, 3_300, "ops_cu", at=NOW - timedelta(days=2)))
+    lines = hsmctl(world, "status").out.splitlines()
+    assert "?" in next(line for line in lines if "3,300 of 3,333" in line)
+    assert limits(world)["asymmetric keys"]["level"] == "unknown"
+
+
+@pytest.mark.parametrize(
+    ("later", "total", "expected"),
+    [
+        (listing(100, 10, "ops_cu"), 3_400, 3_300),
+        (listing(100, 10, "ops_cu", "app_cu"), 3_400, 10),
+        (listing(100, 10, "ops_cu"), 100, 10),
+    ],
+)
+def test_only_a_listing_that_could_see_the_same_keys_lowers_the_count(later, total, expected):
+    assert count_asymmetric([listing(3_400, 3_300, "ops_cu", "app_cu"), later], total).listed == expected

@@ -13,7 +13,7 @@ from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.creation_checks import Quota
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding
-from hsmctl.status.rules.fact_findings import FULL, NEARLY
+from hsmctl.token.rules.hsm_limits import FULL, NEARLY
 
 LEAST_DAYS = 7
 """Days with a value that a forecast needs."""

@@ -15,17 +15,15 @@ from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.backup import Freshness, checked
 from hsmctl.cluster.rules.past_drills import PastDrill, next_drill, unresolved_failure
 from hsmctl.cluster.rules.safety_checks import newest_ready
+from hsmctl.state.rules.observation import RECENT
+from hsmctl.status.rules.asymmetric_keys import AsymmetricKeys, count_asymmetric
 from hsmctl.status.rules.cluster_findings import add_hsm, replace_hsm
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age, of_error
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
-from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
+from hsmctl.token.rules.hsm_limits import FULL, HSMS, SESSIONS, is_nearly_full, limits
 
 EXPIRES_SOON = timedelta(days=30)
-NEARLY = 80
-"""Percent of a limit that causes a warning (user guide, hsm-metrics-cw)."""
-FULL = 95
-"""Percent of a limit that is critical."""
 
 
 def of_health(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
@@ -209,14 +207,33 @@ def of_capacity(facts: Facts) -> Iterator[Problem]:
     """Used part of each limit of this HSM type, in percent; none of these limits can be raised."""
     if facts.cluster.hsms:
         yield _of_hsm_limit(len(facts.cluster.hsms))
-    if not isinstance(facts.coverage, Ok):
-        return
     hsm_limits = limits(facts.cluster.hsm_type)
-    counts = facts.coverage.value.evidence.counts
-    if keys := counts.get(KEY_METRIC):
-        yield _of_limit("keys", max(keys.values()), hsm_limits.keys)
+    counts = facts.coverage.value.evidence.counts if isinstance(facts.coverage, Ok) else {}
+    total = max(counts.get(KEY_METRIC, {}).values(), default=None)
+    asymmetric = count_asymmetric(facts.observations, total)
+    has_own_limit = hsm_limits.asymmetric < hsm_limits.keys
+    if total is not None:
+        finding = _of_limit("keys", total, hsm_limits.keys)
+        if has_own_limit and asymmetric is None and is_nearly_full(total, hsm_limits.asymmetric):
+            uncounted = f"asymmetric keys (limit {hsm_limits.asymmetric:,}) were not counted"
+            finding = replace(finding, says=f"{finding.says}; {uncounted}")
+        yield finding
+    if has_own_limit and asymmetric:
+        yield _of_asymmetric_limit(facts, asymmetric, hsm_limits.asymmetric)
     if free_users := counts.get(USER_METRIC):
         yield _of_limit("users", hsm_limits.users - min(free_users.values()), hsm_limits.users)
+
+
+def _of_asymmetric_limit(facts: Facts, count: AsymmetricKeys, limit: int) -> Problem:
+    finding = _of_limit("asymmetric keys", count.listed, limit)
+    if count.unlisted:
+        finding = replace(finding, says=f"at least {finding.says}")
+    if facts.at - count.at <= RECENT:
+        return finding
+    finding = replace(finding, says=f"{finding.says}, counted on {count.at:%Y-%m-%d}")
+    if finding.severity is StatusSeverity.OK:
+        return finding
+    return replace(finding, severity=StatusSeverity.UNKNOWN, fix=Fix.run("sync", "check", facts.cluster.cluster_id))
 
 
 def _of_hsm_limit(count: int) -> Problem:
@@ -243,7 +260,7 @@ def _of_limit(what: str, used: int, limit: int, where: str = "") -> Problem:
         figure=used / limit,
         usage=usage,
     )
-    if percent < NEARLY:
+    if not is_nearly_full(used, limit):
         return finding
     severity = StatusSeverity.CRITICAL if percent >= FULL else StatusSeverity.WARNING
     return replace(

@@ -7,10 +7,9 @@ from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.metrics import Samples
-from hsmctl.status.rules.fact_findings import NEARLY
 from hsmctl.status.rules.problem import StatusSeverity
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence
-from hsmctl.token.rules.hsm_limits import SESSIONS, limits
+from hsmctl.token.rules.hsm_limits import SESSIONS, is_nearly_full, limits
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +33,7 @@ def key_usage(cluster: Cluster, evidence: ClusterEvidence) -> list[HsmUsage]:
 def session_peaks(cluster: Cluster, samples: Samples) -> list[HsmUsage]:
     """The most sessions that each HSM had; a peak near the limit needs attention."""
     peaks = {hsm_id: int(max(sample.value for sample in series)) for hsm_id, series in samples.items() if series}
-    nearly_full = {hsm_id for hsm_id, peak in peaks.items() if 100 * peak >= NEARLY * SESSIONS}
+    nearly_full = {hsm_id for hsm_id, peak in peaks.items() if is_nearly_full(peak, SESSIONS)}
     return _usage(cluster, peaks, SESSIONS, nearly_full)
 
 

@@ -8,6 +8,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+NEARLY = 80
+"""Percent of a limit that causes a warning (user guide, hsm-metrics-cw)."""
+FULL = 95
+"""Percent of a limit that is critical."""
+
 HSMS = 28
 """Maximum HSMs in a cluster."""
 
@@ -34,3 +39,8 @@ _LIMITS: Mapping[str, Limits] = {
 def limits(hsm_type: str) -> Limits:
     """The limits of an HSM type; an unknown type gets those of the newest."""
     return _LIMITS.get(hsm_type, _LIMITS["hsm2m.medium"])
+
+
+def is_nearly_full(used: int, limit: int) -> bool:
+    """Whether so much of a limit is used that it causes a warning."""
+    return 100 * used >= NEARLY * limit

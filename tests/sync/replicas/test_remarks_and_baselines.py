@@ -48,8 +48,8 @@ def test_an_hsm_that_is_nearly_full_is_remarked() -> None:
         hsm = Reading(replace(one.replica, hsm_type=hsm_type), one.outcome)
         return [remark.says for remark in remarks(compare([hsm]))]
 
-    assert of("hsm1.medium", 2_970) == ["a holds 2,970 of 3,300 keys (90 %)"]
-    assert of("hsm1.medium", 2_969) == of("", 99_999) == of("hsm2m.medium", 2_970) == []
+    assert of("hsm1.medium", 2_640) == ["a holds 2,640 of 3,300 keys (80 %)"]
+    assert of("hsm1.medium", 2_639) == of("", 99_999) == of("hsm2m.medium", 2_640) == []
 
 
 def test_a_key_has_as_many_copies_as_were_seen() -> None:

@@ -9,12 +9,9 @@ from enum import StrEnum
 from hsmctl.base.evidence import Ok
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
-from hsmctl.token.rules.hsm_limits import limits
+from hsmctl.token.rules.hsm_limits import is_nearly_full, limits
 from hsmctl.token.rules.key import Identity, Key, MaterialKind, ObjectClass
 from hsmctl.token.rules.replica import Inventory, Replica
-
-FULL = 0.9
-"""The share of a capacity limit from which on a remark is made."""
 
 
 class RemarkKind(StrEnum):
@@ -97,7 +94,7 @@ def _capacity(inventories: Sequence[tuple[Replica, Inventory]]) -> Iterator[Rema
         (_key_count(inventory), hsm_limits.keys, "keys"),
         (asymmetric, hsm_limits.asymmetric, "asymmetric keys"),
     ):
-        if count >= FULL * limit:
+        if is_nearly_full(count, limit):
             says = f"{replica} holds {count:,} of {limit:,} {noun} ({count * 100 // limit} %)"
             yield Remark(kind=RemarkKind.CAPACITY, says=says)
 
