@@ -43,7 +43,7 @@ from hsmctl.host.rules.user import (
     find,
 )
 from hsmctl.state.remember import remember_deletion
-from hsmctl.state.rules.observation import Finding, Topic
+from hsmctl.state.rules.observation import Finding
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
@@ -326,7 +326,7 @@ class UserAccounts(AdminPlans):
         yield from self._as_admin(step, lambda session, approval: session.delete_user(user.name, user.role, approval))
 
         def is_deleted(finding: Finding) -> bool:
-            return finding.subject.topic is Topic.USERS and finding.name.lower() == user.name.lower()
+            return finding.owner == user.name.lower()
 
         remember_deletion(self.connection.history, results["cluster_id"], self.clock.now(), is_deleted)
         return {}

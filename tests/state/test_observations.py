@@ -192,6 +192,16 @@ def test_a_reported_key_does_not_become_new(office):
     assert office.check("ben", MISSING).code == ExitCode.NO
 
 
+def test_a_key_whose_owner_went_with_an_hsm_is_missed_until_that_deletion_is_logged(office):
+    office.check("ben", replace(MISSING, owners={"bob": "full"}), context=AS_BOB)
+    office.plane.held[CLUSTER] = replace(three_hsms(), hsms=three_hsms().hsms[:2])
+    for users in office.consoles.cluster.users.values():
+        del users["bob"]
+    assert "kek is no longer on any HSM" in office.check("ann").out
+    office.log("CN_DELETE_USER", user="bob")
+    assert "kek" not in office.check("ann").out
+
+
 def test_a_key_goes_with_its_owner(office):
     office.check("ben", replace(MISSING, owners={"bob": "full"}), context=AS_BOB)
     for users in office.consoles.cluster.users.values():

@@ -13,6 +13,7 @@ from hsmctl.aws.cluster import HsmState
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.settings_entries import ClusterEntry
 from hsmctl.host.rules.probe import LOCAL, ProbeAnswer, ProbePair, ProbeResult, ProbeTarget
 from hsmctl.net.rules.past_probe import probes_to_store
 from hsmctl.status.rules.client_findings import has_reached_all
@@ -157,6 +158,22 @@ def test_outdated_addresses_explain_why_a_check_missed_hsms():
     assert causes(world) == ["not-connected"]
     run(world, "client check")
     assert causes(world) == causes(world, "--host") == ["client-setup"]
+
+
+@pytest.mark.parametrize("is_listed", [False, True])
+def test_the_host_of_another_cluster_is_a_problem_only_if_it_is_listed_for_this_one(is_listed):
+    world = healthy()
+    other = replace(three_hsms(), cluster_id="cluster-c2c3c4c5c6c", tags={})
+    world.plane.held[other.cluster_id] = other
+    configure(world, tuple(hsm.address for hsm in other.hsms))
+    context = world.context
+    if is_listed:
+        context = replace(context, cluster={CLUSTER: ClusterEntry(clients=("app1",))})
+    assert (
+        f"serves {other.cluster_id}"
+        in hsmctl(world, "client", "check", "app1", "--cluster", CLUSTER, context=context).out
+    )
+    assert ("client-setup" in causes(world, CLUSTER)) is is_listed
 
 
 class Proxied:

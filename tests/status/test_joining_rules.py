@@ -255,6 +255,13 @@ def test_a_comparison_that_stored_its_problems_is_not_listed_twice(stores, liste
     assert subjects(replace(found(KEY), scope=Scope(method=Method.READING)), comparison=comparison) == listed
 
 
+def test_a_comparison_gives_way_to_a_later_key_check():
+    passed = verdict_only("in sync")
+    reading = replace(passed, scope=Scope(method=Method.READING))
+    assert subjects(reading, passed, comparison=COMPARED) == [""]
+    assert subjects(reading, replace(passed, at=NOW + SECOND), comparison=COMPARED) == []
+
+
 def test_an_own_check_brings_newer_counts_and_all_that_was_not_recorded():
     passed = verdict_only("in sync")
     before = facts(passed, coverage=Ok(report((5, 4, 5))))

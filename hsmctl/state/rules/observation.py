@@ -116,6 +116,15 @@ class Finding:
     """Its evidence and next steps, as JSON values."""
 
     @property
+    def owner(self) -> str:
+        """The user with whom it is deleted: the user that it is about, or that owns the key or password."""
+        if self.subject.topic is Topic.USERS:
+            return self.name.lower()
+        if self.key and self.key.owner:
+            return self.key.owner
+        return self.subject.name if self.subject.topic in (Topic.KEYS, Topic.LOGIN) else ""
+
+    @property
     def can_be_lost(self) -> bool:
         """Whether it is about one key or user, so that not finding it again is no proof of a repair."""
         return self.key is not None or (self.subject.topic is Topic.USERS and bool(self.name))

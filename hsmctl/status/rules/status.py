@@ -15,9 +15,9 @@ from typing import TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError
-from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.cluster.rules.parking import parking_backup
-from hsmctl.state.rules.observation import Method, Topic
+from hsmctl.state.rules.observation import Memory, Method, Topic
 from hsmctl.status.rules.client_findings import of_addresses, of_probes, of_reach
 from hsmctl.status.rules.cluster_findings import (
     of_hsms,
@@ -189,8 +189,12 @@ def _with_comparison(findings: list[Problem], facts: Facts) -> list[Problem]:
     comparison = facts.comparison
     if comparison is None:
         return findings
-    if comparison.stores_problems and any(look.scope.method is Method.READING for look in facts.observations):
+    has_read_hsms = any(look.scope.method is Method.READING for look in facts.observations)
+    if comparison.stores_problems and has_read_hsms:
         return findings  # its problems were stored, and are listed like those of any other check
+    key_check = value_or(facts.memory, Memory()).last_key_check()
+    if has_read_hsms and key_check and comparison.at and key_check.at > comparison.at:
+        return findings  # a later check has closed or repeated its problems
     return [*comparison.problems, *(finding for finding in findings if not _is_superseded(finding, comparison))]
 
 

@@ -134,7 +134,7 @@ def _gone(problem: OpenProblem, missed_at: datetime, cluster_id: str, backups: S
         says = "is no longer on any HSM and may be lost: no deletion was found in the audit logs, which can be late"
         steps.insert(0, _check_step(cluster_id, finding.listed_by))
     if backup_ids := _backups_between(backups, finding.made_after, missed_at):
-        says += f". Backups that may have it: {some(backup_ids)}"
+        says += f" (backups that may have it: {some(backup_ids)})"
     listed = f"It was listed at {minute(problem.found_in.at)}, and not at {minute(missed_at)}."
     return CoverageFinding(
         finding.kind,

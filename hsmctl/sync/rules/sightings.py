@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, gaps
 from hsmctl.host.rules.reported import ReportedKey
@@ -76,14 +76,17 @@ def _is_same(first: SeenKey, second: SeenKey) -> bool:
 
 def with_problem_ids(findings: Iterable[Finding], problems: Sequence[OpenProblem]) -> Iterator[Finding]:
     """The findings, in which a key that was reported before continues its problem."""
-    unused_ids = {problem.finding.key: problem.finding.problem_id for problem in problems if problem.finding.key}
+    unused_ids = defaultdict(list)  # machines that did not share their state may each have given it one
+    for problem in problems:
+        if problem.finding.key:
+            unused_ids[problem.finding.key].append(problem.finding.problem_id)
     reported = KeyIndex(unused_ids)
     for finding in findings:
         key = finding.key
         if key is None:
             yield finding
             continue
-        problem_ids = [unused_ids.pop(earlier) for earlier in reported.same_as(key) if earlier in unused_ids]
+        problem_ids = [problem_id for earlier in reported.same_as(key) for problem_id in unused_ids.pop(earlier, [])]
         for problem_id in problem_ids or [f"key {key.reference} {key.object_class} {key.check_value} {key.label}"]:
             yield replace(finding, problem_id=problem_id)
 
@@ -128,15 +131,18 @@ def logged_sighting(
 
 
 def _has_deletion(problem: OpenProblem, log: Sequence[AuditEntry]) -> bool:
-    """Whether an HSM deleted it, and not an earlier or later holder of its handle or name."""
+    """Whether an HSM deleted it or its owner."""
     last_seen = problem.found_in.at
     key = problem.finding.key
     entries = [entry for entry in log if entry.code == SUCCESS and entry.at >= last_seen - CLOCKS_APART]
-    if key:
-        handle = handle_of(ReportedKey(reference=key.reference))
-        entries = [entry for entry in entries if handle and handle in entry.handles]
-    else:
-        entries = [entry for entry in entries if not entry.handles and entry.user.lower() == problem.finding.name]
+    handle = handle_of(ReportedKey(reference=key.reference)) if key else 0
+    about_key = [entry for entry in entries if handle and handle in entry.handles]
+    about_owner = [entry for entry in entries if not entry.handles and entry.user.lower() == problem.finding.owner]
+    return _ends_deleted(about_key, last_seen) or _ends_deleted(about_owner, last_seen)
+
+
+def _ends_deleted(entries: Sequence[AuditEntry], last_seen: datetime) -> bool:
+    """Whether they delete what was seen then, and not an earlier or later holder of its handle or name."""
     is_deleted = False
     for entry in entries:
         if entry.opcode in _CREATES and entry.at > last_seen + CLOCK_DIFFERENCE:

@@ -205,13 +205,9 @@ def _in_order(sightings: dict[str, Sighting]) -> dict[str, Sighting]:
 
 
 def _user_sightings(evidence: ClusterEvidence, problems: Sequence[OpenProblem]) -> Iterator[tuple[str, Sighting]]:
-    """What the list of users shows. Keys and password go with a user, unless the user is lost."""
+    """What the list of users shows. Keys and password go with a user, unless the user may have gone with an HSM."""
     users = {user.name.lower(): user for user in evidence.users or ()}
-    maybe_lost = {
-        problem.finding.name
-        for problem in problems
-        if problem.finding.subject.topic is Topic.USERS and not problem.deleted_in
-    }
+    reported_users = {problem.finding.name for problem in problems if problem.finding.subject.topic is Topic.USERS}
     for problem in problems:
         finding = problem.finding
         if finding.subject.topic is Topic.USERS and finding.name:
@@ -220,8 +216,8 @@ def _user_sightings(evidence: ClusterEvidence, problems: Sequence[OpenProblem]) 
             elif not users[finding.name.lower()].troubles:
                 yield finding.problem_id, Sighting.IN_ORDER
         elif finding.subject.topic in (Topic.KEYS, Topic.LOGIN):
-            owner = finding.subject.name
-            if finding.key and finding.key.owner:
-                owner = finding.key.owner
-            if owner and owner not in users:
-                yield finding.problem_id, Sighting.ABSENT if finding.key and owner in maybe_lost else Sighting.DELETED
+            if not finding.owner or finding.owner in users:
+                continue
+            hsms_then = {*problem.found_in.scope.hsms}
+            may_be_lost = finding.owner in reported_users or not (hsms_then and hsms_then <= {*evidence.active})
+            yield finding.problem_id, Sighting.ABSENT if finding.key and may_be_lost else Sighting.DELETED
