@@ -356,6 +356,7 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
         holds=False,
         grade=Grade.INFERRED,
         inputs=leaving.inputs,
+        fix="remove another HSM first: hsmctl hsm list",
     )
     ids_with_keys = {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
     # If only DEGRADED HSMs remain, the cluster goes on with their keys and is not restored from a backup.
