@@ -191,7 +191,8 @@ def test_known_problems_are_read_whole_and_a_check_clears_them(stored: Player) -
     history = SqliteHistory(stored.folder / "problems" / "history.sqlite")
 
     def open_findings():
-        return [problem.finding for problem in unclosed(recall(history, cluster, datetime.now(UTC)).observations)]
+        problems = unclosed(recall(history, cluster, datetime.now(UTC)).observations)
+        return [problem.finding for problem in problems if problem.finding.subject != ("check", "control")]
 
     problems = open_findings()
     findings = [from_details(problem.details) for problem in problems]

@@ -66,13 +66,14 @@ class SqliteHistory:
         """Record a check and the keys that it found. A check without replicas did not list the keys."""
         with self._opened() as database:
             compared = "SELECT 1 FROM checks JOIN replicas ON check_id = id WHERE scope = ? LIMIT 1"
-            known = database.execute(compared, (check.scope,)).fetchone()
+            known = check.replicas and database.execute(compared, (check.scope,)).fetchone()
             _insert(database, check)
             if check.replicas:
-                _sight(database, check, keys, appeared=known is not None)
+                _sight(database, check, keys, appeared=bool(known))
             # Two at a time: a clock that is years ahead for a moment must not delete the history.
             database.execute(
-                "DELETE FROM checks WHERE id IN (SELECT id FROM checks WHERE at < ? ORDER BY id LIMIT 2)",
+                "DELETE FROM checks WHERE id IN"
+                " (SELECT id FROM (SELECT id, at FROM checks ORDER BY id LIMIT 1000) WHERE at < ? ORDER BY id LIMIT 2)",
                 (_text(check.at - MEMORY),),
             )
 
