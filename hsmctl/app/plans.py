@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -10,6 +9,7 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from hsmctl.base.command import SAME_CLUSTER, Command, for_cluster
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.connection import Connection
 
@@ -38,29 +38,29 @@ _PLAYBOOKS: Mapping[str, tuple[str, str]] = {
     "user": ("hsmctl.access.user", "UserAccounts"),
 }
 """For the noun that a plan stores, the service whose method `playbook` says how to run it."""
-_NEXT_BY_ACTION: Mapping[str, str] = {
-    "delete-cluster": "backup list",
-    "connect-host": "status {cluster}",
-    "revoke-host": "net exposure {cluster}",
-    "activate": "user list {cluster}",
-    "initialize-cluster": "cluster activate {cluster}",
-    "create-hsm": "status {cluster}",
-    "delete-hsm": "status {cluster}",
-    "create-cluster": "hsm add {cluster}",
+_NEXT_BY_ACTION: Mapping[str, Command] = {
+    "delete-cluster": Command("backup list", cluster=None),
+    "connect-host": Command("status", cluster=SAME_CLUSTER),
+    "revoke-host": Command("net exposure", cluster=SAME_CLUSTER),
+    "activate": Command("user list", cluster=SAME_CLUSTER),
+    "initialize-cluster": Command("cluster activate", cluster=SAME_CLUSTER),
+    "create-hsm": Command("status", cluster=SAME_CLUSTER),
+    "delete-hsm": Command("status", cluster=SAME_CLUSTER),
+    "create-cluster": Command("hsm add", cluster=SAME_CLUSTER),
 }
-_NEXT_BY_NOUN: Mapping[str, str] = {
-    "backup": "backup list",
-    "client": "client check {client}",
-    "cluster": "cluster show {cluster}",
-    "cluster up": "status {cluster}",
-    "integration": "integration check",
-    "key": "key list {cluster}",
-    "kms": "kms store list",
-    "mtls": "mtls status {cluster}",
-    "quorum": "quorum status {cluster}",
-    "recovery": "recovery report",
-    "sync": "sync check {cluster}",
-    "user": "user list {cluster}",
+_NEXT_BY_NOUN: Mapping[str, Command] = {
+    "backup": Command("backup list", cluster=None),
+    "client": Command("client check", cluster=SAME_CLUSTER),
+    "cluster": Command("cluster show", cluster=SAME_CLUSTER),
+    "cluster up": Command("status", cluster=SAME_CLUSTER),
+    "integration": Command("integration check", cluster=None),
+    "key": Command("key list", cluster=SAME_CLUSTER),
+    "kms": Command("kms store list", cluster=None),
+    "mtls": Command("mtls status", cluster=SAME_CLUSTER),
+    "quorum": Command("quorum status", cluster=SAME_CLUSTER),
+    "recovery": Command("recovery report", cluster=SAME_CLUSTER),
+    "sync": Command("sync check", cluster=SAME_CLUSTER),
+    "user": Command("user list", cluster=SAME_CLUSTER),
 }
 """What to run after a plan: by the first of the actions above that it has, else by its noun."""
 
@@ -69,31 +69,25 @@ def next_command(session: Session, plan: Plan, found: Mapping[str, str]) -> str:
     """The command that shows the result of a finished plan or continues its work; `found` are its steps' results."""
     actions = {step.action: step for step in plan.steps}
     cluster = found.get("cluster_id", plan.cluster_id or "")
-    command = next((each for action, each in _NEXT_BY_ACTION.items() if action in actions), _NEXT_BY_NOUN[plan.noun])
+    command = next(
+        (command for action, command in _NEXT_BY_ACTION.items() if action in actions), _NEXT_BY_NOUN[plan.noun]
+    )
     context = session.connection.context
     if plan.noun == "key" and not cluster:
-        configured = any(token.name == plan.subject for token in context.tokens)
-        command = "key list --on {subject}" if configured else "token list"
+        command = Command("token list", cluster=None)
+        if any(token.name == plan.subject for token in context.tokens):
+            command = Command("key list", cluster=None, options={"--on": plan.subject})
     elif plan.noun == "key" and not (context.tokens or context.conveniences.hsms_are_tokens):
-        command = "sync check {cluster}"
+        command = Command("sync check", cluster=cluster)
     elif plan.noun == "kms" and any(action.endswith("-kms-key") for action in actions):
-        command = "kms key list"
+        command = Command("kms key list", cluster=None)
     elif plan.subject == "clients" and plan.noun == "client":
-        command = "client check --cluster " + plan.steps[-1].inputs["cluster"]
-    elif command == _NEXT_BY_NOUN["client"] and "cluster" in plan.steps[-1].inputs and _needs_cluster(session):
-        command += " --cluster " + plan.steps[-1].inputs["cluster"]
-    names = {"cluster": cluster, "subject": plan.subject, "client": plan.subject.removeprefix("client-")}
-    words = shlex.join(filter(None, (word.format(**names) for word in command.split())))
-    region = actions["copy-backup"].inputs["region"] if "copy-backup" in actions else None
-    return f"hsmctl {words} {session.context_options(region)}".strip()
-
-
-def _needs_cluster(session: Session) -> bool:
-    """Whether a command may have to name its cluster."""
-    try:
-        return len(session.connection.account.clusters()) > 1
-    except HsmctlError:  # the change is done, and its hint must not fail
-        return True
+        command = Command("client check", cluster=plan.steps[-1].inputs["cluster"])
+    elif command is _NEXT_BY_NOUN["client"]:
+        command = command.changed(plan.subject.removeprefix("client-"), cluster=plan.steps[-1].inputs.get("cluster"))
+    if "copy-backup" in actions:
+        command = command.changed(options={"--region": actions["copy-backup"].inputs["region"]})
+    return for_cluster(command, cluster)
 
 
 def playbook_of(connection: Connection, noun: str) -> Playbook:

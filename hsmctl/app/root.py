@@ -14,6 +14,7 @@ from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
 
 from hsmctl import __version__
 from hsmctl.app.plans import next_command, playbook_of, read_ahead, with_clients, with_key_check, with_warnings
+from hsmctl.base.command import Advice, Command
 from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.session import Connect, Session
@@ -226,7 +227,9 @@ def run(
 
 def _in_context(hint: str, session: Session) -> str:
     """Give the commands in a hint the options that chose the context; pasted without them, they would use another."""
-    options = session.context_options() if "connection" in vars(session) else ""
+    options = Command("", cluster=None, context=session.shell_context()).removeprefix("hsmctl").strip()
+    if isinstance(hint, Advice) or "connection" not in vars(session):
+        return hint
     if not options or re.search(r"--(lab|context|profile|region|endpoint-url)\b", hint):
         return hint
     nouns = "|".join(NOUNS.keys() - {"lab", "help", "explain", "completion", "version"})

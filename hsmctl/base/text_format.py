@@ -101,7 +101,19 @@ def shell_word(value: object) -> str:
     """A name or path as one word of a command that people copy into a shell."""
     import shlex
 
-    return shlex.quote(str(value))
+    word = str(value)
+    if word.isprintable():
+        return shlex.quote(word)
+    return f"$'{''.join(map(_in_dollar_quotes, word))}'"
+
+
+def _in_dollar_quotes(char: str) -> str:
+    """Output never has control characters, so a command names their bytes."""
+    if char.isprintable() and char not in "'\\":
+        return char
+    is_raw_byte = "\udc80" <= char <= "\udcff"
+    encoded = char.encode(errors="surrogateescape" if is_raw_byte else "surrogatepass")
+    return "".join(f"\\{byte:03o}" for byte in encoded)
 
 
 def lasting(time: timedelta) -> str:

@@ -18,6 +18,7 @@ from typing import TypeVar, assert_never
 
 import click
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
 from hsmctl.base.text_format import clipped, lasting, shell_word
 from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
@@ -123,6 +124,7 @@ def run_change(
     if session.hand_over is not None:
         session.hand_over(plan)
         return ExitCode.OK
+    session.out.cluster = plan.cluster_id or session.out.cluster
     plan = session.with_warnings(connection, plan)
     if options.clients is not None:
         plan = session.with_clients(connection, plan, options.clients)
@@ -131,7 +133,7 @@ def run_change(
         code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
         return session.show(plan_view(plan), plan_document(plan), region=plan.region, code=code)
     shown = plan if session.out.format is Format.WIDE else summarized(plan)
-    for line in plan_lines(plan_document(shown)):
+    for line in plan_lines(session.out.runnable(plan_document(shown))):
         session.out.say(session.out.in_context(clipped(line)))
     from hsmctl.change.operations import check_preconditions
 
@@ -283,14 +285,14 @@ class _Narrator:
         if self.operation_id and operations.find(self.operation_id).state is OperationState.OPEN:
             self.note_risk()
             self.session.out.say_risk()
-            self._say(f"{why}; to continue: hsmctl operation resume {self.operation_id}")
+            self._say(f"{why}; to continue: " + Command("operation resume", self.operation_id, cluster=None))
 
     def _count(self, number: int) -> None:
         if self._plan and number % _STEPS_PER_LINE == 1:
             self._say(f"  step {number:,} of {len(self._plan.steps):,}")
 
     def _say(self, line: str) -> None:
-        self.session.out.say(clipped(line))
+        self.session.out.say(clipped(self.session.out.runnable(line)))
 
 
 def _duration_note(elapsed: timedelta, usual: timedelta | None) -> str:

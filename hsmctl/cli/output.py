@@ -19,12 +19,14 @@ from typing import BinaryIO, TextIO, TypeVar, assert_never
 
 import click
 
+from hsmctl.base.command import ShellContext
 from hsmctl.base.errors import DeviceError, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.json_encoding import encoded, indented
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings_hints import hint_lines
 from hsmctl.base.text_format import clipped, printable
 from hsmctl.cli.progress_line import LINE
+from hsmctl.cli.suggestions import with_runnable_commands
 from hsmctl.cli.view import Check, Level, Origin, Page, View
 
 T = TypeVar("T")
@@ -71,6 +73,10 @@ class Output:
     """The name of the chosen context, for hints."""
     in_context: Callable[[str], str] = str
     """Gives the commands in a line of advice the options that chose the context."""
+    shell_context: Callable[[], ShellContext] = ShellContext
+    """What suggested commands need to run in the context of this run."""
+    cluster: str | None = None
+    """The cluster that the running command is about, for suggested commands that do not know theirs."""
     risk: str = ""
     """A danger that the command leaves behind; its answer or its error begins with this sentence."""
     _has_said_risk: bool = False
@@ -96,6 +102,9 @@ class Output:
             self.text([f"{Mark.BAD.glyph} {self.risk}"])
         elif self.risk:
             warnings = (self.risk, *warnings)
+        self.cluster = getattr(document, "cluster_id", None) or self.cluster
+        document = self.runnable(document)
+        warnings = self.runnable(warnings)
         match self.format:
             case Format.NAGIOS:
                 return self._nagios(_verdict(view, document), lab=origin.environment == "lab")
@@ -127,6 +136,12 @@ class Output:
                 assert_never(self.format)
         return code
 
+    def runnable(self, document: T) -> T:
+        """The document or text with commands that run as they are printed."""
+        if type(document) is str:
+            return document
+        return with_runnable_commands(document, self.shell_context(), self.cluster)
+
     @contextmanager
     def diverted(self, stream: BinaryIO) -> Iterator[None]:
         """Write answers to this stream instead of standard output."""
@@ -143,7 +158,7 @@ class Output:
         """Write lines of text to standard output."""
         draw = self._drawing(self.stdout)
         for line in lines:
-            self.write(draw(line))
+            self.write(draw(self.runnable(line)))
 
     def text_on_stderr(self, text: str) -> None:
         """Write several lines to standard error."""
@@ -165,7 +180,7 @@ class Output:
     def say(self, line: str) -> None:
         """Write one line to standard error."""
         with LINE.hidden():
-            self.stderr.write(self._drawn(line, self.stderr) + "\n")
+            self.stderr.write(self._drawn(self.runnable(line), self.stderr) + "\n")
             self.stderr.flush()
 
     def progress(self, title: str) -> AbstractContextManager[None]:
@@ -193,21 +208,22 @@ class Output:
     def error(self, error: HsmctlError, code: int, *, lab: bool = False) -> int:
         """Write the error in the chosen format; returns the exit code."""
         message = str(error)
+        hint = self.runnable(error.hint)
         if self.risk:
             message = f"{self.risk}. {message}"
         if self.format is Format.NAGIOS:
-            if error.hint:
-                message += f" ({error.hint})"
+            if hint:
+                message += f" ({hint})"
             self._status(Level.UNKNOWN, message, {}, lab=lab)
             return Level.UNKNOWN
         if self.format in (Format.JSON, Format.JSONL):
-            fields = {"code": _code(error, code), "message": message, "hint": error.hint or None, "exit": int(code)}
+            fields = {"code": _code(error, code), "message": message, "hint": hint or None, "exit": int(code)}
             self.stderr.write(json.dumps({"error": fields}) + "\n")
             return code
         self.say_risk()
         self.say(clipped(f"hsmctl: {error}"))
-        if error.hint:
-            self._say_hint(error.hint)
+        if hint:
+            self._say_hint(hint)
         return code
 
     def advise(self, hint: str) -> None:
@@ -217,7 +233,7 @@ class Output:
             self._say_hint(hint)
 
     def _say_hint(self, hint: str) -> None:
-        first, *toml = hint_lines(hint, self.context)
+        first, *toml = hint_lines(self.runnable(hint), self.context)
         for line in (f"hint: {first}", *toml):
             self.say(line)
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, TextIO, TypeVar
 
+from hsmctl.base.command import Command, ShellContext
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings
@@ -76,7 +76,12 @@ class Session:
     """Whether the command ends after one answer, so that it need not ask AWS the same twice."""
     passphrase_option: str = ""
     """The option of the running command for a file with the passphrase of a key; empty if it has none."""
+    typed_command: Command | None = None
+    """The running command as it was typed, without secrets and the options that choose the context."""
     _account: str | None = None
+
+    def __post_init__(self) -> None:
+        self.out.shell_context = self.shell_context
 
     @cached_property
     def connection(self) -> Connection:
@@ -148,25 +153,16 @@ class Session:
             endpoint_url=self._text("endpoint_url"),
         )
 
-    def context_options(self, region: str | None = None) -> str:
-        """The typed options that a suggested command needs to work in the same context, or in another `region`."""
-        flags = self.flags
-        values_by_option = {
-            "--context": flags.context,
-            "--profile": flags.profile,
-            "--region": region or flags.region,
-            "--endpoint-url": flags.endpoint_url,
-        }
-        words = [word for option, value in values_by_option.items() if value for word in (option, value)]
-        if flags.lab:
-            words.insert(0, "--lab")
-        return shlex.join(words)
+    def shell_context(self) -> ShellContext:
+        """What a suggested command needs to work in the context of this run."""
+        context = self.connection.context if "connection" in vars(self) else Context()
+        return replace(shell_context_of(context, self.flags), typed=self.typed_command)
 
-    def suggest(self, *words: str) -> None:
+    def suggest(self, command: Command) -> None:
         """Name the command to run next, on standard error; other formats than tables, and forms, get none."""
         if self.out.format in (Format.TABLE, Format.WIDE) and self.hand_over is None:
             self.out.flush()
-            self.out.say(f"next: hsmctl {shlex.join(filter(None, words))} {self.context_options()}".strip())
+            self.out.say("next: " + command)
 
     @property
     def names_lab(self) -> bool:
@@ -401,6 +397,26 @@ class Session:
         if connection.context.tokens:
             users.update(map(connection.login_name, connection.token_replicas()))
         return users
+
+
+def shell_context_of(context: Context, flags: Flags) -> ShellContext:
+    """What a suggested command needs to work in the context that these options choose."""
+    endpoint_url = flags.endpoint_url or ""
+    return ShellContext(
+        options={
+            "--lab": flags.lab,
+            "--context": flags.context or "",
+            "--profile": flags.profile or "",
+            "--region": flags.region or "",
+            "--endpoint-url": endpoint_url,
+        },
+        aws_options={
+            "--region": context.region or "",
+            "--profile": context.profile or "",
+            "--endpoint-url": endpoint_url,
+        },
+        profiles_by_account={account: entry.profile for account, entry in context.accounts.items()},
+    )
 
 
 def split_names(text: str | None) -> list[str]:

@@ -20,6 +20,7 @@ from click.core import ParameterSource
 
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.base.alarm import stopped_after
+from hsmctl.base.command import Command, OptionValue
 from hsmctl.cli.command_files import checked_files
 from hsmctl.cli.output import USUAL, VERDICTS, Format
 from hsmctl.cli.parameters import (
@@ -41,7 +42,7 @@ if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 P = ParamSpec("P")
-Command = Callable[Concatenate[Session, P], int]
+VerbFunction = Callable[Concatenate[Session, P], int]
 """A command: a function that gets the session and the typed values, and returns an exit code."""
 
 _SHARED_TITLE = "Options of every command"
@@ -83,9 +84,33 @@ class Verb(click.Command):
             (argument,) = (way for way in ways if way is not option)
             ctx.meta[_UNUSED_WAY] = argument if has_option(args, option.opts[0]) else option
         try:
+            if isinstance(ctx.obj, Session) and not ctx.resilient_parsing:
+                ctx.obj.typed_command = self._as_typed(ctx, args)
             return super().parse_args(ctx, args)
         finally:
             ctx.meta.pop(_UNUSED_WAY, None)
+
+    def _as_typed(self, ctx: click.Context, args: Sequence[str]) -> Command:
+        """The command line as data, with its values unconverted."""
+        values, _, parameters = self.make_parser(ctx).parse_args(list(args))
+        arguments: list[str] = []
+        options: dict[str, OptionValue] = {}
+        cluster = None
+        for parameter in parameters:
+            value = values.get(str(parameter.name))
+            listed = value if isinstance(value, list | tuple) else (value,)
+            words = tuple(word for word in listed if isinstance(word, str))
+            if parameter.name == "cluster":
+                cluster = next(iter(words), None)
+            elif not isinstance(parameter, click.Option):
+                arguments += words
+            elif parameter.hide_input or (isinstance(parameter, Shared) and parameter.name != "timeout"):
+                continue
+            elif parameter.secondary_opts and not value:
+                options[parameter.secondary_opts[0]] = True
+            else:
+                options[current_names(parameter)[-1]] = parameter.is_flag or words
+        return Command(ctx.command_path.partition(" ")[2], *arguments, cluster=cluster, options=options)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """The options that begin with what was typed, without old names."""
@@ -204,7 +229,7 @@ def verb(
     chooses_context: bool = False,
     aliases: Sequence[str] = (),
     rare: bool = False,
-) -> Callable[[Command[P]], Verb]:
+) -> Callable[[VerbFunction[P]], Verb]:
     """Make a function a command of this name.
 
     `checks` says that it gives a verdict, which `-o nagios` needs; `formats` are those it has beside the usual ones.
@@ -215,7 +240,7 @@ def verb(
     An option of the command replaces a shared option of the same name.
     """
 
-    def declare(function: Command[P]) -> Verb:
+    def declare(function: VerbFunction[P]) -> Verb:
         @functools.wraps(function)
         def call(*values: P.args, **named: P.kwargs) -> int:
             session = click.get_current_context().ensure_object(Session)
@@ -277,6 +302,8 @@ def _name_clusters(session: Session, parameters: Sequence[click.Parameter], name
     for name in (parameter.name for parameter in parameters if parameter.type is CLUSTER_NAME):
         if name and named[name] is not None and not named.get("from_snapshot"):
             named[name] = session.cluster_id(named[name], named.get("deadline"))
+            if name == "cluster":
+                session.out.cluster = named[name]
 
 
 def typed(name: str) -> bool:

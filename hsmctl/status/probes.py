@@ -87,7 +87,7 @@ class Probes:
         for name in ("context", "region"):
             candidates = [region for region in candidates if parameters.get(name, "") in ("", region.labels[name])]
             if not candidates:
-                raise UsageError(name, "this exporter was not started for it", f"hsmctl metrics serve --{name}s")
+                raise UsageError(name, "this exporter was not started for it", f"start it with --{name}s")
         if len(candidates) > 1:
             raise UsageError("context or region is missing", "this exporter has several", _EXAMPLE)
         return candidates[0]

@@ -6,13 +6,14 @@ It changes nothing, uses no key, does not log in and does not connect to an HSM.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
 from typing import Any
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, called, is_id
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import Command, ShellContext
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fanout import each, within
@@ -28,7 +29,6 @@ from hsmctl.state.recall import recall
 from hsmctl.state.rules.observation import Memory
 from hsmctl.status.client_reach import reach
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
-from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus, cluster_status, worst_first
 from hsmctl.status.rules.unfinished import UnfinishedWork, beside, named_by, of_unread_work, once_each
 from hsmctl.status.unfinished import UnfinishedWorkFinder
@@ -162,7 +162,9 @@ class StatusChecks(Service):
         missing_ids = set(cluster_ids) - {cluster.cluster_id for cluster in clusters}
         if missing_ids:
             region = self.plane.region
-            raise Conflict(f"{', '.join(sorted(missing_ids))} not found", f"not in {region}", "hsmctl cluster list")
+            raise Conflict(
+                f"{', '.join(sorted(missing_ids))} not found", f"not in {region}", Command("cluster list", cluster=None)
+            )
         return clusters
 
     def _described(self, cluster_ids: tuple[str, ...]) -> list[Cluster]:
@@ -249,8 +251,8 @@ class RegionReader:
     name: str
     look: Callable[[], tuple[ClusterStatus, ...]]
     unfinished: Callable[[], tuple[UnfinishedWork, ...]] = tuple
-    flags: str = ""
-    """The options that a command needs to work there."""
+    shell_context: ShellContext | None = None
+    """For the commands about it; None if it is the context and region of this run."""
 
     def __str__(self) -> str:
         if self.context:
@@ -290,7 +292,7 @@ def read_regions(regions: Sequence[RegionReader], clock: Clock, seconds: float) 
     results = []
     for region, clusters, work in zip(regions, cluster_outcomes, work_outcomes, strict=True):
         unlisted_work = once_each(beside(value_or(clusters, ()), _work_or_unknown(work)), listed_ids)
-        results.append(_in_context(RegionStatus(region, clusters, unlisted_work)))
+        results.append(RegionStatus(region, clusters, unlisted_work))
     return tuple(results)
 
 
@@ -298,17 +300,3 @@ def _work_or_unknown(outcome: Outcome[tuple[UnfinishedWork, ...]]) -> tuple[Unfi
     if isinstance(outcome, Failed):
         return (of_unread_work("operations", outcome.error),)
     return outcome.value
-
-
-def _in_context(result: RegionStatus) -> RegionStatus:
-    """The result, in which every command has the options that it needs to work in its context and region."""
-
-    def with_options(problem: Problem) -> Problem:
-        flags = result.region.flags
-        return replace(problem, fix=problem.fix.in_context(flags), suggestion=problem.suggestion.in_context(flags))
-
-    unfinished = tuple(replace(work, problem=with_options(work.problem)) for work in result.unfinished)
-    if isinstance(result.outcome, Failed):
-        return replace(result, unfinished=unfinished)
-    statuses = (replace(status, findings=tuple(map(with_options, status.findings))) for status in result.outcome.value)
-    return replace(result, outcome=Ok(tuple(statuses)), unfinished=unfinished)

@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 from functools import partial
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each, within
@@ -167,7 +168,9 @@ class Timelines(Service):
         clusters = self.account.described([scope.cluster_id])
         if not clusters:
             raise Conflict(
-                f"{scope.cluster_id} no longer exists", "its network interfaces are unknown", "hsmctl cluster list"
+                f"{scope.cluster_id} no longer exists",
+                "its network interfaces are unknown",
+                Command("cluster list", cluster=None),
             )
         return _SourceEvents(more_queries=self._network_queries(clusters[0]))
 

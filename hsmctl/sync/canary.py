@@ -10,6 +10,7 @@ import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.text_format import counted
@@ -78,7 +79,9 @@ class Canaries(Service):
     def _test_keys(self, replicas: Sequence[Replica], count: int, seconds: float) -> CanaryRun:
         ready = [replica for replica in replicas if not replica.absent]
         if not ready:
-            raise Conflict("no test key created", "no HSM or token can be read", "hsmctl hsm list")
+            raise Conflict(
+                "no test key created", "no HSM or token can be read", Command("hsm list", cluster=SAME_CLUSTER)
+            )
         self._check_user(ready[0])
         cleared = tuple(self._destroy_leftovers(ready))
         makers = [ready[number % len(ready)] for number in range(min(count, MAX_KEYS))]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.text_format import brief, some
 from hsmctl.connection import Service
@@ -34,7 +35,7 @@ class Dismissals(Service):
         if not dismissed:
             open_names = some(sorted({brief(_names(finding)[0]) for finding in findings})) or "none"
             what = f"{cluster_id} has no stored problem named {brief(name)}"
-            raise Conflict(what, f"stored problems: {open_names}", f"hsmctl status {cluster_id}")
+            raise Conflict(what, f"stored problems: {open_names}", Command("status", cluster=cluster_id))
         sentences = tuple(dict.fromkeys(finding.says for finding in dismissed))
         record = {"cluster": cluster_id, "reason": reason, "problems": sentences, "break_glass": break_glass}
         self.journal.append("problem-dismissed", {**record, "what": f"dismissed {name}: {reason}"})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from getpass import getuser
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.connection import Service
@@ -42,7 +43,7 @@ class ClusterHolds(Service):
             existing = self.connection.holds.of(cluster_id)
             if existing:
                 why = f"by {existing.set_by}: {existing.reason}"
-                raise Conflict(f"{cluster_id} is already on hold", why, "hsmctl sync hold list")
+                raise Conflict(f"{cluster_id} is already on hold", why, Command("sync hold list", cluster=None))
         hold = Hold(cluster_id=cluster_id, reason=reason, set_at=self.clock.now(), set_by=getuser())
         self.journal.append("hold-set", {"cluster": cluster_id, "reason": reason})
         self.connection.holds.put(hold)
@@ -58,7 +59,9 @@ class ClusterHolds(Service):
         check_reason(reason)
         hold = self.connection.holds.of(cluster_id)
         if hold is None:
-            raise Conflict(f"{cluster_id} is not on hold", "there is no hold to release", "hsmctl sync hold list")
+            raise Conflict(
+                f"{cluster_id} is not on hold", "there is no hold to release", Command("sync hold list", cluster=None)
+            )
         self.journal.append("hold-released", {"cluster": cluster_id, "reason": reason, "held_for": hold.reason})
         self.connection.holds.release(cluster_id)
         return hold

@@ -12,11 +12,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hsmctl.base.alarm import alarm, time_limit_error
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.pem import from_hex
 from hsmctl.base.settings_hints import ADD_CLIENT, SET_TOKEN_CLUSTER
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import counted
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.user import FULL, INCONSISTENT, Role
@@ -93,7 +94,7 @@ class KeyCoverage(Service):
 
     def _reported(self, replica: Replica, keys: Sequence[Identity], deadline: float) -> Coverage:
         cluster_id = replica.cluster_id
-        check = f"hsmctl sync check {cluster_id} --via login"
+        check = Command("sync check", cluster=cluster_id, options={"--via": "login"})
         with (
             self.connection.console.open(cluster_id) as console,
             console.login(self.connection.login(replica), Role.CRYPTO_USER) as session,
@@ -107,7 +108,7 @@ class KeyCoverage(Service):
         active = len(self.account.anywhere(cluster_id).active_hsms)
         if connected < active:
             why = f"{console.host} is connected to {connected_hsms(connected, active)}"
-            return _unknown(why, f"hsmctl client check {shell_word(console.host)}")
+            return _unknown(why, Command("client check", console.host, cluster=SAME_CLUSTER))
         return Coverage(everywhere=True, says=f"on every HSM, as cloudhsm-cli reports for {counted(connected, 'HSM')}")
 
 

@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, Partial, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
@@ -109,7 +110,9 @@ class KeyRepair(Service):
         if name not in reported.differing:
             current_value = reported.attributes.get(name, "no value")
             raise Conflict(
-                f"{name} of {_named(reported)}", f"the HSMs agree: {str(current_value).lower()}", "hsmctl key set"
+                f"{name} of {_named(reported)}",
+                f"the HSMs agree: {str(current_value).lower()}",
+                Command("key set", Blank("KEY"), cluster=SAME_CLUSTER),
             )
         says = f"set {name} of {_named(reported)} to {value} on every HSM"
         inputs = _AttributeInputs(
@@ -131,7 +134,7 @@ class KeyRepair(Service):
             raise Conflict(
                 f"sharing {_named(reported)} with {user}",
                 f"the HSMs agree: it is shared {sharing}",
-                "hsmctl sync check",
+                Command("sync check", cluster=SAME_CLUSTER),
             )
         verb = "share" if shared else "stop sharing"
         says = f"{verb} {_named(reported)} with {user} on every HSM"
@@ -164,7 +167,7 @@ class KeyRepair(Service):
         (reported,) = keys
         if reported.coverage != FULL:
             why = f"its coverage is {reported.coverage}: hsmctl does not repair key material"
-            hint = f"wait for AWS to copy the key, then run hsmctl sync check {cluster.cluster_id}"
+            hint = "wait for AWS to copy the key, then run " + Command("sync check", cluster=cluster.cluster_id)
             raise KeyNotEverywhere(_named(reported), why, hint, self._steps_for_missing(cluster, access, reported))
         if reported.manage_quorum != 0:
             approvals = "an unknown number of" if reported.manage_quorum is None else str(reported.manage_quorum)
@@ -217,8 +220,15 @@ class KeyRepair(Service):
         for key in keys:
             wrong = [*key.differing, *(user for user, coverage in key.shared.items() if coverage != FULL)]
             if wrong:
-                raise Partial(_named(key), f"HSMs still disagree: {', '.join(wrong)}", "hsmctl sync check --via login")
-        return {"key": inputs.reference, "release": f"hsmctl sync hold release {inputs.cluster_id} --reason …"}
+                raise Partial(
+                    _named(key),
+                    f"HSMs still disagree: {', '.join(wrong)}",
+                    Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"}),
+                )
+        return {
+            "key": inputs.reference,
+            "release": Command("sync hold release", cluster=inputs.cluster_id, options={"--reason": Blank("TEXT")}),
+        }
 
     def _secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
         cluster_id = operation.found["cluster_id"]

@@ -14,6 +14,7 @@ from datetime import datetime, timedelta
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import FanOut, each, late
@@ -113,7 +114,7 @@ class ReplicaChecks(Service):
             HsmctlError: why it could not be read.
         """
         if replica.absent:
-            raise Unreachable(replica.name, replica.absent, "hsmctl hsm list")
+            raise Unreachable(replica.name, replica.absent, Command("hsm list", cluster=SAME_CLUSTER))
         with self.connection.tokens.open(replica, logins[replica.name], deadline) as token:
             if nonce:
                 return self._prove(token, replica, nonce, deadline)

@@ -12,11 +12,12 @@ from datetime import datetime
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.fanout import each, within
 from hsmctl.base.settings_hints import ADD_CRYPTO_USER
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
@@ -202,7 +203,7 @@ class _Run:
             with self._cli.open("", "", self._deadline) as session:
                 if len(session.serials) != len(self._addresses):
                     why = f"it is connected to {connected_hsms(len(session.serials), len(self._addresses))}"
-                    raise Unreachable(host, why, f"hsmctl client check {shell_word(host)}")
+                    raise Unreachable(host, why, Command("client check", host, cluster=SAME_CLUSTER))
                 session.log_in(login)
                 own_keys = _by_reference(session.keys())
             self._listed |= {
@@ -275,7 +276,11 @@ def _addresses(cluster: Cluster, console: CliConsole) -> Mapping[str, str]:
     """The address of each ACTIVE HSM, of the family that the client host uses."""
     hsms = cluster.active_hsms
     if not hsms or not all(hsm.address or hsm.address6 for hsm in hsms):
-        raise Conflict(cluster.cluster_id, "it has no ACTIVE HSM, or one without an address", "hsmctl hsm list")
+        raise Conflict(
+            cluster.cluster_id,
+            "it has no ACTIVE HSM, or one without an address",
+            Command("hsm list", cluster=SAME_CLUSTER),
+        )
     entry = console.configuration().of(cluster.cluster_id)
     configured = entry.addresses if entry else ()
     return {hsm.hsm_id: hsm.addresses_for(configured)[0] for hsm in hsms}

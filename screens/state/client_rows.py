@@ -11,6 +11,7 @@ from hsmctl.screens.state.short_names import listed
 
 from hsmctl.access.client_setup import FIXED_BY_ADDRESSES, OTHER_CLUSTER, ClientSetups
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import within
@@ -206,17 +207,16 @@ class ClientRow(NamedTuple):
             if finding.what in _FIXED_BY_HSMCTL and finding.what != OTHER_CLUSTER:
                 return self._command("fix", "Fix its configuration", cluster)
         if self.failed_probes or self.path_problems:
-            explain = Fix.run("net", "explain", "--client", self.name)
-            return Fix(command=explain.command, title="Show the blocked hop")
+            explain = Command("net explain", cluster=SAME_CLUSTER, options={"--client": self.name})
+            return Fix(command=explain, title="Show the blocked hop")
         if problems := self.problems:
             return Fix(says=problems[0][1].fix)
         return NO_FIX
 
     def _command(self, verb: str, title: str, cluster: Cluster | None = None) -> Fix:
-        options: tuple[str, ...] = ()
-        if cluster := cluster or self.cluster:
-            options = ("--cluster", cluster.cluster_id)
-        return Fix(command=Fix.run("client", verb, self.name, *options).command, title=title)
+        cluster = cluster or self.cluster
+        cluster_id = cluster.cluster_id if cluster else SAME_CLUSTER
+        return Fix(command=Command(f"client {verb}", self.name, cluster=cluster_id), title=title)
 
 
 def finding_words(finding: ClientFinding) -> str:

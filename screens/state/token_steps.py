@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hsmctl.base.fix import Fix
+from hsmctl.base.command import Command
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
 from hsmctl.sync.rules.replicas.compared_key import PROVENANCE, ComparedKey
@@ -23,8 +23,8 @@ def token_steps(row: ComparedKey, names: Sequence[str]) -> tuple[NextStep, ...]:
     if is_protected and "extractable" not in key.attributes:
         says = f"It is not extractable, so it cannot be copied from {source}."
         return (NextStep(StepAction.REPAIR, f"Restore it on {lacking[0]} from a backup", says),)
-    copy = Fix.run("key", "copy", uri_to_type(key.identity), "--from", source, "--to", lacking[0])
+    copy = Command("key copy", uri_to_type(key.identity), cluster=None, options={"--from": source, "--to": lacking[0]})
     says = f"From {source}; the plan comes first."
     if provenance := sorted(PROVENANCE & key.attributes):
         says += f" The copy counts as imported: on tokens of one vendor it still differs in {', '.join(provenance)}."
-    return (NextStep(StepAction.REPAIR, f"Copy it to {lacking[0]}", says, copy.command),)
+    return (NextStep(StepAction.REPAIR, f"Copy it to {lacking[0]}", says, copy),)

@@ -2,21 +2,7 @@
 
 import pytest
 
-from hsmctl.base.fix import NO_FIX, Fix, leading_command
-
-
-def test_words_are_quoted_and_options_follow_the_command():
-    fix = Fix.run("user", "unlock", "a b; c", says="it is locked")
-    assert str(fix.in_context("--lab").in_context("-c prod")) == "it is locked: hsmctl user unlock 'a b; c' -c prod"
-
-
-def test_a_sentence_gets_no_options():
-    assert str(Fix(says="wait").in_context("--lab")) == "wait"
-    assert [bool(fix) for fix in (NO_FIX.in_context("--lab"), Fix(says="wait"), Fix.run("doctor"))] == [
-        False,
-        True,
-        True,
-    ]
+from hsmctl.base.fix import Fix, leading_command
 
 
 @pytest.mark.parametrize(

@@ -6,12 +6,12 @@ from dataclasses import replace
 
 import click
 
-from hsmctl.aws.cluster import Cluster, Hsm, HsmState
+from hsmctl.aws.cluster import Cluster, HsmState
+from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.fix import Fix
-from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
 from hsmctl.change.rules.plan import Plan, Precondition
-from hsmctl.cli.change import OPTIONS, ChangeOptions, changes, override_options, run_change, updates_clients, waited
+from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, updates_clients, waited
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
@@ -137,12 +137,13 @@ def replace_hsm(
         safety_checks = session.connection.use(SafetyChecks)
         if not _only_lacks_counts(replacement) or not safety_checks.has_failed(selected, old_hsm):
             return replacement
-        words = _replacement_words(selected, old_hsm, waivers, options, keep_ip=keep_ip)
+        waiver = {_ALLOW_UNEQUAL: "it has failed"}
+        again = Command("hsm replace", old_hsm.hsm_id, cluster=selected.cluster_id, options=waiver, repeats=True)
         says = (
             f"{old_hsm.hsm_id} has failed, so its keys can be neither counted nor listed. "
             "To replace it and accept the loss of any key that only it had"
         )
-        return _with_one_fix(replacement, Fix.run(*words, says=says).in_context(session.context_options()))
+        return _with_one_fix(replacement, Fix(command=again, says=says))
 
     return run_change(session, options, plan, reads_ahead=True)
 
@@ -150,28 +151,6 @@ def replace_hsm(
 def _only_lacks_counts(plan: Plan) -> bool:
     """Whether the plan is refused, and only because keys could not be counted or listed."""
     return bool(plan.unmet) and all(check.unknown and check.waiver == _ALLOW_UNEQUAL for check in plan.unmet)
-
-
-def _replacement_words(
-    cluster: Cluster, hsm: Hsm, waivers: Waivers, options: ChangeOptions, *, keep_ip: bool
-) -> list[str]:
-    """The command as it was typed, with the override for a failed HSM."""
-    words = ["hsm", "replace", hsm.hsm_id, "--cluster", cluster.cluster_id, _ALLOW_UNEQUAL, "it has failed"]
-    for option, checks in OPTIONS.items():
-        if reason := waivers.get(checks[0]):
-            words += [option, reason]
-    clients = options.clients or ClientOptions()
-    flags = {
-        "--keep-ip": keep_ip,
-        "--update-clients": clients.update is True,
-        "--no-update-clients": clients.update is False,
-        "--dry-run": options.dry_run,
-    }
-    words += [flag for flag, is_given in flags.items() if is_given]
-    for option, reason in {ALLOW_STALE: clients.allow_stale, "--break-glass": options.break_glass}.items():
-        if reason:
-            words += [option, reason]
-    return words
 
 
 def _with_one_fix(plan: Plan, fix: Fix) -> Plan:

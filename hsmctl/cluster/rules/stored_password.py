@@ -10,6 +10,7 @@ import json
 from dataclasses import dataclass
 from datetime import datetime
 
+from hsmctl.base.command import Command
 from hsmctl.base.fix import Fix
 
 
@@ -65,7 +66,7 @@ class StoredPassword:
     def fix(self) -> Fix:
         """How the context gets the current password."""
         if self.change and self.change.open_operation:
-            return Fix.run("operation", "resume", self.change.open_operation)
+            return Fix(command=Command("operation resume", self.change.open_operation, cluster=None))
         if self.change and self.change.is_pending:
             return Fix(says=f"replace the password in {self.change.place} with the pending one beside it")
         if self.moved_to:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import NEW_FILE, NEW_SECRET, check_outputs, write_output
@@ -101,9 +102,13 @@ def generate_data_key(
     write_output(out, NEW_FILE, encrypted)  # first, so that no data is encrypted with a key that cannot be recovered
     files = DataKeyFiles(key=key, bits=int(bits), encrypted=str(out), plaintext=plaintext)
     code = _deliver(session, GENERATED, files, data_key, encoding)
-    same_options = {"--aad": aad, "--on": choice.name, "--cluster": choice.cluster}
-    words = [word for option, value in same_options.items() if value for word in (option, value)]
-    session.suggest("key", "data-key", "decrypt", key, str(out), "--plaintext", _STANDARD_OUTPUT, *words)
+    options = {
+        "--plaintext": _STANDARD_OUTPUT,
+        "--aad": aad or "",
+        "--on": choice.name or "",
+        "--crypto-user": choice.user,
+    }
+    session.suggest(Command("key data-key decrypt", key, str(out), cluster=choice.cluster, options=options))
     return code
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 import click
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, timeout_option
@@ -142,13 +143,14 @@ def creation_exit_code(created: CreatedKeys) -> ExitCode:
 
 def suggest_after_creation(choice: TokenChoice, replica: Replica, created: CreatedKeys) -> None:
     """Name the command that lists new objects, or that finds out why an HSM lacks them."""
-    as_user = ("--crypto-user", choice.user) if choice.user else ()
+    as_user = {"--crypto-user": choice.user}
     if created.late:
-        choice.session.suggest("sync", "check", replica.cluster_id)
+        choice.session.suggest(Command("sync check", cluster=replica.cluster_id))
     elif replica.cluster_id and not choice.name:
-        choice.session.suggest("key", "list", replica.cluster_id, *as_user)
+        choice.session.suggest(Command("key list", cluster=replica.cluster_id, options=as_user))
     else:
-        choice.session.suggest("key", "list", choice.cluster or "", "--on", choice.name or replica.name, *as_user)
+        options = {"--on": choice.name or replica.name, **as_user}
+        choice.session.suggest(Command("key list", cluster=choice.cluster, options=options))
 
 
 def _spec(

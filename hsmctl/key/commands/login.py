@@ -9,6 +9,7 @@ from datetime import datetime
 import click
 
 from hsmctl.aws.cluster import is_id
+from hsmctl.base.command import Command
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.cli.session import Session
@@ -48,9 +49,9 @@ def reset(session: Session, user: str | None) -> int:
     code = session.show_local(RESET, cleared)
     for cluster_or_token in dict.fromkeys(row.realm for row in cleared):
         if is_id(cluster_or_token):
-            session.suggest("user", "list", cluster_or_token)
+            session.suggest(Command("user list", cluster=cluster_or_token))
         else:
-            session.suggest("key", "list", "--on", cluster_or_token)
+            session.suggest(Command("key list", cluster=None, options={"--on": cluster_or_token}))
     return code
 
 

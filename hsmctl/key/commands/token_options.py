@@ -121,7 +121,7 @@ class TokenChoice:
         for option, value in (("--cluster", self.cluster), ("--on", self.name), ("--crypto-user", self.user)):
             if value and option not in command.string:
                 words += [option, value]
-        return " ".join(filter(None, ("hsmctl", self.session.context_options(), shlex.join(words))))
+        return shlex.join(("hsmctl", *words))
 
     def of(self, uri: Uri) -> TokenChoice:
         """The choice with the token that a URI names, if it names one.

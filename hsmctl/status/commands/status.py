@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 import click
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings_clients import client_hint, has_client_host
 from hsmctl.base.text_format import age, counted, some
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
-from hsmctl.cli.session import ALL, Session, split_names
+from hsmctl.cli.session import ALL, Session, shell_context_of, split_names
+from hsmctl.cli.suggestions import with_runnable_commands
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
@@ -39,8 +40,9 @@ GRACE_SECONDS = 0.5
 """Extra seconds to evaluate the answers that arrived in time."""
 _TOPIC_COLUMNS = (StatusTopic.KEYS, StatusTopic.USERS, StatusTopic.KMS, StatusTopic.REACH, StatusTopic.BACKUP)
 _TITLES = {StatusTopic.REACH: "NETWORK"}
+T = TypeVar("T")
 _NOT_ASKED = "Skipped users, quorum and trust anchors (add --host)"
-_KEYS_NOT_ASKED = "Skipped key values and attributes (run hsmctl sync check)"
+_KEYS_NOT_ASKED = "Skipped key values and attributes (run " + Command("sync check", cluster=SAME_CLUSTER) + ")"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -145,11 +147,13 @@ def document(results: Sequence[RegionStatus], *, host: bool) -> StatusShown:
     for result in results:
         if isinstance(result.outcome, Ok):
             statuses += [(result.region, status) for status in result.outcome.value]
-        unfinished += [_unfinished(result.region, work) for work in result.unfinished]
+        unfinished += [_in_region(result.region, _unfinished(result.region, work)) for work in result.unfinished]
     statuses.sort(key=lambda pair: pair[1].severity.rank)
     errors = [result.error for result in results if result.error]
     unread = tuple(
-        UnreadRegionRow(place=str(result.region), why=str(result.error), hint=result.error.hint or None)
+        UnreadRegionRow(
+            place=str(result.region), why=str(result.error), hint=_in_region(result.region, result.error.hint) or None
+        )
         for result in results
         if result.error
     )
@@ -167,11 +171,18 @@ def document(results: Sequence[RegionStatus], *, host: bool) -> StatusShown:
         says=_summary(counts, len(statuses), [region.place for region in unread], errors),
         exit=exit_code([status for _, status in statuses], errors, work_problems),
         counts=counts,
-        clusters=tuple(_row(region, status) for region, status in statuses),
+        clusters=tuple(_in_region(region, _row(region, status)) for region, status in statuses),
         unread=unread,
         not_asked=not_asked,
         unfinished=tuple(unfinished),
     )
+
+
+def _in_region(region: RegionReader, row: T) -> T:
+    """The row with commands for its own context and region; one answer may cover several."""
+    if region.shell_context is None:
+        return row
+    return with_runnable_commands(row, region.shell_context, None)
 
 
 def _unfinished(region: RegionReader, work: UnfinishedWork) -> UnfinishedRow:
@@ -509,7 +520,6 @@ def noun(
     except UsageError:
         _say_unfinished(session, seconds_left)
         raise
-    readers = [replace(reader, flags=reader.flags or session.context_options()) for reader in readers]
     results = read_regions(readers, session.without_context.clock, seconds_left + GRACE_SECONDS)
     shown = document(results, host=host)
     session.out.risk = _risks(results)
@@ -546,7 +556,7 @@ def _say_unfinished(session: Session, seconds: float) -> None:
     with suppress(HsmctlError):
         for work in session.connection.use(UnfinishedWorkFinder).read(seconds):
             if work.state is WorkState.INTERRUPTED:
-                session.out.say(f"{work.problem.says}: {work.problem.fix.in_context(session.context_options())}")
+                session.out.say(f"{work.problem.says}: " + str(work.problem.fix))
 
 
 def regions_of(
@@ -574,7 +584,11 @@ def regions_of(
             else:
                 look = tuple
                 unfinished = partial(finder.beside_probes, options.seconds)
-            readers.append(RegionReader(context, account.region, look, unfinished, _flags(session, context, region)))
+            flags = replace(session.flags, region=region or session.flags.region)
+            if context:
+                flags = replace(flags, context=context, lab=False)
+            shell_context = shell_context_of(regional.context, flags)
+            readers.append(RegionReader(context, account.region, look, unfinished, shell_context))
     return readers
 
 
@@ -584,15 +598,3 @@ def _region_names(connection: Connection, regions: str | None) -> Sequence[str]:
     if names == [ALL]:
         return connection.aws.regions()
     return names or [""]
-
-
-def _flags(session: Session, context: str, region: str) -> str:
-    """The options that choose a named context or region; empty for those of this run."""
-    if context:
-        words = ["--context", context]
-        if region:
-            words += ["--region", region]
-        return shlex.join(words)
-    if region:
-        return session.context_options(region)
-    return ""

@@ -9,6 +9,7 @@ from functools import partial
 
 import click
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, ExitCode, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.marks import Mark
@@ -140,7 +141,9 @@ def _exit_code(timeline: Timeline) -> ExitCode:
     aws_sources = [source for source in timeline.looked if source.source is not EventSource.JOURNAL]
     has_events = bool(timeline.happenings) or any(source.found for source in aws_sources)
     if not has_events and any(isinstance(error, Conflict) for error in errors):
-        raise Conflict(f"{timeline.cluster_id} not found", "there are no events for it", "hsmctl cluster list")
+        raise Conflict(
+            f"{timeline.cluster_id} not found", "there are no events for it", Command("cluster list", cluster=None)
+        )
     if len(errors) == len(aws_sources):
         all_denied = all(isinstance(error, Denied) for error in errors)
         return ExitCode.DENIED if all_denied else ExitCode.UNKNOWN

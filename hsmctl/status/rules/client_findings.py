@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
+from hsmctl.base.command import Command, OptionValue
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import some
@@ -38,12 +39,16 @@ def of_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
         if cause := reach.causes.get(client):
             says += f": {cause.sentence.removesuffix('.')} ({cause.code})"
             finding = replace(finding, says=says, code=cause.code)
-        show_links = Fix.run("net", "links", cluster_id, "--client", client)
+        show_links = Fix(command=Command("net links", cluster=cluster_id, options={"--client": client}))
         if verdict is NetVerdict.DEGRADED and finding.code in LINK_FAULTS:
             yield replace(finding, cause=Cause.LINK_DOWN, fix=show_links)
             continue
         if verdict is not NetVerdict.REACHABLE:
-            finding = replace(finding, cause=Cause.PATH, fix=Fix.run("net", "explain", cluster_id, "--client", client))
+            finding = replace(
+                finding,
+                cause=Cause.PATH,
+                fix=Fix(command=Command("net explain", cluster=cluster_id, options={"--client": client})),
+            )
         yield finding
         yield from _lost_links(reach, client, show_links)
 
@@ -83,10 +88,7 @@ def of_probes(facts: Facts) -> Iterator[Problem]:
     for client, failed in failed_by_client.items():
         worst = min(failed, key=lambda probe: StatusSeverity.of(probe.verdict).rank)
         hsms = tuple(sorted({probe.hsm_id for probe in failed}))
-        if client == LOCAL:
-            origin = ["--local"]
-        else:
-            origin = ["--client", client]
+        origin: dict[str, OptionValue] = {"--local": True} if client == LOCAL else {"--client": client}
         yield Problem(
             topic=StatusTopic.REACH,
             severity=StatusSeverity.of(worst.verdict) if facts.at - worst.at <= RECENT else StatusSeverity.UNKNOWN,
@@ -97,7 +99,7 @@ def of_probes(facts: Facts) -> Iterator[Problem]:
             client=client,
             hsms=hsms if worst.answer else (),
             at=worst.at,
-            fix=Fix.run("net", "probe", facts.cluster.cluster_id, *origin),
+            fix=Fix(command=Command("net probe", cluster=facts.cluster.cluster_id, options=origin)),
         )
 
 
@@ -142,9 +144,9 @@ def of_addresses(facts: Facts) -> Iterator[Problem]:
             about=" ".join(stored.subject),
             client=client,
             at=open_problem.found_in.at,
-            fix=Fix.run("client", "configure", client, "--cluster", facts.cluster.cluster_id),
+            fix=Fix(command=Command("client configure", client, cluster=facts.cluster.cluster_id)),
         )
         if open_problem.standing is Standing.OLD:
-            check = Fix.run("client", "check", client, "--cluster", facts.cluster.cluster_id)
+            check = Fix(command=Command("client check", client, cluster=facts.cluster.cluster_id))
             problem = replace(problem, severity=StatusSeverity.UNKNOWN, fix=check)
         yield problem

@@ -8,6 +8,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState
+from hsmctl.base.command import Command
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age
 
@@ -35,13 +36,18 @@ def of_state(cluster: Cluster) -> Problem:
             finding,
             brief="not activated",
             says="not activated yet, so anyone who can reach an HSM can take control of it",
-            fix=Fix.run("cluster", "activate", cluster.cluster_id),
+            fix=Fix(command=Command("cluster activate", cluster=cluster.cluster_id)),
         )
     if state is ClusterState.DEGRADED:
         says = "see which HSM fails; if none does, open an AWS Support case"
-        return replace(finding, suggestion=Fix.run("hsm", "list", cluster.cluster_id, says=says))
+        return replace(finding, suggestion=Fix(command=Command("hsm list", cluster=cluster.cluster_id), says=says))
     if state.awaits_activation:
-        return replace(finding, suggestion=Fix.run("cluster", "init", cluster.cluster_id, says="finish setting it up"))
+        return replace(
+            finding,
+            suggestion=Fix(
+                command=Command("cluster init run", cluster=cluster.cluster_id), says="finish setting it up"
+            ),
+        )
     if finding.severity is StatusSeverity.UNKNOWN:
         return replace(finding, suggestion=_UNKNOWN_STATE)
     return replace(finding, suggestion=_wait(cluster))
@@ -54,7 +60,7 @@ def _with_message(sentence: str, message: str) -> str:
 
 
 def _wait(cluster: Cluster) -> Fix:
-    return Fix.run("timeline", cluster.cluster_id, says="wait, or see who started the change")
+    return Fix(command=Command("timeline", cluster=cluster.cluster_id), says="wait, or see who started the change")
 
 
 def of_parking(cluster: Cluster, backup: Backup) -> Problem:
@@ -65,7 +71,7 @@ def of_parking(cluster: Cluster, backup: Backup) -> Problem:
         cause=Cause.PARKED,
         brief="parked",
         says=f"parked without HSMs; its keys are in {backup.backup_id}",
-        fix=Fix.run("cluster", "scale", cluster.cluster_id, "--to", "2"),
+        fix=Fix(command=Command("cluster scale", cluster=cluster.cluster_id, options={"--to": "2"})),
     )
 
 
@@ -122,7 +128,7 @@ def _of_inactive_hsm(cluster: Cluster, hsm: Hsm) -> Problem:
 
 def add_hsm(cluster: Cluster) -> Fix:
     """The suggestion for a cluster with too few HSMs."""
-    return Fix.run("hsm", "add", cluster.cluster_id, says="add an HSM")
+    return Fix(command=Command("hsm add", cluster=cluster.cluster_id), says="add an HSM")
 
 
 def replace_hsm(cluster: Cluster, hsm: Hsm) -> Fix:
@@ -131,10 +137,12 @@ def replace_hsm(cluster: Cluster, hsm: Hsm) -> Fix:
     `hsm replace` would be refused: it checks the keys first, and they cannot be listed without two working HSMs.
     """
     if hsm.creation_failed:
-        return Fix.run("hsm", "remove", hsm.hsm_id, "--cluster", cluster.cluster_id, says="it holds no keys; remove it")
+        return Fix(
+            command=Command("hsm remove", hsm.hsm_id, cluster=cluster.cluster_id), says="it holds no keys; remove it"
+        )
     if _has_replacement(cluster, hsm):
         says = "its AZ has another HSM; before you remove it (see hsmctl help clusters), check the keys"
-        return Fix.run("sync", "check", cluster.cluster_id, "--via", "login", says=says)
+        return Fix(command=Command("sync check", cluster=cluster.cluster_id, options={"--via": "login"}), says=says)
     return add_replacement(cluster, hsm)
 
 
@@ -142,8 +150,11 @@ def add_replacement(cluster: Cluster, failed: Hsm) -> Fix:
     """The first step of replacing an HSM that is degraded or unhealthy, unless somebody has taken it."""
     if any(hsm.state is HsmState.CREATE_IN_PROGRESS for hsm in cluster.hsms):
         return _wait(cluster)
-    options = ("--zone", failed.zone, "--allow-degraded", f"replacing {failed.hsm_id}")
-    return Fix.run("hsm", "add", cluster.cluster_id, *options, says="wait for AWS, or add a replacement now")
+    options = {"--zone": failed.zone, "--allow-degraded": f"replacing {failed.hsm_id}"}
+    return Fix(
+        command=Command("hsm add", cluster=cluster.cluster_id, options=options),
+        says="wait for AWS, or add a replacement now",
+    )
 
 
 def _has_replacement(cluster: Cluster, failed: Hsm) -> bool:
@@ -181,7 +192,7 @@ def of_zones(cluster: Cluster) -> Iterator[Problem]:
             cause=Cause.TOO_FEW,
             brief="single AZ",
             says=f"all active HSMs are in {zones[0]}; if this AZ fails, the cluster is down",
-            fix=Fix.run("cluster", "scale", cluster.cluster_id, "--per-az", "1"),
+            fix=Fix(command=Command("cluster scale", cluster=cluster.cluster_id, options={"--per-az": "1"})),
         )
 
 
@@ -211,7 +222,7 @@ def _of_hsm1(cluster: Cluster, now: datetime) -> Problem:
         cause=Cause.EXPIRY,
         brief="hsm1",
         says=f"hsm1.medium is supported until {HSM1_ENDS:%Y-%m-%d}",
-        fix=Fix.run("cluster", "modify", cluster.cluster_id, "--type", "hsm2m.medium"),
+        fix=Fix(command=Command("cluster modify", cluster=cluster.cluster_id, options={"--type": "hsm2m.medium"})),
     )
     if now < HSM1_ENDS:
         return problem

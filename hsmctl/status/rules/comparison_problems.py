@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError, TimedOut
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fix import Fix
@@ -32,11 +33,14 @@ _NAMED = 2
 """The most keys, HSMs or tokens that a sentence names."""
 _ERRNO = re.compile(r"\[Errno -?\d+\] ")
 """Begins the operating system's errors; the text after it says the same."""
-_WAIT = Fix.run("sync", "check", says="wait a minute, then check again")
-_KEEP_COPIES = Fix.run(
-    "sync", "check", says="Do not delete any copy; if this lasts, ask AWS Support. Check again in 15 min"
+_WAIT = Fix(command=Command("sync check", cluster=SAME_CLUSTER), says="wait a minute, then check again")
+_KEEP_COPIES = Fix(
+    command=Command("sync check", cluster=SAME_CLUSTER),
+    says="Do not delete any copy; if this lasts, ask AWS Support. Check again in 15 min",
 )
-_TEST_CONNECTION = Fix.run("net", "probe", says="test the connection from the client hosts")
+_TEST_CONNECTION = Fix(
+    command=Command("net probe", cluster=SAME_CLUSTER), says="test the connection from the client hosts"
+)
 
 
 def comparison_problems(report: Report) -> tuple[Problem, ...]:

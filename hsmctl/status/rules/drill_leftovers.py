@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
+from hsmctl.base.command import Command
 from hsmctl.change.rules.operation import Operation, OperationState, StepState
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.iam_policy import DRILL_TAG
@@ -41,7 +42,7 @@ class DrillLeftover:
         """The command that finishes its drill; empty if that is not open."""
         if self.operation is None or self.operation.state is not OperationState.OPEN:
             return ""
-        return f"hsmctl operation resume {self.operation.operation_id}"
+        return Command("operation resume", self.operation.operation_id, cluster=None)
 
 
 def leftovers(

@@ -9,6 +9,7 @@ from datetime import datetime, timedelta
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore, KeyStoreState
 from hsmctl.aws.metrics import Samples
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.change.storage import Hold
@@ -43,7 +44,7 @@ def of_health(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
                 about=hsm.hsm_id,
                 hsms=(hsm.hsm_id,),
                 at=series[-1].at,
-                fix=Fix.run("hsm", "list", cluster.cluster_id),
+                fix=Fix(command=Command("hsm list", cluster=cluster.cluster_id)),
                 suggestion=replace_hsm(cluster, hsm),
             )
         else:
@@ -70,7 +71,7 @@ def _of_silent_hsm(cluster: Cluster, hsm_id: str) -> Problem:
         about=hsm_id,
         hsms=(hsm_id,),
         grade=None,
-        suggestion=Fix.run("net", "probe", cluster.cluster_id, says=advice),
+        suggestion=Fix(command=Command("net probe", cluster=cluster.cluster_id), says=advice),
     )
 
 
@@ -105,8 +106,10 @@ def _of_key_store(store: KeyStore) -> Problem:
     if severity is StatusSeverity.OK:
         return finding
     if severity is StatusSeverity.CRITICAL:
-        return replace(finding, cause=Cause.STATE, fix=Fix.run("kms", "store", "repair", store.store_id))
-    suggestion = Fix.run("kms", "store", "show", store.store_id, says="see its state")
+        return replace(
+            finding, cause=Cause.STATE, fix=Fix(command=Command("kms store repair", store.store_id, cluster=None))
+        )
+    suggestion = Fix(command=Command("kms store show", store.store_id, cluster=None), says="see its state")
     return replace(finding, cause=Cause.STATE, suggestion=suggestion)
 
 
@@ -127,7 +130,9 @@ def of_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]
         figure=seconds,
     )
     problem = replace(
-        finding, severity=StatusSeverity.CRITICAL, fix=Fix.run("backup", "list", facts.cluster.cluster_id)
+        finding,
+        severity=StatusSeverity.CRITICAL,
+        fix=Fix(command=Command("backup list", cluster=facts.cluster.cluster_id)),
     )
     if backup_check.freshness is Freshness.FRESH:
         yield finding
@@ -233,7 +238,11 @@ def _of_asymmetric_limit(facts: Facts, count: AsymmetricKeys, limit: int) -> Pro
     finding = replace(finding, says=f"{finding.says}, counted on {count.at:%Y-%m-%d}")
     if finding.severity is StatusSeverity.OK:
         return finding
-    return replace(finding, severity=StatusSeverity.UNKNOWN, fix=Fix.run("sync", "check", facts.cluster.cluster_id))
+    return replace(
+        finding,
+        severity=StatusSeverity.UNKNOWN,
+        fix=Fix(command=Command("sync check", cluster=facts.cluster.cluster_id)),
+    )
 
 
 def _of_hsm_limit(count: int) -> Problem:
@@ -285,7 +294,9 @@ def of_hold(outcome: Outcome[Hold | None] | None) -> Iterator[Problem]:
             brief="held",
             says=f"on hold by {hold.set_by}, nothing can be deleted: {hold.reason}",
             at=hold.set_at,
-            fix=Fix.run("sync", "hold", "release", hold.cluster_id, "--reason", "REASON"),
+            fix=Fix(
+                command=Command("sync hold release", cluster=hold.cluster_id, options={"--reason": Blank("REASON")})
+            ),
         )
 
 
@@ -299,7 +310,7 @@ def of_operations(operation_ids: Sequence[str]) -> Iterator[Problem]:
             brief="unfinished",
             says=f"operation {operation_id} was interrupted and is still open",
             about=operation_id,
-            fix=Fix.run("operation", "resume", operation_id),
+            fix=Fix(command=Command("operation resume", operation_id, cluster=None)),
         )
 
 
@@ -315,5 +326,5 @@ def of_journal_losses(losses: Sequence[str]) -> Iterator[Problem]:
             says=says,
             about="journal",
             part=number,
-            fix=Fix.run("doctor"),
+            fix=Fix(command=Command("doctor", cluster=None)),
         )

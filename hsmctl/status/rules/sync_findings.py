@@ -7,6 +7,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Command
 from hsmctl.base.evidence import Grade, Ok, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import brief as shortened
@@ -305,7 +306,7 @@ def _of_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
         about=" ".join(stored.subject).strip(),
         part=stored.problem_id,
         at=seen_at,
-        fix=Fix.run("sync", "check", cluster_id),
+        fix=Fix(command=Command("sync check", cluster=cluster_id)),
     )
     if stored.is_new and facts.at - seen_at < SETTLED:
         return replace(problem, severity=StatusSeverity.PENDING, cause=Cause.COPYING, brief="new key")
@@ -313,5 +314,5 @@ def _of_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
         problem = replace(problem, severity=StatusSeverity.UNKNOWN, cause=Cause.NOT_SEEN)
     if stored.subject.topic is not Topic.CLIENT:
         return problem
-    fix = Fix.run("client", "check", stored.name, "--cluster", cluster_id)
+    fix = Fix(command=Command("client check", stored.name, cluster=cluster_id))
     return replace(problem, cause=Cause.CLIENT_SETUP, client=stored.name, fix=fix)

@@ -9,6 +9,7 @@ from decimal import Decimal
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import clipped, counted
@@ -58,7 +59,7 @@ def of_interrupted(operation: Operation) -> UnfinishedWork:
         says=f"interrupted: {clipped(operation.plan.title)} (operation {operation.operation_id})",
         about=operation.operation_id,
         at=operation.updated_at,
-        fix=Fix.run("operation", "resume", operation.operation_id),
+        fix=Fix(command=Command("operation resume", operation.operation_id, cluster=None)),
     )
     return UnfinishedWork(problem=problem, target=operation.target, drill=drill_of(operation))
 
@@ -80,7 +81,7 @@ def of_remains(cluster_id: str, drill: str, cluster: Cluster | None, since: date
         says=says,
         about=cluster_id,
         at=since,
-        fix=Fix.run("recovery", "clean", cluster_id),
+        fix=Fix(command=Command("recovery clean", cluster_id, cluster=None)),
     )
     return UnfinishedWork(problem=problem, drill=drill)
 

@@ -8,6 +8,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.json_encoding import encoded
@@ -18,7 +19,7 @@ from hsmctl.sync.rules.replicas.baseline import Baseline
 from hsmctl.token.rules.key import Identity, Material, MaterialKind, ObjectClass
 
 _SCHEMA = "hsmctl/sync.baseline@1"
-_HINT = "create one: hsmctl sync check --save-baseline FILE"
+_HINT = "create one: " + Command("sync check", cluster=SAME_CLUSTER, options={"--save-baseline": Blank("FILE")})
 BASELINE_FILE = FileKind(
     earlier=rb'\{\s*"schema": ?"hsmctl/sync\.baseline@', mode=0o600, updated=True, makes_folder=True
 )

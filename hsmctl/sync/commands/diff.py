@@ -9,11 +9,12 @@ from dataclasses import dataclass
 
 import click
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import brief, counted, shell_word, some
+from hsmctl.base.text_format import brief, counted, some
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -323,14 +324,16 @@ def _lines(diff: SyncDiff, page: Page) -> Iterator[str]:
     for side in (diff.first, diff.second):
         yield from (f"{Mark.UNREADABLE.glyph} could not read {line}" for line in side.unread)
         if side.torn:
-            yield f"{Mark.ATTENTION.glyph} the HSMs of {side.name} differ: hsmctl sync check {shell_word(side.name)}"
+            yield f"{Mark.ATTENTION.glyph} the HSMs of {side.name} differ: " + Command("sync check", cluster=side.name)
     if diff.keys:
         yield ""
         yield from _key_table(diff, page)
     if _clone_lacks_keys(diff):
         yield ""
-        ends = f"--from {shell_word(diff.first.name)} --to {shell_word(diff.second.name)}"
-        yield f"To copy what the clone lacks: hsmctl key copy --replicate {ends}"
+        ends = {"--from": diff.first.name, "--to": diff.second.name}
+        yield "To copy what the clone lacks: " + Command(
+            "key copy", cluster=None, options={"--replicate": True, **ends}
+        )
     if shown_facts := [fact for fact in diff.facts if page.wide or not fact.same]:
         yield ""
         yield from _fact_table(diff, shown_facts, page)

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sized
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import datetime
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.fanout import within
-from hsmctl.base.fix import Fix
 from hsmctl.base.setting_repairs import stored_login_hint
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_clients import client_hint, has_client_host
@@ -253,7 +252,7 @@ def coverage_document(report: CoverageReport, levels: frozenset[EvidenceLevel], 
         counts=evidence.counts,
         smallest_gap=report.smallest_gap,
         aws_requests=session.connection.aws.requests,
-        findings=tuple(_row(finding, session.context_options()) for finding in report.findings),
+        findings=tuple(map(_row, report.findings)),
         says=report.headline,
         checked=report.checked,
         not_checked=report.not_checked or None,
@@ -269,10 +268,7 @@ def _length(listing: Sized | None) -> int | None:
     return len(listing)
 
 
-def _row(finding: CoverageFinding, options: str) -> EvidenceRow:
-    def in_context(command: str) -> str:
-        return str(Fix.of_hint(command).in_context(options))
-
+def _row(finding: CoverageFinding) -> EvidenceRow:
     return EvidenceRow(
         kind=finding.kind,
         name=finding.name,
@@ -280,7 +276,7 @@ def _row(finding: CoverageFinding, options: str) -> EvidenceRow:
         severity=finding.severity,
         level=finding.source,
         grade=finding.grade,
-        repair=in_context(finding.repair) or None,
+        repair=finding.repair or None,
         headline=finding.sentence,
         cause=finding.cause or None,
         hsms=finding.hsms,
@@ -290,7 +286,7 @@ def _row(finding: CoverageFinding, options: str) -> EvidenceRow:
         effect=finding.effect or None,
         references=finding.references,
         evidence=finding.clues,
-        next_steps=tuple(replace(step, command=in_context(step.command)) for step in finding.steps),
+        next_steps=finding.steps,
         caution=finding.caution or None,
     )
 

@@ -9,6 +9,7 @@ from statistics import median
 
 import click
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted, instant
@@ -117,7 +118,7 @@ def _checks(session: Session, scope: str | None, since: str) -> tuple[PastCheck,
         if other_checks:
             scopes = ", ".join(dict.fromkeys(check.scope for check in other_checks))
             why = f"there are checks of {scopes}"
-            raise Conflict(f"no check of {scope} since {instant(begin)}", why, "hsmctl sync history")
+            raise Conflict(f"no check of {scope} since {instant(begin)}", why, Command("sync history", cluster=None))
     return checks
 
 

@@ -7,6 +7,7 @@ from datetime import datetime
 
 import click
 
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
@@ -90,7 +91,7 @@ SET: View[HoldRow] = View(
     document=HoldRow,
     lines=lambda row, _: [
         f"{Mark.ATTENTION.glyph} {row.cluster} is on hold. Deletions are blocked until you release the hold:",
-        f"  hsmctl sync hold release {row.cluster} --reason TEXT",
+        "  " + Command("sync hold release", cluster=row.cluster, options={"--reason": Blank("TEXT")}),
     ],
     names=lambda row: [row.cluster],
     advises=True,

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 
 import click
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
-from hsmctl.base.fix import Fix
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions
 from hsmctl.cli.change import ChangeOptions, changes, run_change
@@ -58,8 +57,9 @@ def repair_key(
         raise UsageError(
             "sync repair",
             "exactly one repair is needed",
-            "give one of --set NAME=VALUE, --share USER or --unshare USER; "
-            "for a key that an HSM lacks, hsmctl sync check prints the steps: AWS Support, or replacing that HSM",
+            "give one of --set NAME=VALUE, --share USER or --unshare USER; for a key that an HSM lacks, "
+            + Command("sync check", cluster=SAME_CLUSTER)
+            + " prints the steps: AWS Support, or replacing that HSM",
         )
     name, equals, value = (setting or "").partition("=")
     if setting is not None and not (name and equals and value):
@@ -82,8 +82,7 @@ def repair_key(
 
 def _say_steps(session: Session, steps: Sequence[NextStep]) -> None:
     for step in steps:
-        command = str(Fix(command=step.command).in_context(session.context_options()))
-        for line in replace(step, command=command).lines:
+        for line in session.out.runnable(step).lines:
             session.out.say(line)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.fanout import within
 from hsmctl.cli.session import Session
@@ -67,6 +68,6 @@ def deep_nonce(connection: Connection, command: str, *, yes: bool) -> bytes:
         raise UsageError(
             f"{command} --deep",
             f"it uses each key named {patterns} once on every HSM or token; HSMs log each use and may count it",
-            f"hsmctl {command} --deep --yes",
+            Command(command, cluster=None, options={"--deep": True, "--yes": True}, repeats=True),
         )
     return nonce

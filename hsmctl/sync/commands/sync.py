@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Unreachable
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, timeout_option
 from hsmctl.cli.session import Session
@@ -176,9 +177,9 @@ def _suggest_next_check(session: Session, report: Report) -> None:
     """Keys that are changing need only time; for any other gap, the evidence of the cluster names the cause."""
     cluster_id = next((reading.replica.cluster_id for reading in report.readings), "")
     if report.unsettled and not report.unreadable:
-        session.suggest("sync", "check", cluster_id, "--via", LAB_NODE)
+        session.suggest(Command("sync check", cluster=cluster_id, options={"--via": LAB_NODE}))
     else:
-        session.suggest("sync", "check", cluster_id)
+        session.suggest(Command("sync check", cluster=cluster_id))
 
 
 def _since(earlier: Baseline | None, report: Report) -> BaselineChanges | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.cli.session import Session
@@ -41,7 +42,7 @@ def check_each_hsm(session: Session, cluster_name: str | None, options: Evidence
     except HsmctlError as error:
         warning = f"Could not read the HSMs individually, so this result is for the cluster as a whole. Cause: {error}"
         if error.hint:
-            warning += f". Fix: {error.hint}"
+            warning += ". Fix: " + error.hint
         return check_evidence(session, cluster_name, frozenset(EvidenceLevel), options, seconds, (warning,))
     answer = document(report, CheckRequirements(full_scope=options.full_scope), None, connection.aws.requests)
     answer = replace(answer, reads_limit=max(report.reads, len(report.scope.users) * (1 + 2 * len(report.readings))))
@@ -59,10 +60,8 @@ def check_each_hsm(session: Session, cluster_name: str | None, options: Evidence
 
 def _suggest_next_check(session: Session, report: Report, cluster_id: str, client: str | None) -> None:
     """The check of the whole cluster prints the steps for a difference; keys that are being copied need only time."""
-    words = ["sync", "check", cluster_id]
-    if client:
-        words += ["--client", client]
+    check = Command("sync check", cluster=cluster_id, options={"--client": client or ""})
     if report.differences:
-        session.suggest(*words, "--via", "login")
+        session.suggest(check.changed(options={"--via": "login"}))
     elif report.unsettled:
-        session.suggest(*words, "--via", "each-hsm")
+        session.suggest(check.changed(options={"--via": "each-hsm"}))

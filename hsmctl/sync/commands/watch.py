@@ -10,6 +10,7 @@ from typing import TypeVar
 import click
 
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.fanout import within
 from hsmctl.base.marks import Mark
@@ -288,7 +289,12 @@ def _keys_only(row: ChangeRow) -> ChangeRow:
     """A verdict on replicas says what a check through a client host would add."""
     if row.kind != SyncChangeKind.VERDICT:
         return row
-    return replace(row, says=f"{row.says}; skipped users and policies (run hsmctl sync check --via host)")
+    return replace(
+        row,
+        says=f"{row.says}; skipped users and policies (run "
+        + Command("sync check", cluster=SAME_CLUSTER, options={"--via": "host"})
+        + ")",
+    )
 
 
 def _failed(error: HsmctlError, now: datetime) -> ChangeRow:

@@ -7,7 +7,8 @@ from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
-from hsmctl.base.text_format import brief, shell_word, some
+from hsmctl.base.command import Command
+from hsmctl.base.text_format import brief, some
 from hsmctl.state.rules.open_problems import OpenProblem, Standing
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     GONE,
@@ -121,10 +122,10 @@ def _gone(problem: OpenProblem, missed_at: datetime, cluster_id: str, backups: S
     name = stored.name
     if stored.key and stored.key.reference and (name.startswith("-") or not name.isprintable()):
         name = stored.key.reference
-    dismiss = f"hsmctl sync dismiss {shell_word(name)} --cluster {cluster_id} --reason 'it is not needed'"
+    dismiss = Command("sync dismiss", name, cluster=cluster_id, options={"--reason": "it is not needed"})
     advice = "Keep one from expiring, and restore it into a new cluster: hsmctl help backup"
     steps = [
-        NextStep(StepAction.REPAIR, "Find a backup that has it", advice, f"hsmctl backup list {cluster_id}"),
+        NextStep(StepAction.REPAIR, "Find a backup that has it", advice, Command("backup list", cluster=cluster_id)),
         NextStep(StepAction.RELEASE, "Dismiss the problem", "Only if it is no longer needed.", dismiss),
     ]
     severity = EvidenceSeverity.DRIFT
@@ -168,4 +169,4 @@ def _backups_between(backups: Sequence[Backup], made_after: datetime | None, mis
 
 def _check_step(cluster_id: str, user: str) -> NextStep:
     says = f"The check must log in as {user}." if user else ""
-    return NextStep(StepAction.CHECK, "Check again", says, f"hsmctl sync check {cluster_id}")
+    return NextStep(StepAction.CHECK, "Check again", says, Command("sync check", cluster=cluster_id))

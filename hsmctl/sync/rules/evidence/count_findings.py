@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from hsmctl.base.command import Command
 from hsmctl.base.evidence import Grade
 from hsmctl.cluster.rules.count_gaps import odd_ones
 from hsmctl.cluster.rules.lasting_gaps import LastingGap
@@ -134,5 +135,7 @@ def _finding(evidence: ClusterEvidence, metric: str, says: str, severity: Eviden
         headline=f"The HSMs have different numbers of {COUNTED[metric]}: {says}",
         certainty=Certainty.PROBABLE,
         effect=effect,
-        steps=(NextStep(StepAction.CHECK, "Run a sync check", advice, f"hsmctl sync check {evidence.cluster_id}"),),
+        steps=(
+            NextStep(StepAction.CHECK, "Run a sync check", advice, Command("sync check", cluster=evidence.cluster_id)),
+        ),
     )

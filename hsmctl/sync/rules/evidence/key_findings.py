@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from hsmctl.base.text_format import brief, printable, shell_word
+from hsmctl.base.command import Command
+from hsmctl.base.text_format import brief, printable
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT, UNKNOWN
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -149,7 +150,7 @@ def _being_copied(key: ReportedKey, age: KeyAge, location: KeyLocation, evidence
         made_after=age.earliest,
         effect="Until it is copied, operations with the key can fail, and removing an HSM can destroy its last copy.",
         clues=tuple(clues),
-        steps=(NextStep(StepAction.CHECK, "Check again", advice, f"hsmctl sync check {evidence.cluster_id}"),),
+        steps=(NextStep(StepAction.CHECK, "Check again", advice, Command("sync check", cluster=evidence.cluster_id)),),
     )
 
 
@@ -241,22 +242,22 @@ def _repairable(key: ReportedKey, users: Sequence[str], evidence: ClusterEvidenc
     repairs = []
     says = "On every HSM, if that is the intended value; it sets a hold first."
     for title, option in _repair_choices(key, users):
-        command = f"hsmctl sync repair {key.reference} {option} --cluster {evidence.cluster_id}"
+        command = Command("sync repair", key.reference, cluster=evidence.cluster_id, options=option)
         repairs.append(NextStep(StepAction.REPAIR, title, says, command))
     if not repairs:
         return replace(finding, steps=_protect(finding, evidence))
     return replace(finding, repair=repairs[0].command, steps=(*repairs, release_step(evidence.cluster_id)))
 
 
-def _repair_choices(key: ReportedKey, users: Sequence[str]) -> Iterator[tuple[str, str]]:
+def _repair_choices(key: ReportedKey, users: Sequence[str]) -> Iterator[tuple[str, dict[str, str]]]:
     """Each value that the operator can choose as the right one: its title and its option of `sync repair`."""
     for name in key.differing:
         for value in REPAIRABLE.get(name, ()):
-            yield f"Set {name} to {value}", f"--set {name}={value}"
+            yield f"Set {name} to {value}", {"--set": f"{name}={value}"}
     for user in users:
         if user not in key.owners:
-            yield f"Share it with {user}", f"--share {shell_word(user)}"
-            yield f"Stop sharing it with {user}", f"--unshare {shell_word(user)}"
+            yield f"Share it with {user}", {"--share": user}
+            yield f"Stop sharing it with {user}", {"--unshare": user}
 
 
 def _differing_value(key: ReportedKey) -> str:
@@ -275,16 +276,21 @@ def protecting_steps(cluster: str, reason: str, *wait: NextStep, held: bool = Fa
             StepAction.HOLD,
             "Block deletions",
             "Sets a hold: hsmctl will not remove HSMs or keys from this cluster.",
-            f"hsmctl sync hold set {cluster} --reason {shell_word(reason)}",
+            Command("sync hold set", cluster=cluster, options={"--reason": reason}),
             done=held,
         ),
         *wait,
-        NextStep(StepAction.CHECK, "Check again", "A passed check clears the problem.", f"hsmctl sync check {cluster}"),
+        NextStep(
+            StepAction.CHECK,
+            "Check again",
+            "A passed check clears the problem.",
+            Command("sync check", cluster=cluster),
+        ),
         NextStep(
             StepAction.EVIDENCE,
             "Open an AWS Support case",
             "Saves the evidence as case.json, with names redacted.",
-            f"hsmctl sync evidence {cluster} --out case.json",
+            Command("sync evidence", cluster=cluster, options={"--out": "case.json"}),
         ),
         release_step(cluster),
     )
@@ -292,5 +298,5 @@ def protecting_steps(cluster: str, reason: str, *wait: NextStep, held: bool = Fa
 
 def release_step(cluster: str) -> NextStep:
     """The last step for every key that differs."""
-    command = f"hsmctl sync hold release {cluster} --reason 'keys are in sync again'"
+    command = Command("sync hold release", cluster=cluster, options={"--reason": "keys are in sync again"})
     return NextStep(StepAction.RELEASE, "Release the hold", "After a check has passed.", command)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hsmctl.base.fix import Fix
+from hsmctl.base.command import Command
 from hsmctl.base.text_format import counted
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction, some_hsms
 
@@ -18,13 +18,12 @@ def replacement_steps(cluster: str, zones: Mapping[str, str], *, is_listed: bool
 
     A key that is not listed, because it is another user's, shows only in the counts.
     """
-    check = Fix.run("sync", "check", cluster).command
-    check_each_hsm = f"{check} --via each-hsm"
+    check = Command("sync check", cluster=cluster)
+    check_each_hsm = check.changed(options={"--via": "each-hsm"})
     if not zones:
         says = f"{_NOT_PRESCRIBED} The steps, which need the HSM's id, are in hsmctl help sync."
         return (_step("Or find the HSM that lacks it, to replace that", says, check_each_hsm),)
     faulty = some_hsms(tuple(zones))
-    zone_options = [word for zone in zones.values() for word in ("--zone", zone)]
     if is_listed:
         verify = _step(
             "Check that the new HSM has the key",
@@ -41,18 +40,18 @@ def replacement_steps(cluster: str, zones: Mapping[str, str], *, is_listed: bool
         _step(
             f"Or replace {faulty}: first add {counted(len(zones), 'HSM')}",
             f"{_NOT_PRESCRIBED} Old and new HSMs are both billed by the hour until you remove the old.",
-            Fix.run("hsm", "add", cluster, *zone_options).command,
+            Command("hsm add", cluster=cluster, options={"--zone": tuple(zones.values())}),
         ),
         verify,
         _step(
             "Then release the hold",
             "",
-            Fix.run("sync", "hold", "release", cluster, "--reason", "a new HSM has the key").command,
+            Command("sync hold release", cluster=cluster, options={"--reason": "a new HSM has the key"}),
         ),
         _step(
             f"Remove {faulty}",
             _IF_REFUSED,
-            Fix.run("hsm", "remove", *zones, "--cluster", cluster, "--allow-unequal", "it lacks a key").command,
+            Command("hsm remove", *zones, cluster=cluster, options={"--allow-unequal": "it lacks a key"}),
         ),
         _step("Check the repaired cluster", "", check),
     )

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 
+from hsmctl.base.command import Command
 from hsmctl.base.text_format import shell_word
 from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, MissedChange, gaps, missed
 from hsmctl.cluster.rules.count_gaps import FRESH, odd_ones
@@ -181,18 +182,18 @@ def _locks(user: HsmUser, logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[s
 def _repairs(user: HsmUser, cluster_id: str) -> Iterator[NextStep]:
     name = shell_word(user.name)
     troubles = set(user.troubles)
-    repair = f"hsmctl user repair {name} --cluster {cluster_id}"
+    repair = Command("user repair", name, cluster=cluster_id)
     if Trouble.ROLE in troubles:
         for role in (Role.CRYPTO_USER, Role.ADMIN):
             says = "If that is its intended role; the user with the other role is deleted."
             yield NextStep(StepAction.REPAIR, f"Keep the role {role}", says, f"{repair} --role {role}")
     elif troubles <= {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE}:
-        command = f"hsmctl user unlock {name} --cluster {cluster_id}"
+        command = Command("user unlock", name, cluster=cluster_id)
         yield NextStep(
             StepAction.REPAIR, "Unlock the user", "An admin sets its password; the current one can be reused.", command
         )
     elif troubles == {Trouble.QUORUM}:
-        command = f"hsmctl quorum register {name} --cluster {cluster_id} --key {name}.pem"
+        command = Command("quorum register", name, cluster=cluster_id, options={"--key": f"{name}.pem"})
         yield NextStep(StepAction.REPAIR, "Register the user again", "You need the user's private key file.", command)
     else:
         yield NextStep(StepAction.REPAIR, "Repair the user", "An admin makes it the same on every HSM.", repair)

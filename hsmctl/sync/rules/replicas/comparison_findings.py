@@ -7,6 +7,7 @@ from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
 
+from hsmctl.base.command import Command
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import brief
 from hsmctl.state.rules.observation import (
@@ -194,7 +195,7 @@ def row_finding(report: Report, row: ComparedKey, cluster_id: str) -> CoverageFi
         certainty=Certainty.CERTAIN,
         steps=protecting_steps(cluster_id, "a key differs between HSMs"),
     )
-    check = NextStep(StepAction.CHECK, "Check again", "", f"hsmctl sync check {cluster_id}")
+    check = NextStep(StepAction.CHECK, "Check again", "", Command("sync check", cluster=cluster_id))
     if row.worst is Cell.HEALING:
         return replace(finding, severity=EvidenceSeverity.NOTE, cause=COPYING, steps=(check,))
     if row.worst is Cell.MISSING:

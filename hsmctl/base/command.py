@@ -1,0 +1,276 @@
+"""Suggested commands, which stay data until they are written.
+
+    "add an HSM first: " + Command("hsm add", cluster=cluster_id, options={"--zone": zone})
+
+A command, and a sentence with commands in it, is also its own text, so it fits every hint, document and stored record.
+`+` and `joined` keep the commands of a text. An f-string keeps only the letters, which can get no context any more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Self
+
+from hsmctl.base.text_format import shell_word
+
+OptionValue = str | bool | tuple[str, ...]
+"""True for a flag, a tuple for a repeated option; an option whose value is False or empty is left out."""
+
+SAME_CLUSTER = ""
+"""For code that does not know its cluster: that of the row or plan that holds the command, else the typed one."""
+
+# fmt: off
+CLUSTER_AS_ARGUMENT = frozenset({
+    "status", "timeline", "user list", "quorum status", "mtls status", "posture check", "kms store preflight",
+    "sync check", "sync evidence", "sync hold set", "sync hold release",
+    "net explain", "net probe", "net exposure", "net collect",
+    "cluster show", "cluster wait", "cluster tag", "cluster modify", "cluster scale", "cluster activate",
+    "cluster init run", "cluster init csr", "cluster init verify", "cluster init sign", "cluster init submit",
+    "cluster init status", "hsm list", "hsm add", "hsm wait",
+    "key list", "backup list", "backup drill", "recovery report", "recovery manifest",
+})
+"""The verbs that are written with the cluster as their first argument; all others get --cluster."""
+# fmt: on
+
+
+class Blank(str):
+    """A word that the operator is to replace, such as FILE; a form asks for it."""
+
+    __slots__ = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ShellContext:
+    """What a command needs in a shell to reach the same context, account and region as the run that suggests it."""
+
+    options: Mapping[str, OptionValue] = field(default_factory=dict)
+    """For hsmctl."""
+    aws_options: Mapping[str, OptionValue] = field(default_factory=dict)
+    """For the AWS CLI, which does not know contexts."""
+    profiles_by_account: Mapping[str, str] = field(default_factory=dict)
+    """The AWS profiles of other accounts."""
+    typed: Command | None = None
+    """The running command."""
+
+
+class Advice(str):
+    """A text that knows the commands in it."""
+
+    parts: tuple[str, ...] = ()
+    """Its pieces of plain text and its commands; empty if it is one command."""
+
+    def __add__(self, other: str) -> str:
+        return joined("", (self, other))
+
+    def __radd__(self, other: str) -> str:
+        return joined("", (other, self))
+
+    def __deepcopy__(self, _: object) -> Self:
+        return self
+
+
+class Command(Advice):
+    """A command of hsmctl. `cluster` has no default, so that it cannot be forgotten; None if the verb takes none.
+
+    A command that `repeats` keeps what was typed, if the running command has the same verb.
+    """
+
+    verb: str
+    arguments: tuple[str, ...]
+    cluster: str | None
+    options: Mapping[str, OptionValue]
+    repeats: bool
+    context: ShellContext | None
+
+    def __new__(
+        cls,
+        verb: str,
+        *arguments: str,
+        cluster: str | None,
+        options: Mapping[str, OptionValue] | None = None,
+        repeats: bool = False,
+        context: ShellContext | None = None,
+    ) -> Self:
+        """Make the command and its text."""
+        options = options or {}
+        words = _words(verb, arguments, cluster, options, context)
+        command = super().__new__(cls, " ".join(("hsmctl", verb, *map(_quoted, words))))
+        command.verb = verb
+        command.arguments = arguments
+        command.cluster = cluster
+        command.options = options
+        command.repeats = repeats
+        command.context = context
+        return command
+
+    def changed(
+        self,
+        *arguments: str,
+        cluster: str | None = None,
+        options: Mapping[str, OptionValue] | None = None,
+        context: ShellContext | None = None,
+    ) -> Command:
+        """The command with other arguments, cluster or context, where given, and with these options beside its own."""
+        return Command(
+            self.verb,
+            *(arguments or self.arguments),
+            cluster=cluster or self.cluster,
+            options={**self.options, **(options or {})},
+            repeats=self.repeats,
+            context=context or self.context,
+        )
+
+    def in_context(self, context: ShellContext) -> Command:
+        """The command for this context, unless it has one."""
+        if self.context is not None:
+            return self
+        typed = context.typed
+        if self.repeats and typed is not None and typed.verb == self.verb:
+            return typed.changed(*self.arguments, cluster=self.cluster, options=self.options, context=context)
+        return self.changed(context=context)
+
+
+class AwsCommand(Advice):
+    """A command of the AWS CLI. `call` is what follows `aws`, quoted for a shell.
+
+    Without a `region` it runs in that of the context. One for an `other_account` never gets the context's profile.
+    """
+
+    call: str
+    region: str
+    other_account: str
+    context: ShellContext | None
+
+    def __new__(
+        cls, call: str, *, region: str = "", other_account: str = "", context: ShellContext | None = None
+    ) -> Self:
+        """Make the command and its text."""
+        options = dict(context.aws_options) if context else {}
+        if region:
+            options["--region"] = region
+        if context and other_account:
+            options["--profile"] = context.profiles_by_account.get(other_account, "")
+        command = super().__new__(cls, " ".join(("aws", call, *map(_quoted, _option_words(options)))))
+        command.call = call
+        command.region = region
+        command.other_account = other_account
+        command.context = context
+        return command
+
+    def in_context(self, context: ShellContext) -> AwsCommand:
+        """The command for this context, unless it has one."""
+        if self.context is not None:
+            return self
+        return AwsCommand(self.call, region=self.region, other_account=self.other_account, context=context)
+
+
+def parts_of(text: str) -> tuple[str, ...]:
+    """The pieces of plain text and the commands that a text is made of."""
+    if isinstance(text, Advice) and text.parts:
+        return text.parts
+    return (text,)
+
+
+def commands_in(text: str) -> list[Command]:
+    """The commands of hsmctl that a text suggests."""
+    return [part for part in parts_of(text) if isinstance(part, Command)]
+
+
+def joined(separator: str, texts: Iterable[str]) -> str:
+    """The texts that are not empty as one text, which keeps their commands."""
+    parts: list[str] = []
+    for text in filter(None, texts):
+        if parts and separator:
+            parts.append(separator)
+        parts += parts_of(text)
+    if len(parts) == 1:
+        return parts[0]
+    if not any(isinstance(part, Advice) for part in parts):
+        return "".join(parts)
+    advice = Advice("".join(parts))
+    advice.parts = tuple(parts)
+    return advice
+
+
+def change_commands(text: str, change: Callable[[Command], str]) -> str:
+    """The text with each of its commands of hsmctl changed."""
+    return joined("", (change(part) if isinstance(part, Command) else part for part in parts_of(text)))
+
+
+def for_cluster(text: str, cluster: str | None) -> str:
+    """The text with this cluster in the commands that have `SAME_CLUSTER`."""
+
+    def name_cluster(command: Command) -> Command:
+        if command.cluster == SAME_CLUSTER:
+            return command.changed(cluster=cluster)
+        return command
+
+    return change_commands(text, name_cluster)
+
+
+def fill_blank(text: str, blank: str, value: str) -> str:
+    """The text with a value for the arguments of its commands that are this blank."""
+
+    def fill(command: Command) -> Command:
+        return command.changed(
+            *(value if isinstance(word, Blank) and word == blank else word for word in command.arguments)
+        )
+
+    return change_commands(text, fill)
+
+
+def in_context(text: str, context: ShellContext) -> str:
+    """The text with commands that can be pasted into a shell; those that have a context keep it."""
+    parts = (part.in_context(context) if isinstance(part, Command | AwsCommand) else part for part in parts_of(text))
+    return joined("", parts)
+
+
+def _words(
+    verb: str,
+    arguments: tuple[str, ...],
+    cluster: str | None,
+    options: Mapping[str, OptionValue],
+    context: ShellContext | None,
+) -> list[str]:
+    """The words after the verb. An argument that looks like an option goes behind `--`."""
+    all_options = dict(options)
+    if cluster and verb in CLUSTER_AS_ARGUMENT:
+        arguments = (cluster, *arguments)
+    elif cluster:
+        all_options["--cluster"] = cluster
+    if context is not None:
+        for option, value in context.options.items():
+            all_options[option] = all_options.pop(option, "") or value
+    if any(map(_looks_like_option, arguments)):
+        return [*_option_words(all_options), "--", *arguments]
+    return [*arguments, *_option_words(all_options)]
+
+
+def option_values(value: OptionValue) -> tuple[str, ...]:
+    """The values that follow an option; none for a flag."""
+    if isinstance(value, bool) or not value:
+        return ()
+    if isinstance(value, tuple):
+        return value
+    return (value,)
+
+
+def _option_words(options: Mapping[str, OptionValue]) -> list[str]:
+    words = []
+    for option, value in options.items():
+        if value is True:
+            words.append(option)
+        for word in option_values(value):
+            words += [f"{option}={word}"] if _looks_like_option(word) else [option, word]
+    return words
+
+
+def _looks_like_option(word: str) -> bool:
+    return word.startswith("-") and word != "-"
+
+
+def _quoted(word: str) -> str:
+    if isinstance(word, Blank):
+        return word
+    return shell_word(word)
