@@ -1,0 +1,22 @@
+"""Many walks of the model. `-s` prints how often each situation was reached."""
+
+from __future__ import annotations
+
+import pytest
+from support.model.walk import ACTIONS, SITUATIONS, judge_walks
+
+pytestmark = pytest.mark.slow
+
+
+def test_no_long_run_breaks_a_promise(scale, seed):
+    walks = max(150, round(250 * scale))
+    situations = judge_walks(range(seed, seed + walks), monitors_every=40)
+    print(f"\n{sum(situations[action] for action in ACTIONS):>7,} steps from seed {seed}")  # noqa: T201
+    for situation in sorted(situations.keys() - ACTIONS.keys()):
+        print(f"{situations[situation]:>7,} {situation}")  # noqa: T201
+    assert [name for name in (*SITUATIONS, *ACTIONS) if not situations[name]] == []
+
+
+def test_all_monitors_agree_after_every_step(scale, seed):
+    situations = judge_walks(range(seed, seed + max(4, round(20 * scale))))
+    assert situations["two machines showed a problem"]

@@ -1,0 +1,225 @@
+"""CloudHSM in memory with its own pace: slow states, late listings, lost and late answers, failed and replaced HSMs."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from functools import partial
+from random import Random
+
+from support.aws.memory_aws import CREATION_FAILED, FakePlane
+from support.model.timeline import DAY, Timeline, moment
+from support.model.true_cluster import TrueCluster
+from support.sample_cluster import REGION, ZONES, hsm, three_hsms
+
+from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmState
+from hsmctl.aws.errors import CloudHsmRefusal
+from hsmctl.base.errors import Conflict, Unreachable
+
+_ANSWER_SECONDS = 60
+"""How long hsmctl waits for the answer to a change."""
+
+
+class Killed(BaseException):
+    """Ends the process."""
+
+
+@dataclass
+class Mishaps:
+    """What goes wrong during one command."""
+
+    arrives: float = 0
+    """Seconds until the first change reaches AWS."""
+    lost: bool = False
+    """Whether the first change never reaches AWS."""
+    silent: int = 0
+    """How many reads get no answer."""
+    dies: int = 0
+    """The process ends at this call; 0 is never."""
+    sleeps: int = 0
+    """The machine sleeps for a day at this call; 0 is never."""
+    disk_full: bool = False
+    calls: int = field(default=0, compare=False)
+
+
+class Cloud(FakePlane):
+    """Implements ControlPlane for the clusters `orders` and `billing`."""
+
+    def __init__(self, seed):
+        super().__init__()
+        self.timeline = Timeline()
+        self.mishaps = Mishaps()
+        self.obstacles = set()
+        self.true = {}
+        self.open_operations = set()
+        self.running_step = None
+        """The operation and number of the step whose start was journaled last."""
+        self.purchases = []
+        """The step that asked for each accepted purchase."""
+        self.before_deletion = None
+        """Called with the cluster and the HSM whenever hsmctl asks for a deletion."""
+        self.backup_list = ()
+        self._number = 0
+        for name, cluster_id, size in (("orders", "cluster-a2b3c4d5e6f", 3), ("billing", "cluster-g2h3i4j5k6l", 2)):
+            hsms = tuple(self._new_hsm(zone, HsmState.ACTIVE) for zone in ZONES[:size])
+            self.held[cluster_id] = replace(three_hsms(), cluster_id=cluster_id, hsms=hsms, tags={"Name": name})
+            hsm_ids = [member.hsm_id for member in hsms]
+            self.true[cluster_id] = TrueCluster(cluster_id, name, hsm_ids, self.timeline, Random(f"{seed} {name}"))
+            self._back_up_daily(cluster_id)
+
+    def call(self, *_):
+        """Let the process sleep or die here if its time has come. A dead one makes no further call."""
+        mishaps = self.mishaps
+        mishaps.calls += 1
+        if mishaps.calls == mishaps.sleeps:
+            self.timeline.sleep(DAY)
+        if 0 < mishaps.dies <= mishaps.calls:
+            raise Killed
+
+    def clusters(self, ids=()):
+        self._read()
+        return tuple(cluster for name, cluster in self.held.items() if not ids or name in ids)
+
+    def backups(self, cluster_id=None):
+        self._read()
+        return super().backups(cluster_id)
+
+    def create_hsm(self, cluster_id, zone, address=None):
+        step = self.running_step
+        new_hsm = self._new_hsm(zone, HsmState.CREATE_IN_PROGRESS, address)
+
+        def accept():
+            self.purchases.append(step)
+            self._start_creation(cluster_id, new_hsm)
+
+        self._send(accept)
+        return new_hsm
+
+    def create_cluster(self, *, subnets, **wanted):
+        step = self.running_step
+        cluster_id = self._new_id("cluster")
+        cluster = Cluster(
+            cluster_id=cluster_id,
+            state=ClusterState.CREATE_IN_PROGRESS,
+            region=REGION,
+            hsm_type=wanted["hsm_type"],
+            mode=wanted["mode"],
+            subnets=dict(zip(ZONES, subnets, strict=False)),
+            created=moment(self.timeline.now),
+        )
+
+        def accept():
+            self.purchases.append(step)
+            finished = replace(cluster, state=ClusterState.UNINITIALIZED)
+            self.timeline.later(5, partial(self.held.update, {cluster_id: cluster}))
+            self.timeline.later(60, partial(self.held.update, {cluster_id: finished}))
+
+        self._send(accept)
+        return cluster
+
+    def delete_hsm(self, cluster_id, hsm_id):
+        def accept():
+            if self.states(cluster_id).get(hsm_id) in (None, HsmState.DELETE_IN_PROGRESS):
+                raise CloudHsmRefusal("cloudhsm:DeleteHsm refused", f"no HSM {hsm_id}")
+            self.start_deletion(cluster_id, hsm_id)
+
+        self.before_deletion(self.true[cluster_id], hsm_id)
+        self._send(accept)
+
+    def states(self, cluster_id):
+        return {member.hsm_id: member.state for member in self.held[cluster_id].hsms}
+
+    def add_hsm(self, cluster_id, zone):
+        self._start_creation(cluster_id, self._new_hsm(zone, HsmState.CREATE_IN_PROGRESS))
+
+    def start_deletion(self, cluster_id, hsm_id):
+        self.set_state(cluster_id, hsm_id, HsmState.DELETE_IN_PROGRESS)
+        self.true[cluster_id].leave(hsm_id)
+        self.timeline.later(100, partial(self._unlist, cluster_id, hsm_id))
+        self.timeline.later(130, partial(self._back_up, cluster_id))
+
+    def replace_hsm(self, cluster_id, hsm_id):
+        """Replace an HSM by one with another id and address, as CloudHSM can."""
+        (zone,) = (member.zone for member in self.held[cluster_id].hsms if member.hsm_id == hsm_id)
+        new_hsm = self._new_hsm(zone, HsmState.ACTIVE)
+        self._unlist(cluster_id, hsm_id)
+        self.true[cluster_id].leave(hsm_id)
+        self._list(cluster_id, new_hsm)
+        self.true[cluster_id].join(new_hsm.hsm_id)
+
+    def set_state(self, cluster_id, hsm_id, state, message=""):
+        cluster = self.held[cluster_id]
+        hsms = [replace(old, state=state, message=message) if old.hsm_id == hsm_id else old for old in cluster.hsms]
+        self.held[cluster_id] = replace(cluster, hsms=tuple(hsms))
+
+    def _read(self):
+        self.call()
+        if self.mishaps.silent:
+            self.mishaps.silent -= 1
+            self.timeline.sleep(10)
+            raise Unreachable("cloudhsm:DescribeClusters", "no answer")
+
+    def _send(self, accept):
+        """Send a change: it can be lost, arrive late, or get its answer after the process has died."""
+        self.call()
+        delay = self.mishaps.arrives
+        is_lost = self.mishaps.lost
+        self.mishaps.arrives = 0
+        self.mishaps.lost = False
+        refusals = []
+
+        def arrive():
+            try:
+                accept()
+            except Conflict as error:
+                refusals.append(error)
+
+        if not is_lost:
+            self.timeline.later(delay, arrive)
+        if is_lost or delay > _ANSWER_SECONDS:
+            self.timeline.sleep(_ANSWER_SECONDS)
+            raise Unreachable("cloudhsm: no answer", "Read timeout")
+        if delay:
+            self.call()
+        self.timeline.sleep(delay)
+        self.call()
+        if refusals:
+            raise refusals[0]
+
+    def _start_creation(self, cluster_id, new_hsm):
+        self.timeline.later(5, partial(self._list, cluster_id, new_hsm))
+        self.timeline.later(300, partial(self._finish_creation, cluster_id, new_hsm))
+
+    def _finish_creation(self, cluster_id, new_hsm):
+        if self.states(cluster_id).get(new_hsm.hsm_id) is not HsmState.CREATE_IN_PROGRESS:
+            return
+        if new_hsm.zone in self.full_zones:
+            self.set_state(cluster_id, new_hsm.hsm_id, HsmState.DEGRADED, CREATION_FAILED)
+            return
+        self.set_state(cluster_id, new_hsm.hsm_id, HsmState.ACTIVE)
+        self.true[cluster_id].join(new_hsm.hsm_id)
+
+    def _list(self, cluster_id, new_hsm):
+        cluster = self.held[cluster_id]
+        self.held[cluster_id] = replace(cluster, hsms=(*cluster.hsms, new_hsm))
+
+    def _unlist(self, cluster_id, hsm_id):
+        cluster = self.held[cluster_id]
+        self.held[cluster_id] = replace(cluster, hsms=tuple(old for old in cluster.hsms if old.hsm_id != hsm_id))
+
+    def _back_up_daily(self, cluster_id):
+        self._back_up(cluster_id)
+        self.timeline.later(DAY, partial(self._back_up_daily, cluster_id))
+
+    def _back_up(self, cluster_id):
+        backup_id = f"backup-{len(self.backup_list):011d}"
+        created = moment(self.timeline.now)
+        backup = Backup(backup_id=backup_id, state=BackupState.READY, cluster_id=cluster_id, created=created)
+        self.backup_list = (*self.backup_list, backup)
+
+    def _new_hsm(self, zone, state, address=None):
+        hsm_id = self._new_id("hsm")
+        return hsm(hsm_id, zone, address or f"127.16.9.{self._number}", state)
+
+    def _new_id(self, kind):
+        self._number += 1
+        return f"{kind}-" + f"{self._number:011d}".translate(str.maketrans("0123456789", "xabcdefghi"))

@@ -1,0 +1,86 @@
+"""The counts and audit logs of the true HSMs, which arrive minutes late."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from functools import lru_cache
+from operator import attrgetter, itemgetter
+from zlib import crc32
+
+from support.model.timeline import MINUTE, moment
+
+from hsmctl.aws.metrics import Sample
+from hsmctl.base.errors import Denied
+from hsmctl.cluster.io.audit_log import AuditLogEntries
+
+LATEST = 5 * MINUTE
+"""No count and no log entry arrives later than this."""
+_LOG_DELAY = 3 * MINUTE
+_USER_SLOTS = 1024
+
+
+class CloudWatch:
+    """Stands in for AwsMetrics and AwsAuditLog on one machine, which asks for periods by its own clock."""
+
+    def __init__(self, cloud, clock, *, is_late):
+        self._cloud = cloud
+        self._clock = clock
+        self._is_late = is_late
+
+    def samples(self, cluster_id, hsm_ids, metric, span):
+        return self.samples_across(dict.fromkeys(hsm_ids, cluster_id), metric, span)
+
+    def samples_across(self, hsms, metric, span):
+        if "metrics denied" in self._cloud.obstacles:
+            raise Denied("cloudwatch:GetMetricData", "not authorized")
+        return {hsm_id: self._series(cluster_id, hsm_id, metric, span) for hsm_id, cluster_id in hsms.items()}
+
+    def streams(self, cluster_id, since):
+        self._check_logs()
+        return tuple(self._hsms(cluster_id))
+
+    def entries(self, cluster_id, hsm_id, since, until):
+        self._check_logs()
+        hsm = self._hsms(cluster_id).get(hsm_id)
+        log = hsm.log if hsm else []
+        delivered = moment(self._clock.monotonic() - self._is_late * _LOG_DELAY)
+        first = bisect_left(log, since, key=attrgetter("at"))
+        return AuditLogEntries(entries=log[first : bisect_right(log, min(until, delivered), key=attrgetter("at"))])
+
+    def _check_logs(self):
+        if "logs denied" in self._cloud.obstacles:
+            raise Denied("logs:FilterLogEvents", "not authorized")
+
+    def _hsms(self, cluster_id):
+        cluster = self._cloud.true.get(cluster_id)
+        return cluster.former_hsms | cluster.hsms if cluster else {}
+
+    def _series(self, cluster_id, hsm_id, metric, span):
+        """If counts are late, each HSM has its own delay and second, and one value in twenty never arrives."""
+        hsm = self._hsms(cluster_id).get(hsm_id)
+        if hsm is None:
+            return []
+        habit = crc32(hsm_id.encode()) * self._is_late
+        now = self._clock.monotonic()
+        end = now + self._clock.ahead
+        first_minute = int((end - span.total_seconds()) // MINUTE) + 1
+        last_minute = int(min(end, now - MINUTE - habit % (3 * MINUTE)) // MINUTE)
+        samples = []
+        for minute in range(first_minute, last_minute + 1):
+            changes = bisect_right(hsm.counts, minute * MINUTE + habit % 59, key=itemgetter(0))
+            is_dropped = habit and (minute + habit) % 20 == 0
+            if changes and not is_dropped:
+                samples += _reported(metric, minute, hsm.counts[changes - 1][1])
+        return samples
+
+
+@lru_cache(maxsize=10_000)
+def _reported(metric, minute, counts):
+    """The sample of one minute, if there is one."""
+    values = {"HsmUnhealthy": counts is None}
+    if counts:
+        keys, users = counts
+        values |= {"HsmKeysTokenOccupied": keys, "HsmUsersAvailable": _USER_SLOTS - users, "HsmSessionCount": 3}
+    if metric not in values:
+        return ()
+    return (Sample(moment(minute * MINUTE), float(values[metric])),)

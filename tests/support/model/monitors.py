@@ -1,0 +1,95 @@
+"""What `status`, Nagios, metrics and the UI's list show on a machine."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from support.model.true_cluster import ITEM_NAME, is_key
+
+_LEVELS = {"critical": 2, "unknown": 3, "warning": 1, "pending": 0, "ok": 0}
+"""Nagios's exit codes and the values of metrics, worst first."""
+_LEVEL_METRIC = re.compile(r"^hsmctl_(?:finding|cluster)_level\{(.*)\} (\d)", re.MULTILINE)
+
+
+class Shown(NamedTuple):
+    """A line of `status` that is not OK."""
+
+    cluster_id: str
+    topic: str
+    about: str
+    severity: str
+    says: str
+
+    @property
+    def is_alarm(self):
+        return self.severity != "pending"
+
+    @property
+    def is_about_sync(self):
+        return self.topic in ("keys", "users")
+
+    @property
+    def names(self):
+        """The items that it accuses. A sentence also names users for other reasons, such as owning a key."""
+        if self.topic == "users":
+            return set(ITEM_NAME.findall(self.about))
+        if self.topic == "keys":
+            return set(filter(is_key, ITEM_NAME.findall(f"{self.about} {self.says}")))
+        return set()
+
+
+def shown_in(status):
+    """The lines in the JSON of `status`."""
+    assert status.out, f"status gives no answer: {status.err}"
+    lines = [
+        Shown(cluster["cluster_id"], finding["topic"], finding["about"] or "", finding["severity"], finding["says"])
+        for cluster in status.document["data"]["clusters"]
+        for finding in cluster["findings"]
+        if finding["severity"] != "ok"
+    ]
+    assert status.code or not any(line.is_alarm for line in lines), f"status exits with 0 despite a problem: {lines}"
+    return lines
+
+
+def read_status(machine, cluster):
+    return shown_in(machine.run(f"status {cluster.cluster_id} -o json"))
+
+
+def read_all_monitors(machine):
+    """The lines of `status` about all clusters, after the other monitors have agreed with it."""
+    status = machine.run("status -o json")
+    lines = shown_in(status)
+    data = status.document["data"]
+
+    nagios = machine.run("status -o nagios")
+    assert nagios.code == _LEVELS[data["severity"]], f"Nagios and status disagree: {nagios.out} {lines}"
+    assert data["says"] in nagios.out, f"Nagios and status disagree: {nagios.out} {data['says']}"
+
+    levels = {(cluster["cluster_id"], None, None): _LEVELS[cluster["severity"]] for cluster in data["clusters"]}
+    for line in sorted(lines, key=lambda line: list(_LEVELS).index(line.severity)):
+        levels.setdefault((line.cluster_id, line.topic, line.about), _LEVELS[line.severity])
+    difference = {(subject, level) for subject, level in levels.items() if level} ^ set(_raised_metrics(machine))
+    assert not difference, f"metrics and status disagree: {difference}"
+
+    in_ui = {
+        Shown(problem.identity.cluster, str(problem.topic), problem.about, str(problem.severity), problem.says)
+        for problem in machine.ui_problems()
+    }
+    in_status = set(lines)
+    assert in_ui == in_status, f"the UI and status disagree: UI {in_ui - in_status}, status {in_status - in_ui}"
+    return lines
+
+
+def _raised_metrics(machine):
+    """The worst level of each cluster and subject, if it is not OK."""
+    path = machine.folder / "hsmctl.prom"
+    path.unlink(missing_ok=True)
+    machine.run(f"metrics write {path}")
+    series = [(text, int(level)) for text, level in _LEVEL_METRIC.findall(path.read_text())]
+    levels = {}
+    for text, level in sorted(series, key=lambda pair: list(_LEVELS.values()).index(pair[1])):
+        labels = dict(re.findall(r'(\w+)="([^"]*)"', text))
+        if labels["cluster"] and level:
+            levels.setdefault((labels["cluster"], labels.get("topic"), labels.get("about")), level)
+    return levels.items()

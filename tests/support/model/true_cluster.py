@@ -1,0 +1,208 @@
+"""What each HSM of a cluster really holds. Keys and users are both *items*, known by a name that is used once."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field, replace
+from functools import partial
+from itertools import count
+
+from support.host.memory_clients import ADMIN_PASSWORD, Stored
+from support.model.timeline import HOUR, LONG_AGO, MINUTE, moment
+
+from hsmctl.cluster.rules.audit_log import AuditEntry
+
+OWNERS = ("cu_ops", "cu_pay")
+USERS = (*OWNERS, "cu_batch", "cu_report")
+ITEM_NAME = re.compile(r"\b(?:kek-\d+|tmp-\d+|cu_[a-z]+)\b")
+CRYPTO_USER = Stored("crypto-user", ADMIN_PASSWORD)
+_BUSY_SECONDS = 20 * MINUTE
+"""Of a long pause, applications work only in this last part."""
+
+
+@dataclass(frozen=True)
+class KeyCopy:
+    """One key on one HSM."""
+
+    handle: int
+    owner: str
+    is_genuine: bool = True
+    """Whether it has the value with which the key was made."""
+    extractable: bool = False
+
+
+@dataclass
+class TrueHsm:
+    keys: dict[str, KeyCopy]
+    users: dict[str, Stored]
+    log: list[AuditEntry] = field(default_factory=list)
+    counts: list[tuple[float, tuple[int, int] | None]] = field(default_factory=list)
+    """From when it had how many keys and users; None while it was dead."""
+    is_dead: bool = False
+    is_cut_off: bool = False
+    """Whether the client host cannot reach it."""
+
+    def shelf(self, name):
+        return self.keys if is_key(name) else self.users
+
+
+def is_key(name):
+    return "-" in name
+
+
+class TrueCluster:
+    def __init__(self, cluster_id, name, hsm_ids, timeline, chance):
+        self.cluster_id = cluster_id
+        self.name = name
+        self.host = f"{name}-host"
+        self._timeline = timeline
+        self._chance = chance
+        self._handles = count(5)
+        keys = {f"kek-{handle}": KeyCopy(handle, OWNERS[handle % 2]) for handle in range(1, 5)}
+        users = {"admin": Stored("admin", ADMIN_PASSWORD), "app_user": Stored("internal(APPLIANCE_USER)", "")}
+        users |= dict.fromkeys(USERS, CRYPTO_USER)
+        self.hsms = {
+            hsm_id: TrueHsm(dict(keys), dict(users), counts=[(LONG_AGO, (len(keys), len(users)))]) for hsm_id in hsm_ids
+        }
+        self.former_hsms = {}
+        self.owners = {label: copy.owner for label, copy in keys.items()}
+        """Of every key that ever existed, apart from the short-lived ones of applications."""
+        self.deleted_at = {}
+        """When somebody deleted an item on purpose, from some or all HSMs."""
+        self.wholly_deleted = set()
+        """The items whose last copy went that way."""
+        self.harmed_at = {}
+        """When an item last lost a copy unnoticed, or was made without all its copies."""
+        self.changed_at = LONG_AGO
+        """When an HSM or an item last came, went or changed, apart from the work of applications."""
+        self.obstacles = set()
+        self.policy_faults = set()
+        self.is_busy = False
+        self._temporary_keys = []
+
+    @property
+    def items(self):
+        return (*self.owners, *USERS)
+
+    @property
+    def reached(self):
+        """The HSMs that the client host is connected to."""
+        return [hsm_id for hsm_id, hsm in self.hsms.items() if not hsm.is_dead and not hsm.is_cut_off]
+
+    def copies(self, name, among=None):
+        hsm_ids = self.hsms if among is None else among
+        shelves = {hsm_id: self.hsms[hsm_id].shelf(name) for hsm_id in hsm_ids}
+        return {hsm_id: shelf[name] for hsm_id, shelf in shelves.items() if name in shelf}
+
+    def differs(self, name, among=None):
+        """Whether the item is not the same on all HSMs. Passwords do not count, because no listing shows them."""
+        hsm_ids = self.hsms if among is None else among
+        copies = list(self.copies(name, among).values())
+        if not is_key(name):
+            copies = [(user.role, user.failures >= 5, user.mfa, user.quorum) for user in copies]
+        return bool(copies) and (len(copies) < len(hsm_ids) or len(set(copies)) > 1)
+
+    def is_locked(self, name):
+        return not is_key(name) and any(user.failures >= 5 for user in self.copies(name).values())
+
+    def last_copies(self, hsm_id):
+        """The wanted items that would be gone without this HSM."""
+        names = []
+        for name in self.items:
+            holders = [holder for holder, copy in self.copies(name).items() if not is_key(name) or copy.is_genuine]
+            if holders == [hsm_id] and name not in self.deleted_at:
+                names.append(name)
+        return names
+
+    def join(self, hsm_id):
+        """AWS restores a new HSM from the backup of a member that nobody can choose, or of the last one."""
+        members = [hsm for hsm in self.hsms.values() if not hsm.is_dead] or list(self.hsms.values())
+        source = self._chance.choice(members or list(self.former_hsms.values())[-1:])
+        self.hsms[hsm_id] = TrueHsm(dict(source.keys), dict(source.users))
+        self.record(hsm_id, "CN_RESTORE_END")
+
+    def leave(self, hsm_id):
+        if hsm_id in self.hsms:
+            self.set_dead(hsm_id, is_dead=True)
+            self.former_hsms[hsm_id] = self.hsms.pop(hsm_id)
+
+    def set_dead(self, hsm_id, *, is_dead):
+        self.hsms[hsm_id].is_dead = is_dead
+        self.record(hsm_id)
+
+    def create_key(self, hsm_id, owner, prefix="kek"):
+        handle = next(self._handles)
+        label = f"{prefix}-{handle}"
+        self.hsms[hsm_id].keys[label] = KeyCopy(handle, owner)
+        if prefix == "kek":
+            self.owners[label] = owner
+            self.harmed_at[label] = self._timeline.now
+        self.record(hsm_id, "CN_GENERATE_KEY", label, handle)
+        return label
+
+    def repair(self, name):
+        """Give every HSM the right copy of an item, if one is left."""
+        copies = list(self.copies(name).values())
+        if not copies:
+            return
+        self.deleted_at.pop(name, None)
+        right_copy = CRYPTO_USER
+        if is_key(name):
+            right_copy = max(copies, key=lambda copy: copy.is_genuine)
+        for hsm_id, hsm in self.hsms.items():
+            if hsm.shelf(name).get(name) == right_copy:
+                continue
+            hsm.shelf(name)[name] = right_copy
+            if is_key(name):
+                self.record(hsm_id, "CN_INSERT_MASKED_OBJECT_USER", name, right_copy.handle)
+            else:
+                self.record(hsm_id, "CN_CREATE_USER", name)
+
+    def lose(self, name, hsm_ids):
+        for hsm_id in self.copies(name, hsm_ids):
+            del self.hsms[hsm_id].shelf(name)[name]
+            self.harmed_at[name] = self._timeline.now
+            self.record(hsm_id)
+
+    def alter(self, name, hsm_id, **changes):
+        shelf = self.hsms[hsm_id].shelf(name)
+        if name in shelf:
+            shelf[name] = replace(shelf[name], **changes)
+            self.harmed_at[name] = self._timeline.now
+            self.record(hsm_id)
+
+    def delete(self, name, hsm_ids):
+        for hsm_id, copy in self.copies(name, hsm_ids).items():
+            del self.hsms[hsm_id].shelf(name)[name]
+            self.deleted_at[name] = self._timeline.now
+            if not self.copies(name):
+                self.wholly_deleted.add(name)
+            if is_key(name):
+                self.record(hsm_id, "CN_TOMBSTONE_OBJECT", name, copy.handle)
+            else:
+                self.record(hsm_id, "CN_DELETE_USER", name)
+
+    def record(self, hsm_id, opcode="", name="", handle=0):
+        """Count what an HSM holds after a change, and log the change if it has an opcode."""
+        now = self._timeline.now
+        hsm = self.hsms[hsm_id]
+        hsm.counts.append((now, None if hsm.is_dead else (len(hsm.keys), len(hsm.users))))
+        if not name.startswith("tmp"):
+            self.changed_at = now
+        if opcode:
+            subject = {"handles": (handle,)} if handle else {"user": name}
+            entry = AuditEntry(at=moment(now), sequence=len(hsm.log), opcode=opcode, code=0, response="", **subject)
+            hsm.log.append(entry)
+
+    def keep_busy(self, changes_an_hour):
+        """Let applications create and delete keys from now on."""
+        self.is_busy = True
+        if len(self._temporary_keys) > self._chance.randrange(8):
+            self.delete(self._temporary_keys.pop(0), self.hsms)
+        elif self.reached:
+            label = self.create_key(self._chance.choice(self.reached), self._chance.choice(OWNERS), "tmp")
+            self._temporary_keys.append(label)
+            self._timeline.later(self._chance.uniform(0.02, 2), partial(self.repair, label))
+        rest = max(0, self._timeline.wakes_at - self._timeline.now - _BUSY_SECONDS)
+        pause = rest + self._chance.expovariate(changes_an_hour / HOUR)
+        self._timeline.later(pause, partial(self.keep_busy, changes_an_hour))
