@@ -65,6 +65,8 @@ class Users:
     connected: int
     """The number of HSMs that the host is connected to; the answer covers only those."""
     users: tuple[HsmUser, ...]
+    degraded: int = 0
+    """The number of DEGRADED HSMs with users, which can be among the connected ones."""
 
     @property
     def mark(self) -> Mark:
@@ -72,7 +74,7 @@ class Users:
         troubled_marks = [user.mark for user in self.users if not user.healthy]
         if troubled_marks:
             return min(troubled_marks, key=list(Mark).index)
-        if self.connected < self.active:
+        if self.connected < self.active + self.degraded:
             return Mark.PARTIAL
         return Mark.REPORTED
 
@@ -124,6 +126,7 @@ class UserAccounts(AdminPlans):
                 active=len(cluster.active_hsms),
                 connected=len(console.hsms()),
                 users=console.users(),
+                degraded=sum(hsm.is_degraded_member for hsm in cluster.hsms),
             )
 
     def check(self, cluster: Cluster, host: str | None = None) -> tuple[Users, CoverageReport]:

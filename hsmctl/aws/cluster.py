@@ -92,6 +92,11 @@ class Hsm:
     message: str = ""
 
     @property
+    def is_degraded_member(self) -> bool:
+        """Whether it is DEGRADED but has keys and users, so that clients may or may not be connected to it."""
+        return self.state is HsmState.DEGRADED and not self.creation_failed
+
+    @property
     def creation_failed(self) -> bool:
         """Whether AWS could not create it: it stays DEGRADED, never holds keys, and must be deleted."""
         return self.state is HsmState.DEGRADED and "creation failed" in self.message.lower()

@@ -377,6 +377,8 @@ class EvidenceChecks(Service):
                             evidence = replace(evidence, enforcement=session.enforcement())
                 except Denied as error:
                     evidence = self._denied(evidence, login.user, error)
+                except Conflict as error:  # such as a user that does not exist; the others can still log in
+                    evidence = _failed(evidence, EvidenceLevel.LOGIN, error)
         except HsmctlError as error:
             return _failed(evidence, EvidenceLevel.LOGIN, error)
         return evidence

@@ -168,7 +168,7 @@ class _Search:
             failures = {EvidenceLevel.HOST: str(error)}
             report = judge(ClusterEvidence(cluster_id=cluster.cluster_id, active=(), failures=failures))
         if self._lists_keys:
-            self._failure = why_incomplete(report, self._leaving)
+            self._failure = why_incomplete(report)
         return report
 
     def _uneven(self, report: CoverageReport, just_made: Collection[str]) -> list[OpenProblem]:

@@ -226,9 +226,11 @@ def _row(user: HsmUser) -> UserRow:
 
 def _warnings(listing: Users) -> tuple[str, ...]:
     """A warning if the client host does not see every HSM."""
-    if listing.connected >= listing.active:
+    members = listing.active + listing.degraded
+    if listing.connected >= members:
         return ()
-    connected = f"{listing.connected} of {listing.active} ACTIVE HSMs"
+    states = "ACTIVE or DEGRADED" if listing.degraded else "ACTIVE"
+    connected = f"{listing.connected} of {members} {states} HSMs"
     return (f"{listing.host} is connected to {connected}; the others were not checked",)
 
 

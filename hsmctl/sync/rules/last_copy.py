@@ -145,8 +145,8 @@ def copies_at_risk(
             yield CopyAtRisk("", gap.sentence, is_user=True)
 
 
-def why_incomplete(report: CoverageReport, leaving: Collection[str]) -> str:
-    """What kept a check from seeing the keys of the ACTIVE HSMs and of those that are removed; else empty."""
+def why_incomplete(report: CoverageReport) -> str:
+    """What kept a check from seeing the keys of every HSM; else empty."""
     evidence = report.evidence
     if evidence.keys is None:
         return (
@@ -154,9 +154,8 @@ def why_incomplete(report: CoverageReport, leaving: Collection[str]) -> str:
         )
     if EvidenceLevel.LOGIN in evidence.failures:
         return evidence.failures[EvidenceLevel.LOGIN]
-    needed = {*evidence.active} | ({*leaving} & {*evidence.degraded})
-    if (evidence.connected or 0) < len(needed):
-        return f"{evidence.host} is connected to {evidence.connected} of {len(needed)} HSMs"
+    if not evidence.reaches_all:
+        return f"{evidence.host} is connected to {evidence.connected} of {evidence.members} HSMs"
     for finding in report.findings:
         if finding.kind is EvidenceKind.KEY and finding.severity is EvidenceSeverity.UNSEEN:
             return finding.sentence

@@ -346,6 +346,16 @@ class ClusterEvidence:
         return tuple(key for key in self.missing_keys if not self.is_new(key))
 
     @property
+    def members(self) -> int:
+        """The number of HSMs that hold keys and users."""
+        return len(self.active) + sum(hsm.is_degraded_member for hsm in self.hsms)
+
+    @property
+    def reaches_all(self) -> bool:
+        """Whether the client host is connected to all members. It says only to how many, not to which."""
+        return (self.connected or 0) >= max(1, self.members)
+
+    @property
     def sees_every_hsm(self) -> bool:
         """Whether the client host is connected to exactly the HSMs that have counts, and none comes or goes."""
         return self.connected == len(self.active) and not (self.moving or self.degraded or self.unhealthy)

@@ -108,8 +108,9 @@ def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
         if why not in map(str, evidence.failed_logins.values()):
             headline = f"{_UNREAD[level]}: {why}"
             yield CoverageFinding(kind, level, why, EvidenceSeverity.UNSEEN, level, headline=headline)
-    if connected is not None and connected < active - len(evidence.unhealthy):
-        says = f"connected to {connected} of {active} ACTIVE HSMs; its report covers only those"
+    if connected is not None and connected < evidence.members - len(evidence.unhealthy):
+        states = "ACTIVE" if evidence.members == active else "ACTIVE or DEGRADED"
+        says = f"connected to {connected} of {evidence.members} {states} HSMs; its report covers only those"
         repair = f"hsmctl net probe --client {shell_word(evidence.host)}"
         yield CoverageFinding(kind, evidence.host, says, EvidenceSeverity.UNSEEN, EvidenceLevel.HOST, repair=repair)
     for hsm_id in evidence.moving:
@@ -130,11 +131,10 @@ def _sick_hsms(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
 
 def _silent_counts(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     """HSMs without a count, unless a client host that is connected to all HSMs reports what the count would show."""
-    connected = (evidence.connected or 0) >= len(evidence.active)
     reported = {KEY_METRIC: evidence.keys is not None, USER_METRIC: evidence.users is not None}
     for metric, counts in evidence.counts.items():
         silent = sorted({*evidence.active} - {*counts, *evidence.unhealthy})
-        if silent and not (connected and reported.get(metric)):
+        if silent and not (evidence.reaches_all and reported.get(metric)):
             says = f"{', '.join(silent)} did not publish the metric recently"
             headline = f"CloudWatch has no recent count of {COUNTED[metric]} for {', '.join(silent)}"
             severity = EvidenceSeverity.UNSEEN

@@ -185,7 +185,7 @@ def _hidden_keys(evidence: ClusterEvidence) -> int:
 
 def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) -> Iterator[ComparedItem]:
     everywhere = "on every connected HSM"
-    if (evidence.connected or 0) >= len(evidence.active):
+    if evidence.reaches_all:
         everywhere = "on every HSM"
     parts = {EvidenceKind.KEY: evidence.keys, EvidenceKind.USER: evidence.users, EvidenceKind.ANCHOR: evidence.anchors}
     for kind, part in parts.items():
@@ -239,7 +239,7 @@ def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
     if on_hsms is not None and on_hsms > listed:
         parts.append(f"the HSMs report {on_hsms:,} token keys; {on_hsms - listed:,} were only counted")
     complete = evidence.total in (None, listed) and on_hsms is not None and on_hsms <= listed
-    return "; ".join(parts), complete and (evidence.connected or 0) >= len(evidence.active)
+    return "; ".join(parts), complete and evidence.reaches_all
 
 
 def _verdict(evidence: ClusterEvidence, findings: Sequence[CoverageFinding]) -> SyncVerdict:

@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 
-from hsmctl.aws.cluster import HsmState
 from hsmctl.cluster.rules.client_addresses import address_problems
 from hsmctl.host.rules.user import FULL, Trouble
 from hsmctl.state.rules.observation import (
@@ -51,7 +50,7 @@ def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now:
     findings = list(with_problem_ids(_findings(report), problems))
     if evidence.configured is not None:
         sentences = address_problems(evidence.host, evidence.hsms, evidence.configured)
-        if _reaches_all(evidence) or not sentences:  # a host that misses HSMs has a finding already
+        if evidence.reaches_all or not sentences:  # a host that misses HSMs has a finding already
             addresses = Subject(Topic.ADDRESSES, evidence.host)
             subjects.add(addresses)
             findings += [sentence_finding(addresses, says) for says in sentences]
@@ -107,7 +106,7 @@ def subjects_seen(report: CoverageReport) -> set[Subject]:
     """The subjects that a check saw completely, on every HSM."""
     evidence = report.evidence
     subjects: set[Subject] = set()
-    if not _reaches_all(evidence):
+    if not evidence.reaches_all:
         return subjects
     if evidence.users is not None:
         subjects.add(Subject(Topic.USERS))
@@ -173,16 +172,15 @@ def _findings(report: CoverageReport) -> Iterator[Finding]:
         key_findings += 1
         stored = stored_finding(finding, subject, detailed=key_findings <= MOST_DETAILED)
         for reference in finding.references:
-            yield replace(stored, key=seen_key(keys[reference]))
-
-
-def _reaches_all(evidence: ClusterEvidence) -> bool:
-    return (evidence.connected or 0) >= max(1, len(evidence.active))
+            key = seen_key(keys[reference])
+            if not report.evidence.reaches_all:
+                key = replace(key, check_value="")  # the right value may be on an HSM that was not reached
+            yield replace(stored, key=key)
 
 
 def _sightings(report: CoverageReport, problems: Sequence[OpenProblem], subjects: set[Subject]) -> dict[str, Sighting]:
     evidence = report.evidence
-    if not problems or not _reaches_all(evidence):
+    if not problems or not evidence.reaches_all:
         return {}
     troubled = {reference for finding in report.findings for reference in finding.references}
     in_order = {seen_key(key): key.coverage == FULL and key.reference not in troubled for key in evidence.keys or ()}
@@ -194,9 +192,6 @@ def _sightings(report: CoverageReport, problems: Sequence[OpenProblem], subjects
             del sightings[problem.finding.problem_id]
     if Subject(Topic.USERS) in subjects:
         sightings = sightings | dict(_user_sightings(evidence, problems)) | _in_order(sightings)
-    degraded = sum(hsm.state is HsmState.DEGRADED and not hsm.creation_failed for hsm in evidence.hsms)
-    if (evidence.connected or 0) < len(evidence.active) + degraded:
-        return _in_order(sightings)  # what is not listed may be on the degraded HSM
     return sightings
 
 

@@ -1,0 +1,67 @@
+"""Incidents in which several faults meet, on the clusters and machines of the model."""
+
+from __future__ import annotations
+
+import pytest
+from support.model import events
+from support.model.monitors import read_status
+from support.model.walk import Scene, Setting, walking
+
+from hsmctl.aws.cluster import HsmState
+from hsmctl.base.errors import ExitCode
+
+
+@pytest.fixture
+def scene():
+    with walking(Setting(reads_each_hsm=True)) as walk:
+        yield Scene(walk)
+
+
+def named_by_status(scene):
+    return {name for line in read_status(scene.machine, scene.cluster) if line.is_alarm for name in line.names}
+
+
+def degrade(scene, hsm_id):
+    scene.cloud.set_state(scene.cluster.cluster_id, hsm_id, HsmState.DEGRADED)
+
+
+@pytest.mark.parametrize("line", ["sync check", "user list", "hsm remove {} --allow-outage x --dry-run"])
+def test_a_connected_degraded_hsm_does_not_count_for_an_unreachable_one(scene, line):
+    first, second, _ = scene.cluster.hsms
+    degrade(scene, first)
+    scene.cluster.hsms[second].is_cut_off = True
+    ran = scene.run(f"{line.format(second)} --cluster orders")
+    assert ran.code != ExitCode.OK
+    assert "connected to 2 of 3" in ran.out + ran.err
+
+
+@pytest.mark.parametrize("via", ["login", "each-hsm"])
+def test_a_problem_stays_while_its_hsm_is_degraded_and_unreachable(scene, via):
+    first, *_ = scene.cluster.hsms
+    scene.cluster.lose("kek-1", [first])
+    scene.run("sync check orders")
+    degrade(scene, first)
+    scene.cluster.set_dead(first, is_dead=True)
+    scene.run(f"sync check orders --via {via}")
+    assert named_by_status(scene) == {"kek-1"}
+
+
+def test_a_repaired_key_is_not_lost_because_a_check_reached_only_its_wrong_value(scene):
+    first, second, third = scene.cluster.hsms
+    scene.cluster.lose("kek-1", [first])
+    scene.cluster.alter("kek-1", second, is_genuine=False)
+    scene.cluster.hsms[third].is_cut_off = True
+    scene.run("sync check orders")
+    events.end_outages(scene)
+    scene.cluster.repair("kek-1")
+    scene.run("sync check orders")
+    assert named_by_status(scene) == set()
+
+
+def test_the_keys_of_other_owners_are_checked_if_the_first_owner_is_gone(scene):
+    first, *_ = scene.cluster.hsms
+    scene.cluster.lose("cu_ops", scene.cluster.hsms)
+    scene.cluster.lose("kek-1", [first])
+    ran = scene.run("sync check orders")
+    assert "kek-1" in ran.out
+    assert "no user cu_ops" in ran.out
