@@ -115,6 +115,11 @@ class Context:
             return None
         return self.accounts.get(account) or self.accounts.get(EVERY_ACCOUNT)
 
+    @property
+    def checked_users(self) -> tuple[str, ...]:
+        """The crypto users whose keys a sync check lists; the first is empty if `user` is not set."""
+        return self.user, *self.crypto_users
+
     def password_source(self, user: str) -> Source | None:
         """Where changes find a user's password: under `passwords`, or as `password` if that is in AWS."""
         in_aws = user.lower() == self.user.lower() and self.password and self.password.in_aws

@@ -64,7 +64,7 @@ class PeriodicSyncChecks(Service):
         long_ago = now - max(timedelta(days=1), every)
         context = self.connection.context_of(cluster)
         memory = recall(self.connection.history, cluster.cluster_id, now)
-        checks = [memory.last_key_check(user) for user in (context.user, *context.crypto_users)]
+        checks = [memory.last_key_check(user) for user in context.checked_users]
         listed_at = min(check.at if check and check.at < now + every else long_ago for check in checks)
         return now - max(self._attempts.get(cluster.cluster_id, long_ago), listed_at)
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sized
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
+from typing import TypeVar
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, UsageError
@@ -31,8 +32,11 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     minute,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import ComparedItem, CoverageReport, HsmCounts
+from hsmctl.sync.rules.required_keys import require_keys, settled_exit
 from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS
 from hsmctl.sync.rules.verdict import SyncVerdict
+
+T = TypeVar("T")
 
 LAB_NODE = "lab-node"
 _MOST_EXPLAINED = 3
@@ -121,6 +125,19 @@ class EvidenceOptions:
     full_scope: bool = False
     replicas: bool = False
     """Whether an option was given that needs replicas."""
+    require_keys: bool = False
+
+    def view(self, view: View[T], code: int) -> View[T]:
+        """The view of a result with this exit code. What --require-keys lets pass is OK for Nagios and JUnit too."""
+        check_of = view.check
+        if not (self.require_keys and code == ExitCode.OK and check_of):
+            return view
+
+        def passed_check(document: T) -> Check:
+            check = check_of(document)
+            return replace(check, level=Level.OK, cases=[replace(case, level=Level.OK) for case in check.cases])
+
+        return replace(view, check=passed_check)
 
 
 def levels(context: Context, options: EvidenceOptions, cluster: str | None) -> frozenset[EvidenceLevel]:
@@ -167,11 +184,14 @@ def check_evidence(
     """Check a real cluster, print the result and return the exit code."""
     described_cluster, report = checked_cluster(session, cluster, evidence_levels, options.client, seconds)
     code = report.exit_code
+    if options.require_keys:
+        report = require_keys(report, session.connection.context_of(described_cluster).checked_users)
+        code = settled_exit(report)
     if options.full_scope and not report.full_scope and code is ExitCode.OK:
         code = ExitCode.PARTIAL
     warnings += unmatched_tables(session.connection.context, session.connection.account.listed_so_far())
     shown_code = session.show(
-        COVERAGE,
+        options.view(COVERAGE, code),
         coverage_document(report, evidence_levels, session),
         region=described_cluster.region,
         warnings=warnings,

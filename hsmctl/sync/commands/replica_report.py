@@ -20,6 +20,7 @@ from hsmctl.sync.rules.replicas.baseline import BaselineChanges
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report, VisibleScope
 from hsmctl.sync.rules.replicas.remarks import remarks, scarce
+from hsmctl.sync.rules.required_keys import comparison_exit, why_unlisted
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import Identity, text
 from hsmctl.token.rules.replica import Reading
@@ -43,6 +44,8 @@ class CheckRequirements:
     full_scope: bool = False
     copies: int = 0
     """The smallest number of replicas that must hold each key."""
+    listing_users: tuple[str, ...] | None = None
+    """With --require-keys, the crypto users who must have listed keys."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -212,14 +215,17 @@ def _exit(
     """The exit code of the verdict, unless a requirement that was not met is worse."""
     baseline_broken = changes is not None and not changes.kept
     failed = bool(scarce_keys) or baseline_broken
-    if failed and report.exit_code in (ExitCode.OK, ExitCode.PARTIAL):
+    code = report.exit_code
+    if requirements.listing_users is not None:
+        code = comparison_exit(report, requirements.listing_users)
+    if failed and code in (ExitCode.OK, ExitCode.PARTIAL):
         # The missing copy may be on a replica that could not be read.
         return ExitCode.PARTIAL if report.unreadable else ExitCode.NO
     lacks_proof = requirements.proved and report.unproven > 0
     lacks_scope = requirements.full_scope and not report.scope.full
-    if (lacks_proof or lacks_scope) and report.exit_code is ExitCode.OK:
+    if (lacks_proof or lacks_scope) and code is ExitCode.OK:
         return ExitCode.PARTIAL
-    return report.exit_code
+    return code
 
 
 def _says(
@@ -231,6 +237,8 @@ def _says(
         says.append(f"{counted(len(scarce_keys), 'key')} with fewer than {requirements.copies} copies")
     if changes and not changes.kept:
         says.append(f"{len(changes.gone):,} missing and {len(changes.changed):,} changed since the baseline")
+    if requirements.listing_users and (unlisted := why_unlisted(requirements.listing_users, report.scope.users)):
+        says.append(unlisted)
     return ". ".join([*says, report.words])
 
 

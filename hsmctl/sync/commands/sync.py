@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import click
@@ -59,6 +60,11 @@ from hsmctl.sync.rules.verdict import SyncVerdict
     help="Client host to ask. Default: the first that serves the cluster.",
 )
 @timeout_option("10s", show_default=f"3m for a cluster; else {COMPARISON_HELP}; {DEEP_HELP}")
+@click.option(
+    "--require-keys",
+    is_flag=True,
+    help="For scheduled checks: fail unless every crypto user's keys were listed; keys that are being copied pass.",
+)
 @click.option("--deep", is_flag=True, help="Verify each key cryptographically by using it once.")
 @click.option(
     "--yes", cls=Rare, is_flag=True, help="Confirm --deep outside the lab; it uses the keys that deep_allow names."
@@ -99,6 +105,7 @@ def check_sync(
     via: str | None,
     client: str | None,
     *,
+    require_keys: bool,
     deep: bool,
     yes: bool,
 ) -> int:
@@ -115,7 +122,9 @@ def check_sync(
     To compare two clusters or tokens use `sync diff`, to check continuously `sync watch`.
     """
     needs_replicas = any((names, deep, require, min_copies, baseline_file, save_to))
-    options = EvidenceOptions(via=via, client=client, full_scope=bool(require_scope), replicas=needs_replicas)
+    options = EvidenceOptions(
+        via=via, client=client, full_scope=bool(require_scope), replicas=needs_replicas, require_keys=require_keys
+    )
     typed_seconds = deadline if typed("deadline") else None
     if via == "each-hsm":
         return check_each_hsm(session, cluster, options, typed_seconds)
@@ -142,13 +151,18 @@ def check_sync(
         else:
             _save(save_to, report, session)
     requirements = CheckRequirements(proved=bool(require), full_scope=bool(require_scope), copies=min_copies or 0)
+    adds_evidence = wants_evidence(session.connection.context, options, cluster)
+    if require_keys:
+        further_users = () if adds_evidence else _further_users(session, report)
+        requirements = replace(requirements, listing_users=further_users)
     answer = document(report, requirements, baseline_changes, session.connection.aws_requests)
-    if wants_evidence(session.connection.context, options, cluster):
+    if adds_evidence:
         until = None
         if typed_seconds is not None:
             until = session.connection.clock.monotonic() + typed_seconds - session.age()
-        answer = with_clusters(answer, check_token_clusters(session, cluster, client, until), session)
-    code = session.show(CHECK, answer, warnings=answer.warnings, code=answer.exit)
+        clusters = check_token_clusters(session, cluster, client, until, require_keys=require_keys)
+        answer = with_clusters(answer, clusters, session)
+    code = session.show(options.view(CHECK, answer.exit), answer, warnings=answer.warnings, code=answer.exit)
     if via == LAB_NODE and report.verdict in (SyncVerdict.INCOMPLETE, SyncVerdict.UNKNOWN):
         _suggest_next_check(session, report)
     return code
@@ -180,6 +194,12 @@ def _suggest_next_check(session: Session, report: Report) -> None:
         session.suggest(Command("sync check", cluster=cluster_id, options={"--via": LAB_NODE}))
     else:
         session.suggest(Command("sync check", cluster=cluster_id))
+
+
+def _further_users(session: Session, report: Report) -> tuple[str, ...]:
+    """The `crypto_users` of the compared clusters."""
+    cluster_ids = {reading.replica.cluster_id for reading in report.readings} - {""}
+    return tuple(user for cluster_id in cluster_ids for user in session.connection.context_of(cluster_id).crypto_users)
 
 
 def _since(earlier: Baseline | None, report: Report) -> BaselineChanges | None:

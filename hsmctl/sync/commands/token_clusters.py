@@ -12,6 +12,7 @@ from hsmctl.sync.check_sources import joined_exit, plain_levels
 from hsmctl.sync.commands.evidence_report import coverage_document
 from hsmctl.sync.commands.replica_report import SyncReport
 from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.rules import required_keys
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS
 from hsmctl.sync.rules.verdict import SyncVerdict
@@ -24,17 +25,20 @@ class TokenClusters:
     reports: tuple[CoverageReport, ...] = ()
     error: HsmctlError | None = None
     """Why the other clusters were not checked."""
+    require_keys: bool = False
 
     def exit_code(self, comparison: ExitCode) -> ExitCode:
         """The exit code together with that of the comparison."""
         codes = [report.exit_code for report in self.reports]
+        if self.require_keys:
+            codes = [required_keys.settled_exit(report) for report in self.reports]
         if self.error:
             codes.append(ExitCode.UNKNOWN)
         return joined_exit(comparison, codes)
 
 
 def check_token_clusters(
-    session: Session, cluster: str | None, client: str | None, deadline: float | None
+    session: Session, cluster: str | None, client: str | None, deadline: float | None, *, require_keys: bool = False
 ) -> TokenClusters:
     """Check the named cluster, or those of the context. `deadline` is a monotonic time."""
     connection = session.connection
@@ -46,10 +50,12 @@ def check_token_clusters(
             report = connection.use(EvidenceChecks).check_and_record(
                 described_cluster, plain_levels(connection.context), client, deadline
             )
+            if require_keys:
+                report = required_keys.require_keys(report, connection.context_of(described_cluster).checked_users)
             reports.append(report)
     except HsmctlError as error:
         return TokenClusters(reports=tuple(reports), error=error)
-    return TokenClusters(reports=tuple(reports))
+    return TokenClusters(reports=tuple(reports), require_keys=require_keys)
 
 
 def with_clusters(answer: SyncReport, clusters: TokenClusters, session: Session) -> SyncReport:
@@ -90,6 +96,6 @@ def _verdict(comparison: SyncVerdict, clusters: TokenClusters) -> SyncVerdict:
     if SyncVerdict.ATTRIBUTES_DIFFER in verdicts:
         return SyncVerdict.ATTRIBUTES_DIFFER
     passed = comparison in (SyncVerdict.IN_SYNC, SyncVerdict.NO_DIFFERENCE_SEEN)
-    if passed and clusters.exit_code(ExitCode.OK) is not ExitCode.OK:
+    if passed and (clusters.error or verdicts & {SyncVerdict.INCOMPLETE, SyncVerdict.UNKNOWN}):
         return SyncVerdict.INCOMPLETE
     return comparison

@@ -44,7 +44,10 @@ def check_each_hsm(session: Session, cluster_name: str | None, options: Evidence
         if error.hint:
             warning += ". Fix: " + error.hint
         return check_evidence(session, cluster_name, frozenset(EvidenceLevel), options, seconds, (warning,))
-    answer = document(report, CheckRequirements(full_scope=options.full_scope), None, connection.aws.requests)
+    requirements = CheckRequirements(full_scope=options.full_scope)
+    if options.require_keys:
+        requirements = replace(requirements, listing_users=connection.context_of(cluster).checked_users)
+    answer = document(report, requirements, None, connection.aws.requests)
     answer = replace(answer, reads_limit=max(report.reads, len(report.scope.users) * (1 + 2 * len(report.readings))))
     checks = connection.use(EvidenceChecks)
     vanished = checks.vanished(cluster, checks.recall(cluster).observations, deadline)
@@ -53,7 +56,9 @@ def check_each_hsm(session: Session, cluster_name: str | None, options: Evidence
         verdict = SyncVerdict.NOT_IN_SYNC if is_lost else SyncVerdict.INCOMPLETE
         answer = replace(answer, verdict=verdict, says=vanished.pop(0).sentence, exit=verdict.exit_code)
     warnings = (*answer.warnings, *(finding.sentence for finding in vanished), _EXPERIMENTAL)
-    code = session.show(CHECK, answer, region=cluster.region, warnings=warnings, code=answer.exit)
+    code = session.show(
+        options.view(CHECK, answer.exit), answer, region=cluster.region, warnings=warnings, code=answer.exit
+    )
     _suggest_next_check(session, report, cluster.cluster_id, options.client)
     return code
 
