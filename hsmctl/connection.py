@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from hsmctl.change.rules.plan import Plan, Precondition, Step
     from hsmctl.change.storage import Holds, Journal, Locks
     from hsmctl.change.surroundings import Surroundings
+    from hsmctl.host.approval import LoginGate
     from hsmctl.host.io.cli_console import CliConsoles
     from hsmctl.host.io.client_hosts import HostConnections
     from hsmctl.host.io.client_setup import HostClients
@@ -285,6 +286,10 @@ class Connection:
 
         return FileBreaker(self.settings.state_folder, self.clock)
 
+    def login_gate(self, breaker: FileBreaker) -> LoginGate:
+        """Stops a login whose password was refused before, here or on another machine of the team."""
+        return lambda replica, login, deadline: self.state.logins.gate(breaker, replica, login, deadline)
+
     @cached_property
     def operations(self) -> Operations:
         """Applies plans, and resumes interrupted ones."""
@@ -329,7 +334,7 @@ class Connection:
         from hsmctl.token.io.pin_breaker import FileBreaker
 
         breaker = FileBreaker(self.settings.state_folder, self.clock, turn=_CLI_LOGIN_SECONDS)
-        return CliConsoles(self.hosts, self.context.clients, breaker.gate, self.clock)
+        return CliConsoles(self.hosts, self.context.clients, self.login_gate(breaker), self.clock)
 
     @cached_property
     def console(self) -> ConsoleChooser:
@@ -362,15 +367,16 @@ class Connection:
         from hsmctl.host.login_check import LockedUserCheck
         from hsmctl.token.io.agent_tokens import Tokens
 
-        user_check = LockedUserCheck(lambda: self.console, self.breaker.gate, self.clock)
+        refusal_gate = self.login_gate(self.breaker)
+        user_check = LockedUserCheck(lambda: self.console, refusal_gate, self.clock)
 
         def gate(replica: Replica, login: Login, deadline: float) -> AbstractContextManager[None]:
             if replica.is_single_hsm or not (replica.cluster_id or replica.expected_cluster):
-                return self.breaker.gate(replica, login, deadline)
+                return refusal_gate(replica, login, deadline)
             self.libraries.check(replica, deadline)
             if has_client_host(self.context):
                 return user_check.gate(replica, login, deadline)
-            return self.breaker.gate(replica, login, deadline)
+            return refusal_gate(replica, login, deadline)
 
         def remote(name: str, deadline: float) -> Host:  # SSH takes long to import, and most tokens need none
             return self.hosts.remote(name, deadline)

@@ -76,11 +76,13 @@ class AwsPassword:
             UsageError: it holds no password, or that of another user.
             Denied: IAM or KMS refused.
         """
-        value = self._value()
+        value, version = self._value_and_version()
         # A rotation can leave its label on the version that has become the current one.
         if value is None or (self._pending and value == self._current._value()):
             return None
-        return password_in(value, self._user, self.says, self._source.json_field)
+        password = password_in(value, self._user, self.says, self._source.json_field)
+        password.version = version
+        return password
 
     def check_free(self) -> None:
         """Refuse a place that has a value, and a parameter of another account."""
@@ -205,15 +207,15 @@ class AwsPassword:
         return f"/{path}"
 
     def _value(self) -> str | None:
+        return self._value_and_version()[0]
+
+    def _value_and_version(self) -> tuple[str | None, str]:
         if self._is_parameter:
-            found = self._call("GetParameter", Name=self._name, WithDecryption=True)
-            if found:
-                return str(found["Parameter"]["Value"])
-            return None
-        version = self._version()
-        if version:
-            return str(version.get("SecretString", ""))
-        return None
+            if answer := self._call("GetParameter", Name=self._name, WithDecryption=True):
+                return str(answer["Parameter"]["Value"]), str(answer["Parameter"].get("Version", ""))
+        elif answer := self._version():
+            return str(answer.get("SecretString", "")), str(answer.get("VersionId", ""))
+        return None, ""
 
     def _version(self) -> Any:  # noqa: ANN401 - boto3's answer
         return self._call("GetSecretValue", SecretId=self._name, VersionStage=self._stage)

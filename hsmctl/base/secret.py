@@ -36,12 +36,16 @@ EXACT_COMMAND = 'if it is correct as it is, read it with { command = ["…"], ex
 class Secret:
     """A PIN, password or passphrase; only `reveal` returns its value."""
 
-    __slots__ = ("__weakref__", "_value", "was_refused")
+    __slots__ = ("__weakref__", "_value", "source", "version", "was_refused")
 
     def __init__(self, value: str) -> None:
         self._value = value
         self.was_refused = False
         """Whether a login with it was refused, so that its source may hold a newer one by now."""
+        self.source: Source | None = None
+        """Where a login's password is stored; None if it was typed."""
+        self.version = ""
+        """The id that AWS gives this value of a secret or parameter."""
         _LIVE[id(self)] = self
 
     def reveal(self) -> str:
@@ -131,7 +135,10 @@ class SecretCache:
         key = (source, "" if source.kind is SourceKind.FD else prompt)
         known = self._known.get(key)
         if known is None or (known.was_refused and source.kind not in _READ_ONCE):
-            self._known[key] = read_secret(source, lambda: ask(prompt), name=str(prompt))
+            secret = read_secret(source, lambda: ask(prompt), name=str(prompt))
+            if source.kind is not SourceKind.PROMPT:
+                secret.source = source
+            self._known[key] = secret
         return self._known[key]
 
     def move(self, old: Source, new: Source) -> None:
@@ -304,13 +311,24 @@ def _from_file(path: Path, name: str) -> Secret:
         ) from error
 
 
+def is_open_to_others(path: Path, mode: int) -> bool:
+    """Whether a file's mode lets other users in.
+
+    systemd gives a service its credentials through an ACL, which shows in the mode as a read permission of the group.
+    """
+    credentials = os.environ.get("CREDENTIALS_DIRECTORY")
+    if credentials and path.resolve().parent == Path(credentials).resolve():
+        mode &= ~stat.S_IRGRP
+    return bool(mode & 0o077)
+
+
 def _check_private(path: Path, descriptor: int) -> None:
     """Refuse a file that another user owns, or that others can read or write."""
     status = os.fstat(descriptor)
     if status.st_uid not in (os.geteuid(), 0):
         why = f"the file belongs to user id {status.st_uid}"
         fix = f"chown {os.geteuid()} {shell_word(path)}"
-    elif stat.S_IMODE(status.st_mode) & 0o077:
+    elif is_open_to_others(path, status.st_mode):
         why = "other users can read or write the file"
         fix = f"chmod 600 {shell_word(path)}"
     else:

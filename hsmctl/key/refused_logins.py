@@ -3,25 +3,30 @@
 from __future__ import annotations
 
 from hsmctl.base.errors import Conflict
-from hsmctl.connection import Service
+from hsmctl.connection import Connection, Service
+from hsmctl.state.local_state import LocalState
 from hsmctl.token.login import RefusedLogin
 
 
 class RefusedLogins(Service):
-    """The refused logins of this machine."""
+    """The refused logins of this machine, and those in the shared state of the connection `team`."""
 
-    def refused(self) -> tuple[RefusedLogin, ...]:
-        """The refused logins, oldest first."""
-        return self.connection.breaker.refused()
+    def refused(self, team: Connection) -> tuple[RefusedLogin, ...]:
+        """This machine's refused logins, oldest first, then the team's."""
+        refusals = self.connection.breaker.refused()
+        if not isinstance(team.state, LocalState):
+            with team.state.bucket.optional("the failed logins of the team are unknown, and stay blocked"):
+                refusals += tuple(team.state.logins.refused())
+        return refusals
 
-    def reset(self, user: str | None = None) -> tuple[RefusedLogin, ...]:
+    def reset(self, team: Connection, user: str | None = None) -> tuple[RefusedLogin, ...]:
         """Allow the refused PINs of one user, or of all, to be tried again.
 
         Raises:
             Conflict: No PIN of this user was refused.
         """
-        refused = self.connection.breaker.refused()
-        to_reset = tuple(login for login in refused if user in (None, login.user))
+        refused = self.refused(team)
+        to_reset = tuple(login for login in refused if user is None or user.lower() == login.user.lower())
         if user is not None and not to_reset:
             users = ", ".join(sorted({login.user for login in refused}))
             raise Conflict(
@@ -35,4 +40,7 @@ class RefusedLogins(Service):
             ]
             self.journal.append("login-reset", {"logins": logins})
             self.connection.breaker.reset(to_reset)
+        for login in to_reset:
+            if login.source and not isinstance(team.state, LocalState):
+                team.state.logins.reset(login)
         return to_reset

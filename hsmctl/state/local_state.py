@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from hsmctl.state.io.history_file import History
     from hsmctl.state.io.initialization_files import InitializationStore
     from hsmctl.state.io.journal_file import FileJournal
+    from hsmctl.state.local_logins import LocalLogins
 
 
 @dataclass
@@ -56,3 +57,10 @@ class LocalState:
         from hsmctl.state.io.initialization_files import InitializationStore
 
         return InitializationStore(self.folder / "ceremony", self.clock)
+
+    @cached_property
+    def logins(self) -> LocalLogins:
+        """What guards a login besides the breaker."""
+        from hsmctl.state.local_logins import LocalLogins
+
+        return LocalLogins()

@@ -27,6 +27,7 @@ from hsmctl.state.shared_holds import SharedHolds
 from hsmctl.state.shared_initializations import SharedInitializations
 from hsmctl.state.shared_journal import SharedJournal
 from hsmctl.state.shared_locks import SharedLocks
+from hsmctl.state.shared_logins import SharedLogins
 
 _RECORDS_IN_AN_ENTRY = 200
 
@@ -54,6 +55,7 @@ class SharedState:
         )
         self.holds = SharedHolds(self.journal, local.holds)
         self.history = SharedHistory(self.journal, self.copy, local.history)
+        self.logins = SharedLogins(self.bucket, self.copy, clock)
         self.initializations = SharedInitializations(local.folder / "ceremony", self.journal)
 
     @cached_property

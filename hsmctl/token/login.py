@@ -5,7 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import datetime
 
+from hsmctl.base.errors import LoginBlocked
 from hsmctl.base.secret import Secret
+
+
+class SourceBlocked(LoginBlocked):
+    """A login was not tried, because the shared state says that a password from its source was refused."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,3 +33,5 @@ class RefusedLogin:
     at: datetime
     fingerprint: str
     """A keyed digest of the PIN."""
+    source: str = ""
+    """For a refusal of the shared state, which has no fingerprint: where the password was read."""

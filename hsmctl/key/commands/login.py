@@ -28,14 +28,14 @@ class LoginRow:
     realm: str
     """Where the user exists: the cluster's id, or the token's name."""
     refused_by: str
-    """The HSM or token."""
+    """The HSM or token; `team` and the source of the password for an entry of the shared state."""
     refused_at: datetime
 
 
 @verb("status", "hsmctl login status")
 def status(session: Session) -> int:
     """List the users whose login failed; hsmctl does not retry their passwords."""
-    return session.show_local(STATUS, _rows(session.local_state.use(RefusedLogins).refused()))
+    return session.show_local(STATUS, _rows(session.local_state.use(RefusedLogins).refused(session.stored)))
 
 
 @verb("reset", "hsmctl login reset", "hsmctl login reset ops_cu")
@@ -43,9 +43,9 @@ def status(session: Session) -> int:
 def reset(session: Session, user: str | None) -> int:
     """Clear hsmctl's failed-login guard. This does not unlock the user: for that use `user unlock`.
 
-    Five wrong PINs lock the user on the HSMs.
+    Five wrong PINs lock the user on the HSMs. With shared state, the guard is cleared for the whole team.
     """
-    cleared = _rows(session.local_state.use(RefusedLogins).reset(user))
+    cleared = _rows(session.local_state.use(RefusedLogins).reset(session.stored, user))
     code = session.show_local(RESET, cleared)
     for cluster_or_token in dict.fromkeys(row.realm for row in cleared):
         if is_id(cluster_or_token):

@@ -123,7 +123,7 @@ def _recheck(session: Session, cleared: Sequence[LabFault]) -> None:
     with suppress(HsmctlError):  # the faults are cleared, whatever the checks can see
         for fault in cleared:
             if fault.name == "user-password":  # the password that was refused was right
-                session.without_context.use(RefusedLogins).reset(fault.user)
+                session.without_context.use(RefusedLogins).reset(session.without_context, fault.user)
     with suppress(HsmctlError):
         lab = session.elsewhere("lab")
         for cluster_id in lab.use(LabProgram).status().clusters if cleared else ():

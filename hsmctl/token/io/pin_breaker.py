@@ -243,6 +243,7 @@ def _marked(marker: Path) -> RefusedLogin:
 def _stored(login: RefusedLogin) -> dict[str, str]:
     """A refusal as the file has it."""
     row = {**asdict(login), "at": login.at.isoformat()}
+    del row["source"]
     return {"realm": row.pop("cluster_or_token"), **row}
 
 

@@ -1,0 +1,249 @@
+"""Refused passwords that a team knows of, so that runners without a state folder spend one login in all.
+
+The bucket has one object for each cluster, user and source of a password, below `checks/`, where a viewer may write.
+Nothing in it is derived from the password. A machine that has had an answer to that source follows its own breaker.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass
+from datetime import timedelta
+from enum import StrEnum
+from hashlib import sha256
+from pathlib import Path
+from secrets import token_hex
+
+from hsmctl.base.clock import Clock
+from hsmctl.base.command import Command
+from hsmctl.base.documents import json_document
+from hsmctl.base.errors import HsmctlError, PinRefused, Unreachable
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings_loader import config_path
+from hsmctl.state.bucket_access import BucketAccess, BucketFailed
+from hsmctl.state.io.s3_bucket import BucketObject
+from hsmctl.state.io.state_copy import StateCopy
+from hsmctl.state.local_logins import LOCKOUT_RISK
+from hsmctl.state.rules.check_file import CHECKS
+from hsmctl.token.io.pin_breaker import FRESH_SECONDS, FileBreaker
+from hsmctl.token.login import Login, RefusedLogin, SourceBlocked
+from hsmctl.token.rules.replica import Replica
+
+_FOLDER = f"{CHECKS}logins/"
+_TURN = timedelta(seconds=30)
+"""How long a login without an answer keeps other machines waiting; its runner may have been killed."""
+_POLL_SECONDS = 0.3
+_TRIES = 10
+_NOT_SHARED = "passwords that were refused on other machines may be tried again"
+
+_logger = logging.getLogger("hsmctl.team")
+
+
+class _Result(StrEnum):
+    TRYING = "trying"
+    NO_ANSWER = "no answer"
+    ACCEPTED = "accepted"
+    REFUSED = "refused"
+    RESET = "reset"
+
+
+@dataclass(frozen=True, slots=True)
+class _Attempt:
+    """The last login with a source, as the bucket has it."""
+
+    cluster: str
+    user: str
+    source: str
+    version: str = ""
+    result: _Result = _Result.TRYING
+
+    @property
+    def key(self) -> str:
+        digest = sha256(ascii((self.cluster, self.user, self.source)).encode()).hexdigest()
+        return f"{_FOLDER}{digest[:32]}.json"
+
+    @property
+    def note(self) -> str:
+        """The name under which a machine notes its own result."""
+        return f"{self.key} {self.version}"
+
+    @property
+    def fix(self) -> str:
+        reset = Command("login reset", *filter(None, [self.user]), cluster=None)
+        if self.version:
+            return "store the current password there as a new version, or allow a retry with " + reset
+        return "store the current password there, then run " + reset
+
+    def body(self, result: _Result) -> bytes:
+        """The random id keeps two runners from both taking an announcement for their own."""
+        return json.dumps({**asdict(self), "result": result, "id": token_hex(8)}).encode()
+
+
+class SharedLogins:
+    """The logins of a team. While the bucket fails, only this machine's breaker guards them."""
+
+    def __init__(self, bucket: BucketAccess, copy: StateCopy, clock: Clock) -> None:
+        self._bucket = bucket
+        self._copy = copy
+        self._clock = clock
+
+    @contextmanager
+    def gate(self, breaker: FileBreaker, replica: Replica, login: Login, deadline: float) -> Iterator[None]:
+        """Allow one login, which is made inside the context.
+
+        Raises:
+            LoginBlocked: this machine knows that the password was refused, or the team knows that of its source.
+            Unreachable: other logins of the user took until the deadline.
+        """
+        password = login.password
+        if password.source is None:
+            with breaker.gate(replica, login, deadline):
+                yield
+            return
+        cluster = replica.cluster_id or replica.name
+        attempt = _Attempt(cluster, login.user.lower(), _shared_name(password.source), password.version)
+        if self._own_result(attempt) == _Result.REFUSED and self._is_cleared(attempt):
+            breaker.forget(cluster, login)
+            self._note(attempt, "")
+        with breaker.gate(replica, login, deadline):
+            own_result = self._own_result(attempt)
+            turn = None if own_result else self._take_turn(attempt, login, deadline)
+            result = _Result.NO_ANSWER
+            try:
+                yield
+                result = _Result.ACCEPTED
+            except PinRefused:
+                result = _Result.REFUSED
+                self._share_refusal(attempt)
+                raise
+            finally:
+                if turn and result is not _Result.REFUSED:
+                    with self._bucket.optional(_NOT_SHARED):
+                        self._bucket.put(attempt.key, attempt.body(result), turn)
+            if own_result != _Result.ACCEPTED:
+                self._note(attempt, _Result.ACCEPTED)
+
+    def refused(self) -> Sequence[RefusedLogin]:
+        """The blocked sources; raises BucketFailed."""
+        refusals = []
+        for batch in self._bucket.batches(list(self._bucket.versions(_FOLDER))):
+            for stored in batch.values():
+                attempt = _parse(stored)
+                if attempt and attempt.result is _Result.REFUSED:
+                    refusal = RefusedLogin(
+                        cluster_or_token=attempt.cluster,
+                        user=attempt.user,
+                        replica=f"team: {attempt.source}",
+                        at=self._clock.now() - stored.age,
+                        fingerprint="",
+                        source=attempt.source,
+                    )
+                    refusals.append(refusal)
+        return refusals
+
+    def reset(self, refusal: RefusedLogin) -> None:
+        """Allow the team one more login with a blocked source; raises BucketFailed."""
+        self._write(_Attempt(refusal.cluster_or_token, refusal.user, refusal.source), _Result.RESET)
+
+    def _take_turn(self, attempt: _Attempt, login: Login, deadline: float) -> str | None:
+        """Wait for the answer to another machine's login, and announce this one; returns the announcement's version."""
+        while True:
+            try:
+                stored = self._bucket.get(attempt.key)
+                result = _current_result(stored, attempt)
+                if result is _Result.ACCEPTED:
+                    return None
+                replaces = stored.version if stored else None
+                if result is None and (turn := self._bucket.put(attempt.key, attempt.body(_Result.TRYING), replaces)):
+                    return turn
+            except BucketFailed as error:
+                self._bucket.warn(_NOT_SHARED, error)
+                return None
+            if result is _Result.REFUSED:
+                login.password.was_refused = True
+                why = f"the password from {attempt.source} was refused in an earlier run; hsmctl will not retry it"
+                raise SourceBlocked(f"user {login.user}", why, attempt.fix)
+            if self._clock.monotonic() >= deadline:
+                raise Unreachable(f"user {login.user}", "another machine's login has no answer yet", "try again")
+            self._clock.sleep(_POLL_SECONDS)
+
+    def _share_refusal(self, attempt: _Attempt) -> None:
+        with self._bucket.optional(LOCKOUT_RISK):
+            self._write(attempt, _Result.REFUSED)
+            _logger.warning("%s is now blocked for the team; `login status` lists it", attempt.source)
+            if not self._own_result(attempt):
+                self._note(attempt, _Result.REFUSED)
+
+    def _is_cleared(self, attempt: _Attempt) -> bool:
+        """Whether the refusal that this machine has shared was reset since."""
+        with self._bucket.optional(_NOT_SHARED):
+            last = _parse(self._bucket.get(attempt.key))
+            return last is not None and last.result is not _Result.REFUSED and last.version in ("", attempt.version)
+        return False
+
+    def _write(self, attempt: _Attempt, result: _Result) -> None:
+        for _ in range(_TRIES):
+            stored = self._bucket.get(attempt.key)
+            if self._bucket.put(attempt.key, attempt.body(result), stored.version if stored else None):
+                return
+        raise Unreachable(f"{self._bucket.url}/{attempt.key}", "too many machines are writing to it", "try again")
+
+    def _own_result(self, attempt: _Attempt) -> str:
+        """Accepted if the source has ever worked here, else refused if this machine has blocked it, else empty."""
+        with suppress(HsmctlError):  # the bucket is asked instead
+            return self._copy.note(attempt.note)
+        return ""
+
+    def _note(self, attempt: _Attempt, result: str) -> None:
+        with suppress(HsmctlError):  # a full disk must not fail a login
+            self._copy.set_note(attempt.note, result)
+
+
+def _parse(stored: BucketObject | None) -> _Attempt | None:
+    """None for a missing or damaged object, which the next login replaces."""
+    if stored is None:
+        return None
+    try:
+        document = json_document(stored.body)
+        cluster, user, source, version = (str(document[name]) for name in ("cluster", "user", "source", "version"))
+        return _Attempt(cluster, user, source, version, _Result(document["result"]))
+    except (KeyError, TypeError, ValueError):
+        return None
+
+
+def _current_result(stored: BucketObject | None, attempt: _Attempt) -> _Result | None:
+    """The stored result, if it still says something about this version of the source."""
+    last = _parse(stored)
+    if stored is None or last is None or last.version != attempt.version:
+        return None
+    lifetimes = {
+        _Result.REFUSED: timedelta.max,
+        _Result.TRYING: _TURN,
+        _Result.ACCEPTED: timedelta(seconds=FRESH_SECONDS),
+    }
+    if last.result in lifetimes and stored.age < lifetimes[last.result]:
+        return last.result
+    return None
+
+
+def _shared_name(source: Source) -> str:
+    """A name that is equal on runners with different folders. A command's arguments can contain the password."""
+    if source.kind is SourceKind.FILE:
+        return f"file:{_portable_path(Path(source.where[0]))}"
+    if source.kind is not SourceKind.COMMAND:
+        return f"{source.kind}:{'/'.join(source.where)}"
+    program, *arguments = source.where
+    if program == "cat" and len(arguments) == 1:
+        return f"file:{_portable_path(Path(arguments[0]))}"
+    return f"command:{Path(program).name}"
+
+
+def _portable_path(path: Path) -> Path:
+    if path.is_relative_to(config_path().parent):
+        return path.relative_to(config_path().parent)
+    if path.is_relative_to(Path.home()):
+        return "~" / path.relative_to(Path.home())
+    return path

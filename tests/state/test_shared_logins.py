@@ -1,0 +1,120 @@
+"""Runners without a state folder spend one login in all on an outdated password."""
+
+import json
+import logging
+from dataclasses import replace
+
+import pytest
+from support.command_run import hsmctl
+from support.state.team_world import SHARED, TeamWorld
+from support.world import CLUSTER
+
+from hsmctl.base.errors import LoginBlocked, PinRefused, Unreachable
+from hsmctl.base.secret import Secret, Source, SourceKind
+from hsmctl.token.login import Login
+from hsmctl.token.rules.replica import Replica
+
+FILE = Source(SourceKind.FILE, ("/run/pin",))
+SECRET = Source(SourceKind.SECRETS_MANAGER, ("hsm/ops",))
+
+
+class Team(TeamWorld):
+    context = SHARED
+
+    def gate(self, machine, password, source=FILE, version=""):
+        connection = self.hsmctl(self.context, folder=self.folder / machine)
+        secret = Secret(password)
+        secret.source = source
+        secret.version = version
+        gate = connection.login_gate(connection.breaker)
+        return gate(Replica(name="app1", cluster_id=CLUSTER), Login("ops", secret), self.clock.monotonic() + 10)
+
+    def log_in(self, machine, password="stale", *source):
+        try:
+            with self.gate(machine, password, *source):
+                if password != "current":
+                    raise PinRefused("user ops")
+        except LoginBlocked:
+            return "blocked"
+        except PinRefused:
+            return "refused"
+        return "accepted"
+
+    def run(self, *words):
+        return hsmctl(self, *words, folder=self.folder / "desk")
+
+
+@pytest.fixture
+def team(tmp_path):
+    team = Team()
+    team.folder = tmp_path
+    return team
+
+
+@pytest.mark.parametrize("next_machine", ["a", "new"])
+def test_one_reset_allows_the_whole_team_one_more_login(team, next_machine):
+    assert [team.log_in(machine) for machine in "abca"] == ["refused", "blocked", "blocked", "blocked"]
+    assert "file:/run/pin" in team.run("login", "status").out
+    assert team.run("login", "reset", "ops").code == 0
+    assert [team.log_in(machine) for machine in (next_machine, "a", "b")] == ["refused", "blocked", "blocked"]
+
+
+def test_a_new_version_and_another_source_are_not_blocked(team):
+    assert team.log_in("a", "stale", SECRET, "v1") == "refused"
+    assert team.log_in("b", "stale", SECRET, "v1") == "blocked"
+    assert team.log_in("c", "current", FILE) == "accepted"
+    assert team.log_in("d", "current", SECRET, "v2") == "accepted"
+    assert team.log_in("a", "stale", SECRET, "v1") == "blocked"
+
+
+def test_a_machine_that_has_had_an_answer_follows_its_own_record(team):
+    assert team.log_in("laptop", "current") == "accepted"
+    assert team.log_in("colleague") == "refused"
+    assert team.log_in("laptop", "current") == "accepted"
+    assert team.log_in("colleague", "current") == "accepted"
+    assert team.log_in("runner") == "blocked"
+
+
+def test_runners_at_the_same_time_wait_for_the_first_answer_but_not_for_ever(team):
+    with team.gate("killed", "stale"):
+        with pytest.raises(Unreachable, match="no answer yet"):
+            team.log_in("b")
+        team.clock.sleep(30)
+        assert team.log_in("c") == "refused"
+    assert team.log_in("d") == "blocked"
+
+
+def test_a_login_without_an_answer_blocks_nobody(team):
+    with pytest.raises(Unreachable), team.gate("a", "current"):
+        raise Unreachable("app1")
+    assert team.log_in("b", "current") == "accepted"
+
+
+def test_nothing_of_a_password_is_shared_and_a_viewer_may_write_it(team):
+    team.log_in("a", "typed", None)
+    team.log_in("a", "stale", Source(SourceKind.COMMAND, ("echo", "stale")))
+    ((key, (body, *_)),) = team.bucket.objects.items()
+    assert key.startswith("checks/")
+    shared = {"cluster": CLUSTER, "user": "ops", "source": "command:echo", "version": "", "result": "refused", "id": ""}
+    assert json.loads(body) | {"id": ""} == shared
+
+
+def test_a_file_beside_the_configuration_is_one_source_in_every_workspace(team, monkeypatch):
+    results = []
+    for job in "ab":
+        monkeypatch.setenv("HSMCTL_CONFIG", f"/builds/{job}/config.toml")
+        results.append(team.log_in(job, "stale", Source(SourceKind.FILE, (f"/builds/{job}/pin",))))
+    assert results == ["refused", "blocked"]
+
+
+@pytest.mark.parametrize("state", [None, SHARED.state])
+def test_a_refusal_that_is_not_shared_says_what_that_risks(team, state, caplog):
+    team.context = replace(SHARED, state=state)
+    team.bucket.down = True
+    logger = logging.getLogger("hsmctl")
+    logger.addHandler(caplog.handler)
+    try:
+        assert [team.log_in("a"), team.log_in("a")] == ["refused", "blocked"]
+    finally:
+        logger.removeHandler(caplog.handler)
+    assert "five failed logins lock the user" in caplog.text
