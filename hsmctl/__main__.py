@@ -33,6 +33,7 @@ def main() -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         # Characters that the terminal's encoding lacks are escaped instead of raising an error.
         sys.stdout.reconfigure(errors="backslashreplace")
+    _name_unknown_user()
     gc.set_threshold(50_000)  # with the default of 700, collections take a tenth of the time of a long list
     try:
         from hsmctl.app.root import run
@@ -48,6 +49,17 @@ def main() -> None:
         # The reader closed the pipe: end by SIGPIPE, as Unix programs do.
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         os.kill(os.getpid(), signal.SIGPIPE)
+
+
+def _name_unknown_user() -> None:
+    """Containers run under user ids that the system does not know. Python and paramiko then need these variables."""
+    import pwd
+
+    try:
+        pwd.getpwuid(os.getuid())
+    except KeyError:
+        os.environ["LOGNAME"] = os.environ.get("LOGNAME") or os.environ.get("USER") or str(os.getuid())
+        os.environ["HOME"] = os.environ.get("HOME") or "/"
 
 
 def interrupt(_: int, frame: FrameType | None) -> None:

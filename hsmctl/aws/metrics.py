@@ -6,6 +6,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
+OWN_NAMESPACE = "hsmctl"
+"""Where hsmctl publishes its own metrics."""
+
 
 @dataclass(frozen=True, slots=True)
 class Sample:

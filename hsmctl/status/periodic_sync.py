@@ -9,9 +9,9 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.settings_hints import ADD_CLIENT, ADD_CRYPTO_USER
-from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.connection import Connection, Service, is_stored
 from hsmctl.state.recall import recall
+from hsmctl.status.rules.key_check import needs_key_check
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
@@ -53,7 +53,7 @@ class PeriodicSyncChecks(Service):
         clusters = [
             cluster
             for cluster in self.account.described(tuple(self.context.clusters))
-            if has_keys(cluster) and len(cluster.active_hsms) > 1 and (only is None or cluster.cluster_id in only)
+            if needs_key_check(cluster) and (only is None or cluster.cluster_id in only)
         ]
         ages = {cluster.cluster_id: self._unchecked_for(cluster, every) for cluster in clusters}
         due = [cluster for cluster in clusters if ages[cluster.cluster_id] >= every]

@@ -134,6 +134,7 @@ class StatusChecks(Service):
                 cluster=cluster,
                 at=now,
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
+                checked_users=self.connection.context_of(cluster).checked_users,
                 open_operations=_operations_of(cluster.cluster_id, interrupted),
                 drills=_drills_of(cluster.cluster_id, drills),
                 **shared_facts,

@@ -15,7 +15,7 @@ RUNNING = {
     f"hsmctl_cluster_level{{{CLUSTER}}}": "0x120",
     f'hsmctl_cluster_hsms{{{CLUSTER},state="active"}}': "3x120",
 }
-CHECKED = {f"hsmctl_last_sync_check_time_seconds{{{CLUSTER}}}": "0+60x120"}
+CHECKED = {f"hsmctl_last_key_check_time_seconds{{{CLUSTER}}}": "0+60x120"}
 
 
 def problem(topic: str, cause: str, levels: str = "2x120", hsms: tuple[str, ...] = ("hsm-a",)) -> dict[str, str]:

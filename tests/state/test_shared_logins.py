@@ -33,7 +33,7 @@ class Team(TeamWorld):
         try:
             with self.gate(machine, password, *source):
                 if password != "current":
-                    raise PinRefused("user ops")
+                    raise PinRefused("user ops")  # noqa: TRY301 - the gate must see it
         except LoginBlocked:
             return "blocked"
         except PinRefused:

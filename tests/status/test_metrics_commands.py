@@ -81,9 +81,10 @@ def test_systemd_accepts_the_units(words: tuple[str, ...], tmp_path: Path, monke
 def test_a_path_stays_text_in_a_unit(folder, in_command, in_setting, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "argv", ["/bin/true"])
     lines = hsmctl(World(), "metrics", "unit", "--file", f"{folder}/x.prom").out.splitlines()
-    assert {f"ExecStart=/bin/true metrics write {in_command} --sync-every 300s", f"ReadWritePaths={in_setting}"} <= set(
-        lines
-    )
+    assert {
+        f"ExecStart=/bin/true metrics write {in_command} --sync-every 300s --require-keys",
+        f"ReadWritePaths={in_setting}",
+    } <= set(lines)
 
 
 @pytest.mark.parametrize("words", [("--file", "/a\nb/x.prom"), ("--file", "/a/../x.prom"), ("--user", "%u\\")])

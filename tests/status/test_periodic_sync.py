@@ -109,10 +109,10 @@ def test_the_file_is_written_although_the_clusters_to_check_cannot_be_listed(wor
     assert "hsmctl_place_read" in (tmp_path / "a.prom").read_text()
 
 
-@pytest.mark.parametrize(("check_code", "job_code"), [(0, 0), (6, 0), (1, 1), (3, 3)])
-def test_the_kubernetes_job_fails_unless_the_check_passes_or_warns(tmp_path, check_code, job_code):
+@pytest.mark.parametrize(("check_code", "job_code"), [(0, 0), (6, 6), (1, 1), (3, 3)])
+def test_the_kubernetes_job_fails_unless_the_check_passes(tmp_path, check_code, job_code):
     text = hsmctl(World(), "metrics", "cronjob", "Orders_1").out
-    assert "name: hsmctl-sync-check-orders-1\n" in text
+    assert "name: hsmctl-sync-check-orders-1-" in text
     command, arguments = (json.loads(re.search(rf" {field}: (.*)", text)[1]) for field in ("command", "args"))
     for folder in ("run/hsmctl", "etc/hsmctl", "opt/hsmctl/bin"):
         (tmp_path / folder).mkdir(parents=True)
@@ -121,7 +121,7 @@ def test_the_kubernetes_job_fails_unless_the_check_passes_or_warns(tmp_path, che
     (tmp_path / "opt/hsmctl/bin/hsmctl").chmod(0o700)
     command[2] = command[2].replace(" /", " ./")
     job = subprocess.run([*command, *arguments], cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert (job.returncode, job.stdout) == (job_code, "sync check Orders_1\n")
+    assert (job.returncode, job.stdout) == (job_code, "sync check --require-keys Orders_1\n")
     assert (tmp_path / "etc/hsmctl/password").stat().st_mode & 0o777 == 0o600
 
 

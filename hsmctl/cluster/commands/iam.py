@@ -20,6 +20,7 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.cluster.password_policy import password_statements
 from hsmctl.cluster.rules.iam_policy import (
+    PUBLISH_METRICS,
     PolicyRole,
     PolicyScope,
     Statement,
@@ -79,6 +80,7 @@ class Policy:
     multiple=True,
     help="Allow secretsmanager:NAME or ssm:NAME besides the passwords that the context names; can be repeated.",
 )
+@click.option("--cloudwatch", is_flag=True, help="Also allow publishing metrics to the CloudWatch namespace hsmctl.")
 def show_policy(
     session: Session,
     role: str,
@@ -91,6 +93,8 @@ def show_policy(
     state: str | None,
     state_key: str,
     sinks: tuple[str, ...],
+    *,
+    cloudwatch: bool,
 ) -> int:
     """Print the least-privilege IAM policy of a role. Needs no AWS access.
 
@@ -100,6 +104,8 @@ def show_policy(
     """
     partition = _partition(partition, within, session.stored.context.region or "", state_key)
     scope = PolicyScope(partition=partition, region=within, account=account, cluster=only, tag=tag)
+    if role == PolicyRole.NETWORK and cloudwatch:
+        raise UsageError("--cloudwatch", "the role network runs no check", "use the role viewer")
     if role == PolicyRole.NETWORK:  # its account has none of the context's passwords or state
         return session.show_local(POLICY, Policy(role=role, statements=policy(PolicyRole.NETWORK, scope)))
     patterns = [sink.replace(PLACEHOLDER, "*") for sink in sinks]
@@ -110,6 +116,8 @@ def show_policy(
     other_accounts = session.stored.context.accounts
     role_arns = [entry.role_arn(partition, other) for other, entry in other_accounts.items() if entry.role]
     statements = (*policy(PolicyRole(role), scope), *for_passwords, *account_statements(PolicyRole(role), role_arns))
+    if cloudwatch:
+        statements = (*statements, PUBLISH_METRICS)
     url = session.stored.context.state
     if state:
         url = state_url(state, "--state")

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
 
+from hsmctl.aws.metrics import OWN_NAMESPACE
 from hsmctl.base.state_url import StateUrl
 
 DRILL_TAG = "hsmctl:drill"
@@ -89,6 +90,11 @@ class PolicyScope:
         return f"arn:{self.partition}:cloudhsm:{self.region}:{self.account}:{kind}/{name}"
 
 
+PUBLISH_METRICS = Statement(
+    sid="MetricsPublish",
+    actions=("cloudwatch:PutMetricData",),
+    conditions={"StringEquals": {"cloudwatch:namespace": OWN_NAMESPACE}},
+)
 _NETWORK = (
     "ec2:DescribeInstances",
     "ec2:DescribeNatGateways",

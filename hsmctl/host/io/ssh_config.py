@@ -10,6 +10,7 @@ import getpass
 import hashlib
 import os
 import re
+import shutil
 import socket
 import subprocess
 import time
@@ -172,7 +173,7 @@ class SshConfig:
         return _settings(address, options, self._own_known_hosts)
 
     def _ask_ssh(self, address: SshAddress, deadline: float) -> _Options | None:
-        """The output of `ssh -G`; None if there is no ssh program."""
+        """The output of `ssh -G`; None if there is no ssh program, or it refuses a user id without a name."""
         # ControlPath is the only way to ask for the value of %C.
         command = [self._program, "-G", "-o", "ControlPath=%C", *destination(address, self._file)]
         try:
@@ -192,6 +193,8 @@ class SshConfig:
             raise UsageError(f"no SSH settings for {address.host}", why, HINT) from error
         except subprocess.TimeoutExpired as error:
             raise Unreachable(f"no SSH settings for {address.host}", "ssh -G timed out", HINT) from error
+        if run.returncode and "No user exists for uid" in run.stderr:
+            return None
         if run.returncode:
             raise UsageError(f"no SSH settings for {address.host}", run.stderr.strip().rpartition("\n")[2], HINT)
         return _parse_options(run.stdout)
@@ -203,7 +206,11 @@ class SshConfig:
         text = _read_or_empty(self._file or Path.home() / ".ssh" / "config")
         if re.search(r"^\s*(include|match)\b", text, re.IGNORECASE | re.MULTILINE):
             why = "Include and Match need OpenSSH's ssh program, which is not installed"
-            raise UsageError(f"no SSH settings for {address.host}", why, "apt-get install openssh-client")
+            fix = "apt-get install openssh-client"
+            if shutil.which(self._program):
+                why = f"Include and Match need OpenSSH's ssh program, which refuses the nameless user id {os.getuid()}"
+                fix = "use an SSH configuration without them, or add the user to /etc/passwd"
+            raise UsageError(f"no SSH settings for {address.host}", why, fix)
         try:
             host_options: Mapping[str, object] = paramiko.SSHConfig.from_text(text).lookup(address.host)
         except paramiko.ConfigParseError as error:

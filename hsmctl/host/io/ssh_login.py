@@ -26,6 +26,7 @@ from paramiko.agent import AgentKey, AgentSSH
 from paramiko.pkey import PublicBlob, UnknownKeyType
 
 from hsmctl.base.errors import Denied, Unreachable, reason
+from hsmctl.base.secret import is_open_to_others
 from hsmctl.base.text_format import printable, shell_word, shortened
 from hsmctl.host.io.ssh_certificate import SUFFIX, expired, parsed, plain_key, type_of
 from hsmctl.host.io.ssh_config import SshSettings
@@ -208,7 +209,7 @@ class _Offers:
         if _public_blob(file):
             self.left_out.append(f"{file} is a public key and the agent does not have the private one")
             return
-        if mode & 0o077:  # OpenSSH does not use such a key either
+        if is_open_to_others(file, mode):  # OpenSSH does not use such a key either
             self.left_out.append(f"other users can read {file}: chmod 600 {shell_word(file)}")
             return
         key = self._private_key(file)

@@ -1,4 +1,4 @@
-"""`metrics`: status of clusters for Prometheus: served over HTTP, written to a file, or run by systemd."""
+"""`metrics`: status of clusters for Prometheus and CloudWatch: served, written to a file, or published."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import logging
 import math
 import signal
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
@@ -19,18 +19,19 @@ from types import FrameType
 import click
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.command import Command
+from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
 from hsmctl.base.settings import Settings
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import OutputPath, Rare, timeout_option
-from hsmctl.cli.session import Session
+from hsmctl.cli.session import Session, split_names
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.status.commands.json_logs import log_as_json
 from hsmctl.status.commands.monitoring_files import print_container, print_cronjob, print_dashboard, print_rules
 from hsmctl.status.commands.status import GRACE_SECONDS, HOST, regions_of
-from hsmctl.status.commands.systemd_units import print_units
+from hsmctl.status.commands.systemd_units import CLOUDWATCH, check_publishing_interval, print_units
 from hsmctl.status.commands.targets import (
     ADDRESS,
     CONTEXTS,
@@ -41,16 +42,20 @@ from hsmctl.status.commands.targets import (
     print_targets,
     probes_of,
 )
+from hsmctl.status.io.cloudwatch import MetricPublisher
 from hsmctl.status.io.prometheus import METRICS_FILE, serving, write_file
 from hsmctl.status.metrics import MetricsCollector
 from hsmctl.status.periodic_sync import CHECK_SECONDS, PeriodicSyncChecks
 from hsmctl.status.probes import Probes
-from hsmctl.status.rules.metrics import MetricFamily
+from hsmctl.status.rules.cloudwatch import metric_data
+from hsmctl.status.rules.key_check import key_check_failure
+from hsmctl.status.rules.metrics import MetricFamily, MetricsCollection
 from hsmctl.status.status import StatusOptions
 
 _SUFFIX = ".prom"
 _SYNC_SECONDS_BEFORE_WRITING = 2 * CHECK_SECONDS
 """How long sync checks may delay a metrics file."""
+_PUBLISHING_SECONDS = 30.0
 _SYNC_EVERY = click.option(
     "--sync-every",
     type=Seconds(),
@@ -61,13 +66,16 @@ _SYNC_EVERY = click.option(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MetricsWritten:
-    """A file for the textfile collector."""
+    """What was written for the textfile collector, and published."""
 
     file: str
+    """Empty if the metrics were only published."""
     series: int
     clusters: int
     places_read: int
     places: int
+    published: int
+    """Values sent to CloudWatch."""
 
 
 @verb(
@@ -79,6 +87,7 @@ class MetricsWritten:
 @click.option("--listen", metavar="ADDRESS:PORT", default=ADDRESS, show_default=True, help="Address to listen on.")
 @click.option("--every", type=Seconds(), default="60s", show_default=True, help="Time between collections.")
 @_SYNC_EVERY
+@CLOUDWATCH
 @timeout_option("30s", "Time limit of a collection.")
 @click.option(
     "--max-age", cls=Rare, type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup."
@@ -116,6 +125,7 @@ def serve_metrics(
     *,
     host: bool,
     probe_only: bool,
+    cloudwatch: bool,
 ) -> int:
     """Run a Prometheus exporter; by default it listens only on localhost.
 
@@ -126,6 +136,10 @@ def serve_metrics(
     To use the node exporter instead of another port, use `metrics write`.
     """
     address, port = _parse_listen_address(listen)
+    if cloudwatch:
+        check_publishing_interval(every, probe_only=probe_only)
+    publishers = _publishers(session, contexts) if cloudwatch else {}
+    code = ExitCode.OK
     log = _log_function(session, log_format)
     options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=deadline)
     collector = _collector(session, regions, contexts, options, clusters=not probe_only)
@@ -146,13 +160,20 @@ def serve_metrics(
     with _until_sigterm(), closing(probes), serving(address, port, families, probes) as (bound_address, bound_port):
         log(logging.INFO, f"metrics at http://{bound_address}:{bound_port}/metrics, collected every {every:g} s")
         for _ in _rounds(session.without_context.clock, every, count):
-            for text in _collect(collector):
+            collection = collector.collect()
+            for text in (*collector.unread, *(f"unknown: {error}" for error in collector.errors())):
                 log(logging.WARNING, text)
+            try:
+                _publish(publishers, collection)
+            except HsmctlError as error:
+                log(logging.ERROR, f"metrics were not published: {error}; {error.hint}".removesuffix("; "))
+                code = error.exit_code
             if sync_checks and not (checking and checking.is_alive()):
                 checking = Thread(target=check_keys, name="sync checks", daemon=True)
                 checking.start()
         if checking:
             checking.join()
+        return code
     return ExitCode.OK
 
 
@@ -161,8 +182,10 @@ def serve_metrics(
     "hsmctl -c prod metrics write hsmctl.prom",
     "hsmctl -c prod metrics write hsmctl.prom --regions eu-central-1,us-east-1 --max-age 30h",
 )
-@click.argument("out", metavar="FILE", type=OutputPath(METRICS_FILE, dir_okay=False))
+@click.argument("out", metavar="[FILE]", type=OutputPath(METRICS_FILE, dir_okay=False), required=False)
+@click.option("--require-keys", is_flag=True, help="With --sync-every: fail as `sync check --require-keys` does.")
 @_SYNC_EVERY
+@CLOUDWATCH
 @timeout_option("30s", "Time limit; what is missing then is unknown.")
 @click.option(
     "--max-age", cls=Rare, type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup."
@@ -172,7 +195,7 @@ def serve_metrics(
 @CONTEXTS
 def write_metrics(
     session: Session,
-    out: Path,
+    out: Path | None,
     sync_every: float,
     deadline: float,
     max_age: float,
@@ -180,14 +203,20 @@ def write_metrics(
     contexts: str | None,
     *,
     host: bool,
+    cloudwatch: bool,
+    require_keys: bool,
 ) -> int:
-    """Write metrics once to a file, for the node exporter's textfile collector.
+    """Write metrics once: to a file for the node exporter's textfile collector, or to CloudWatch.
 
     On Debian the collector reads /var/lib/prometheus/node-exporter. The file is also written if AWS does not answer,
     because an old file would still report that all is well; the exit code is 3 then. Sync checks that are due
     come first, and can add six minutes to the time limit.
     """
-    if out.suffix != _SUFFIX:
+    if out is None and not cloudwatch:
+        raise UsageError("metrics write", "it needs a FILE, --cloudwatch or both", "add hsmctl.prom")
+    if require_keys and not sync_every:
+        raise UsageError("--require-keys", "no keys are checked without --sync-every", "add --sync-every 5m")
+    if out and out.suffix != _SUFFIX:
         raise UsageError(str(out), f"the textfile collector only reads files that end in {_SUFFIX}", f"{out}{_SUFFIX}")
     seconds_left = max(1.0, deadline - session.age())
     not_checked: list[str] = []
@@ -197,20 +226,34 @@ def write_metrics(
     options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=seconds_left)
     collector = _collector(session, regions, contexts, options)
     collection = collector.collect()
-    series = write_file(out, collector.families())
+    series = 0
+    published = 0
+    try:
+        if out:
+            series = write_file(out, collector.families())
+    finally:
+        if cloudwatch:
+            session.time_limit = session.age() + _PUBLISHING_SECONDS
+            published = _publish(_publishers(session, contexts), collection)
     written = MetricsWritten(
-        file=str(out),
+        file=str(out or ""),
+        published=published,
         series=series,
         clusters=sum(len(place.statuses) for place in collection.places),
         places_read=sum(place.read for place in collection.places),
         places=len(collection.places),
     )
-    return session.show(WRITE, written, warnings=(*collector.unread, *not_checked), code=_exit_code(written))
+    code = _exit_code(written)
+    failures = dict.fromkeys(not_checked, ExitCode.PARTIAL)
+    if require_keys:
+        failures |= _key_check_failures(collection, sync_every)
+        code = min(failures.values(), default=code)
+    return session.show(WRITE, written, warnings=(*collector.unread, *failures), code=code)
 
 
 noun = Noun(
     "metrics",
-    "Export cluster status to Prometheus.",
+    "Export cluster status to Prometheus or CloudWatch.",
     serve_metrics,
     write_metrics,
     print_targets,
@@ -276,10 +319,46 @@ def _rounds(clock: Clock, every: float, count: int | None) -> Iterator[int]:
         clock.sleep(max(0.0, every - (clock.monotonic() - began)))
 
 
-def _collect(collector: MetricsCollector) -> list[str]:
-    """Read all regions; returns what could not be read."""
-    collector.collect()
-    return [*collector.unread, *(f"unknown: {error}" for error in collector.errors())]
+def _publishers(session: Session, contexts: str | None) -> dict[str, MetricPublisher]:
+    """By the label `context` of a collection. Their connections are new, and have the session's present time limit."""
+    connections = {name: session.elsewhere(name) for name in split_names(contexts)}
+    connections = connections or {"": session.connected(session.connection.settings)}
+    return {name: connection.use(MetricPublisher) for name, connection in connections.items()}
+
+
+def _publish(publishers: Mapping[str, MetricPublisher], collection: MetricsCollection) -> int:
+    """Publish each cluster in its own region; returns the number of values, or raises the first error at the end."""
+    if not publishers:
+        return 0
+    published = 0
+    errors: list[HsmctlError] = []
+    for place in collection.places:
+        values = [value for status in place.statuses for value in metric_data(status)]
+        try:
+            publishers[place.labels["context"]].publish(place.labels["region"], values)
+        except Denied as error:
+            policy = Command("iam policy", "viewer", cluster=None, options={"--cloudwatch": True})
+            errors.append(Denied(error.what, error.why, policy))
+        except HsmctlError as error:
+            errors.append(error)
+        published += len(values)
+    if errors:
+        raise errors[0]
+    return published
+
+
+def _key_check_failures(collection: MetricsCollection, sync_every: float) -> dict[str, ExitCode]:
+    """Why clusters do not meet --require-keys, with the exit code for each."""
+    max_age = timedelta(seconds=sync_every + _SYNC_SECONDS_BEFORE_WRITING)
+    failures = {}
+    for place in collection.places:
+        for status in place.statuses:
+            if failure := key_check_failure(status, max_age):
+                code, why = failure
+                failures[f"{status.cluster.cluster_id}: {why}"] = code
+    if not any(place.statuses for place in collection.places):
+        failures["no cluster was checked"] = ExitCode.UNKNOWN
+    return failures
 
 
 def _parse_listen_address(text: str) -> tuple[str, int]:
@@ -320,7 +399,12 @@ def _until_sigterm() -> Iterator[None]:
 
 
 def _lines(written: MetricsWritten, _: Page) -> list[str]:
-    line = f"{written.file}: {written.series:,} series for {counted(written.clusters, 'cluster')}"
+    outputs = []
+    if written.file:
+        outputs.append(f"{written.file}: {written.series:,} series")
+    if written.published or not written.file:
+        outputs.append(f"CloudWatch: {counted(written.published, 'value')}")
+    line = f"{', '.join(outputs)} for {counted(written.clusters, 'cluster')}"
     if unread_regions := written.places - written.places_read:
         line += f"; {counted(unread_regions, 'region')} not read"
     return [line]
@@ -330,5 +414,5 @@ WRITE: View[MetricsWritten] = View(
     schema="metrics.write@1",
     document=MetricsWritten,
     lines=_lines,
-    names=lambda written: [written.file],
+    names=lambda written: filter(None, [written.file]),
 )

@@ -4,28 +4,38 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from hashlib import sha256
 from pathlib import Path
 
 import click
 
-from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.aws.cluster import ClusterState
+from hsmctl.base.command import AwsCommand
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, UsageError
 from hsmctl.base.json_encoding import indented
 from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.settings_loader import chosen, load
 from hsmctl.cli.parameters import Completed, OutputPath, Rare
-from hsmctl.cli.session import Session
+from hsmctl.cli.session import Session, split_names
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.status.commands.systemd_units import context_words
 from hsmctl.status.rules.alerts import OWN_RUNBOOK, rules_file
+from hsmctl.status.rules.cloudwatch import MOST_CLUSTERS, alarm_template
 from hsmctl.status.rules.dashboard import dashboard
 
 _RULES = rb"groups:\s+- name: hsmctl\s"
 _DASHBOARD = rb'\{\s*"uid": "hsmctl"'
 _TARGETS = rb'\[\s*(\]\s*\Z|\{\s*"targets":.*"/probe")'
 _JOB = rb"# A Kubernetes CronJob for hsmctl"
-_FILE = FileKind(earlier=b"|".join((_RULES, _DASHBOARD, _TARGETS, rb"# In a checkout of hsmctl", _JOB)), mode=0o644)
+_ALARMS = rb'\{\s*"Description": "CloudHSM alarms of hsmctl"'
+_FILE = FileKind(
+    earlier=b"|".join((_RULES, _ALARMS, _DASHBOARD, _TARGETS, rb"# In a checkout of hsmctl", _JOB)), mode=0o644
+)
 OUT = click.option("--out", metavar="FILE", type=OutputPath(_FILE, dir_okay=False), help="Write or replace this file.")
 _CONTAINER = """\
 # In a checkout of hsmctl: hsmctl metrics container | docker build --tag hsmctl --file - .
@@ -36,6 +46,8 @@ COPY screens /source/screens
 RUN python -m venv /opt/hsmctl && /opt/hsmctl/bin/pip install --constraint /source/constraints.txt /source
 
 FROM python:3.11-slim
+# For hosts behind Session Manager, also install the AWS CLI and its session-manager-plugin.
+RUN apt-get update && apt-get install --yes --no-install-recommends openssh-client && rm -r /var/lib/apt/lists/*
 COPY --from=build /opt/hsmctl /opt/hsmctl
 RUN install --directory --owner 65534 --group 65534 --mode 700 /var/lib/hsmctl
 ENV HSMCTL_CONFIG=/etc/hsmctl/config.toml HSMCTL_STATE_HOME=/var/lib/hsmctl AWS_CONFIG_FILE=/etc/hsmctl/aws-config
@@ -48,6 +60,13 @@ CMD ["--probe-only", "--sync-every", "5m"]
 """
 _CRONJOB = """\
 # A Kubernetes CronJob for hsmctl sync check. The Secret hsmctl has config.toml and the files that it names.
+{upgrade}#
+# Give this service account a role with `hsmctl iam policy viewer`. If it exists, leave it out to keep its annotations.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: hsmctl
+---
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -76,13 +95,14 @@ spec:
           securityContext:
             runAsNonRoot: true
             runAsUser: 65534
+            runAsGroup: 65534
+            seccompProfile: {{type: RuntimeDefault}}
             fsGroup: 65534
             fsGroupChangePolicy: OnRootMismatch
           containers:
             - name: sync-check
               image: {image}
               # The Secret's files belong to root, and hsmctl reads a password only from a private file.
-              # Exit code 6 is a warning, such as for a key that is being copied.
               command: ["/bin/sh", "-c", {script}, "hsmctl"]
               args: {arguments}
               env:
@@ -100,10 +120,15 @@ spec:
             - {{name: config, emptyDir: {{medium: Memory}}}}
             - {{name: state, persistentVolumeClaim: {{claimName: {name}}}}}
 """
-_JOB_SCRIPT = (
-    'install -m 600 /run/hsmctl/* /etc/hsmctl || exit; /opt/hsmctl/bin/hsmctl "$@"; '
-    "code=$?; [ $code = 6 ] || exit $code"
-)
+_JOB_SCRIPT = 'install -m 600 /run/hsmctl/* /etc/hsmctl && exec /opt/hsmctl/bin/hsmctl "$@"'
+_JOB_NAME = "hsmctl-sync-check"
+_LONGEST_NAME = 52
+"""Kubernetes allows a CronJob this many lower-case letters, digits and hyphens."""
+_UPGRADE = """\
+#
+# If an older job does this check, delete it: kubectl delete cronjob {name}
+# To keep its volume, leave out the PersistentVolumeClaim below, and set claimName to {name}.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,12 +155,46 @@ class MonitoringFile:
     show_default=True,
     help="Alert if a cluster has had no sync check for this long.",
 )
+@click.option("--sns-topic", metavar="ARN", help="Print CloudWatch alarms that notify this topic instead.")
+@click.option("--clusters", metavar="C1,C2", help="With --sns-topic: only these clusters. Default: all of the context.")
 @OUT
-def print_rules(session: Session, runbook: str | None, sync_max_age: float, out: Path | None) -> int:
-    """Print alert rules for Prometheus, each with a link to its runbook."""
+def print_rules(
+    session: Session,
+    runbook: str | None,
+    sync_max_age: float,
+    sns_topic: str | None,
+    clusters: str | None,
+    out: Path | None,
+) -> int:
+    """Print alert rules for Prometheus, or a CloudFormation template with alarms for CloudWatch."""
     if runbook is not None and not _is_url_without_anchor(runbook):
         raise UsageError("--runbook", "not a URL without an anchor", "--runbook https://wiki.example.com/hsm")
+    if sns_topic is not None:
+        cluster_ids = _alarmed_clusters(session, sns_topic, split_names(clusters))
+        template = alarm_template(cluster_ids, sns_topic, sync_max_age, runbook or "hsmctl help runbook")
+        return show_file(session, indented(template) + "\n", out)
+    if clusters:
+        raise UsageError("--clusters", "the rules for Prometheus cover every cluster", "add --sns-topic ARN")
     return show_file(session, rules_file(runbook or OWN_RUNBOOK, sync_max_age), out)
+
+
+def _alarmed_clusters(session: Session, topic_arn: str, names: Sequence[str]) -> list[str]:
+    """The ids of the clusters; raises an error if their alarms could not be deployed, or not notify the topic."""
+    topic = re.fullmatch(r"arn:aws[a-z-]*:sns:([a-z0-9-]+):\d{12}:[\w-]{1,256}", topic_arn, re.ASCII)
+    if not topic:
+        raise UsageError("--sns-topic", "it is not the ARN of a standard SNS topic", AwsCommand("sns list-topics"))
+    account = session.account()
+    if topic[1] != account.region:
+        why = f"it is in {topic[1]}, and alarms in {account.region} need a topic of their own region"
+        raise UsageError("--sns-topic", why, f"choose another topic, or add --region {topic[1]}")
+    session.check_account()
+    clusters = [account.cluster(session.cluster_id(name)) for name in names] or account.clusters()
+    cluster_ids = sorted({cluster.cluster_id for cluster in clusters if cluster.state is not ClusterState.DELETED})
+    if not cluster_ids:
+        raise Conflict(f"no cluster in {account.region}", "each alarm names one", "check --context and --region")
+    if len(cluster_ids) > MOST_CLUSTERS:
+        raise UsageError("too many clusters", f"a template holds {MOST_CLUSTERS}", "choose some with --clusters")
+    return cluster_ids
 
 
 @verb("dashboard", "hsmctl metrics dashboard --out cloudhsm.json")
@@ -158,26 +217,63 @@ def print_container(session: Session, out: Path | None) -> int:
 @click.option("--schedule", metavar="CRON", default="*/5 * * * *", show_default=True, help="When to run the check.")
 @OUT
 def print_cronjob(session: Session, cluster: str | None, image: str, schedule: str, out: Path | None) -> int:
-    """Print a Kubernetes CronJob that runs `sync check`; a job fails if keys differ or nothing could be checked.
+    """Print a Kubernetes CronJob that runs `sync check`; a job fails if keys differ or were not listed.
 
     It uses the context, profile and region given here. Its volume keeps earlier checks, by which new keys are known.
     """
     if not re.fullmatch(r"@[a-z]+|([\w*/,?-]+ +){4}[\w*/,?-]+", schedule, re.ASCII):
         raise UsageError("--schedule", "it is not five fields of cron", "--schedule '*/5 * * * *'")
-    arguments = [*context_words(session), "sync", "check"]
-    name = "hsmctl-sync-check"
+    selection = _job_selection(session)
+    arguments = [*selection, "sync", "check", "--require-keys"]
     if cluster:
-        arguments.append(cluster)
-        # Kubernetes allows a CronJob 52 lower-case letters, digits and hyphens.
-        name = re.sub(r"[^a-z0-9]+", "-", f"{name}-{cluster}".lower())[:52].rstrip("-")
+        arguments += ["--", cluster] if cluster.startswith("-") else [cluster]
+        selection.append(cluster)
+    name = _job_name(selection)
+    older_name = _kubernetes_name(f"{_JOB_NAME}-{cluster or ''}", _LONGEST_NAME)
     text = _CRONJOB.format(
         name=name,
-        schedule=json.dumps(schedule),
-        image=json.dumps(image),
-        script=json.dumps(_JOB_SCRIPT),
-        arguments=json.dumps(arguments),
+        upgrade=_UPGRADE.format(name=older_name) if older_name != name else "",
+        schedule=_yaml(schedule),
+        image=_yaml(image),
+        script=_yaml(_JOB_SCRIPT),
+        # Kubernetes expands $(NAME) in arguments, and reads $$ as $.
+        arguments=_yaml([re.sub(r"\$(?=[$(])", "$$", word) for word in arguments]),
     )
     return show_file(session, text, out)
+
+
+def _job_selection(session: Session) -> list[str]:
+    """The options of a job, with the context and region that are only defaults here."""
+    words = context_words(session)
+    with suppress(HsmctlError):  # the context may exist only in the job's Secret
+        context = load(session.flags, session.environ).context
+        if context.name and not chosen(session.flags, session.environ):
+            words = ["--context", context.name, *words]
+        region = session.environ.get("AWS_REGION") or session.environ.get("AWS_DEFAULT_REGION")
+        if region and not context.region:
+            words += ["--region", region]
+    return words
+
+
+def _job_name(selection: Sequence[str]) -> str:
+    """A digest keeps names apart that differ only in what Kubernetes does not allow."""
+    if not selection:
+        return _JOB_NAME
+    suffix = "-" + sha256(json.dumps(selection).encode()).hexdigest()[:8]
+    values = [word for word in selection if not word.startswith("--")]
+    return _kubernetes_name("-".join([_JOB_NAME, *values]), _LONGEST_NAME - len(suffix)) + suffix
+
+
+def _kubernetes_name(text: str, length: int) -> str:
+    return re.sub(r"[^a-z0-9]+", "-", text.lower())[:length].rstrip("-")
+
+
+def _yaml(value: str | list[str]) -> str:
+    """As JSON in ASCII, but without surrogate pairs, which YAML does not have."""
+    text = json.dumps(value, ensure_ascii=False)
+    if re.search(r"[\ud800-\udfff]", text):
+        raise UsageError("a name or an option", "it is not valid UTF-8", "correct it")
+    return re.sub(r"[^ -~]", lambda character: f"\\U{ord(character[0]):08x}", text)
 
 
 def show_file(session: Session, text: str, out: Path | None, code: int = ExitCode.OK) -> int:

@@ -14,13 +14,18 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.output_files import FileKind, check_outputs, write_output
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
-from hsmctl.cli.verb import verb
+from hsmctl.cli.verb import typed, verb
 from hsmctl.cli.view import Page, View
+from hsmctl.status.rules.cloudwatch import PERIOD_SECONDS
 
+CLOUDWATCH = click.option(
+    "--cloudwatch", is_flag=True, help="Publish three metrics for each cluster to CloudWatch, which bills them."
+)
 _FILE = Path("/var/lib/prometheus/node-exporter/hsmctl.prom")
 _NAME = "hsmctl-metrics"
 _USER = "hsmctl"
 _WITHOUT_HOME = (None, "nobody")
+_CREDENTIALS = ("password", "ssh-key")
 _HOMES = ("/home", "/root", "/run/user")
 """What ProtectHome=yes hides."""
 _HARDENED = """\
@@ -62,7 +67,8 @@ class UnitOptions:
 
     command: str
     writes: Path | None
-    """The metrics file; None with --serve."""
+    """The metrics file; None if they are only served or published."""
+    serves: bool
     every: float
     user: str | None
 
@@ -82,6 +88,7 @@ class UnitOptions:
 @click.option(
     "--sync-every", type=Seconds(), default="5m", show_default=True, help="Time between sync checks; 0 for none."
 )
+@CLOUDWATCH
 @click.option("--user", metavar="NAME", help="User to run as, with that user's AWS profile.")
 @click.option(
     "--out",
@@ -100,25 +107,30 @@ def print_units(
     options: tuple[str, ...],
     *,
     serve: bool,
+    cloudwatch: bool,
 ) -> int:
     """Print a hardened systemd service and its timer, for /etc/systemd/system.
 
     The service uses the context, profile and region given here. Without --user it runs as the user hsmctl (with
     --serve: as a temporary user made by systemd), reads /etc/hsmctl/config.toml and uses the credentials of the
     machine's role; so does --user nobody. Options after -- are passed to `metrics serve` or `metrics write`.
+    With --cloudwatch a file is written only if --file is given.
     """
     if not all(word.isprintable() for word in (str(file), user or "")):
         raise UsageError("--file or --user", "it has a control character", "remove it")
     if not file.is_absolute():
         raise UsageError(f"--file {file}", "a service needs an absolute path", f"--file {_FILE}")
-    metrics_file = None if serve else file
+    if cloudwatch:
+        check_publishing_interval(every, probe_only="--probe-only" in options)
+    writes_file = not serve and (typed("file") or not cloudwatch)
+    metrics_file = file if writes_file else None
     if user in _WITHOUT_HOME:
         _check_readable(Path(sys.argv[0]))
         if metrics_file:
             _check_readable(metrics_file)
-    verb_words = _verb_words(metrics_file, every)
-    if sync_every:
-        verb_words += ["--sync-every", f"{sync_every:g}s"]
+    verb_words = _verb_words(metrics_file, every, sync_every, serve=serve)
+    if cloudwatch:
+        verb_words.append("--cloudwatch")
     verb_words += options
     _check_options(verb_words)
     program = str(Path(sys.argv[0]).absolute())  # systemd needs an absolute path
@@ -128,7 +140,7 @@ def print_units(
     _check_names(program, metrics_file, user)
     # systemd expands variables in the arguments, but not in the path of the program.
     command = " ".join([_word(program), *(_word(word.replace("$", "$$")) for word in arguments)])
-    unit_options = UnitOptions(command=command, writes=metrics_file, every=every, user=user)
+    unit_options = UnitOptions(command=command, writes=metrics_file, serves=serve, every=every, user=user)
     units: tuple[UnitFile, ...] = (_service(unit_options),)
     if not serve:
         units += (_timer(unit_options),)
@@ -182,10 +194,13 @@ def _check_readable(path: Path) -> None:
 
 
 def context_words(session: Session) -> list[str]:
-    """The options that choose this context."""
+    """The options that choose this context in another environment."""
     flags = session.flags
+    context = flags.context
+    if not (context or flags.lab):
+        context = session.environ.get("HSMCTL_CONTEXT")
     words = []
-    for option, value in (("--context", flags.context), ("--profile", flags.profile), ("--region", flags.region)):
+    for option, value in (("--context", context), ("--profile", flags.profile), ("--region", flags.region)):
         if value:
             words += [option, value]
     if flags.lab:
@@ -193,18 +208,31 @@ def context_words(session: Session) -> list[str]:
     return words
 
 
-def _verb_words(metrics_file: Path | None, every: float) -> list[str]:
-    if metrics_file is None:
-        return ["serve", "--every", f"{every:g}s"]
-    return ["write", str(metrics_file)]
+def check_publishing_interval(every: float, *, probe_only: bool) -> None:
+    """Refuse options with which the alarms would lack data."""
+    if probe_only:
+        raise UsageError("--cloudwatch", "--probe-only collects no cluster by itself", "leave out --probe-only")
+    if every > PERIOD_SECONDS:
+        raise UsageError("--cloudwatch", "the alarms need a value every five minutes", "--every 5m")
+
+
+def _verb_words(metrics_file: Path | None, every: float, sync_every: float, *, serve: bool) -> list[str]:
+    words = ["serve", "--every", f"{every:g}s"] if serve else ["write"]
+    if metrics_file:
+        words.append(str(metrics_file))
+    if sync_every:
+        words += ["--sync-every", f"{sync_every:g}s"]
+        if not serve:
+            words.append("--require-keys")
+    return words
 
 
 def _service(options: UnitOptions) -> UnitFile:
-    service_type = "simple" if options.writes is None else "oneshot"
+    service_type = "simple" if options.serves else "oneshot"
     protect_home = "yes" if options.user in _WITHOUT_HOME else "read-only"
     lines = [
         "[Unit]",
-        "Description=Status of CloudHSM clusters, for Prometheus",
+        "Description=Status of CloudHSM clusters",
         "Wants=network-online.target",
         "After=network-online.target",
         "",
@@ -212,14 +240,17 @@ def _service(options: UnitOptions) -> UnitFile:
         f"Type={service_type}",
         f"ExecStart={options.command}",
         *_user_settings(options),
+        "# On a client host, cloudhsm-cli writes its log here.",
+        "ReadWritePaths=-/opt/cloudhsm/run",
     ]
     hardening = _HARDENED.format(home=protect_home).splitlines()
-    if options.writes is None:
+    if options.serves:
         lines += ["Restart=on-failure", "RestartSec=10s", *hardening]
         lines += ["", "[Install]", "WantedBy=multi-user.target"]
     else:  # its timer starts it
-        lines += ["TimeoutStartSec=480", "SuccessExitStatus=3 6"]
-        lines += [f"ReadWritePaths={_word(str(options.writes.parent))}", *hardening]
+        if options.writes:
+            lines.append(f"ReadWritePaths={_word(str(options.writes.parent))}")
+        lines += ["TimeoutStartSec=480", *hardening]
     return UnitFile(name=f"{_NAME}.service", text="\n".join(lines) + "\n")
 
 
@@ -232,11 +263,19 @@ def _user_settings(options: UnitOptions) -> list[str]:
     settings = ["StateDirectory=hsmctl", "StateDirectoryMode=0700", "Environment=HSMCTL_STATE_HOME=%S/hsmctl"]
     if options.user not in _WITHOUT_HOME:
         return [f"User={options.user}", *settings]
-    if options.writes is None and not options.user:
+    if options.serves and not options.user:
         user = "DynamicUser=yes"
     else:
         user = f"User={options.user or _USER}"
-    return [user, *settings, "Environment=HSMCTL_CONFIG=/etc/hsmctl/config.toml"]
+    return [user, *settings, "Environment=HSMCTL_CONFIG=/etc/hsmctl/config.toml", *_credential_settings()]
+
+
+def _credential_settings() -> Iterator[str]:
+    """SetCredential is the default for a file that does not exist; without it the service would not start."""
+    yield f"# Optional files of root. In config.toml and ssh_config, they are /run/credentials/{_NAME}.service/NAME."
+    for name in _CREDENTIALS:
+        yield f"LoadCredential={name}:/etc/hsmctl/{name}"
+        yield f"SetCredential={name}:\\n"
 
 
 def _timer(options: UnitOptions) -> UnitFile:
@@ -275,7 +314,7 @@ def _lines(units: tuple[UnitFile, ...], _: Page) -> Iterator[str]:
         yield ""
     start = units[-1].name
     if f"User={_USER}\n" in units[0].text:
-        yield f"# useradd --system {_USER}; then give it write access to the folder: setfacl -m u:{_USER}:rwx FOLDER"
+        yield f"# useradd --system {_USER}; for a metrics file also: setfacl -m u:{_USER}:rwx FOLDER"
     yield f"# systemd-analyze verify {' '.join(unit.name for unit in units)}"
     yield f"# systemctl daemon-reload && systemctl enable --now {start}"
 

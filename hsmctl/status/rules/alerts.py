@@ -102,7 +102,7 @@ def rules_file(runbook: str, sync_max_age: float = 3600.0) -> str:
         lines += [*_rule(name, expression, "10m", _S.WARNING), *_annotations(name, summary, _TARGET, runbook)]
     unchecked = (
         'max without (state) (hsmctl_cluster_hsms{state="active"}) > 1'
-        f" unless time() - hsmctl_last_sync_check_time_seconds < {sync_max_age:.0f}"
+        f" unless time() - hsmctl_last_key_check_time_seconds < {sync_max_age:.0f}"
     )
     lines += _rule("HsmctlSyncCheckStopped", unchecked, "15m", _S.WARNING)
     lines += _annotations("HsmctlSyncCheckStopped", "The keys of a cluster are not checked", _NAMED_CLUSTER, runbook)

@@ -13,7 +13,19 @@ _LEVELS = {2: ("critical", "red"), 1: ("warning", "orange"), 3: ("unknown", "pur
 _GRAPHS = (
     ("Fewest active HSMs", f'bottomk(10, hsmctl_cluster_hsms{_CHOSEN[:-1]},state="active"}})', "{{cluster}}", "none"),
     ("Most used limits", f"topk(10, hsmctl_limit_used_ratio{_CHOSEN})", "{{cluster}} {{limit}}", "percentunit"),
-    ("Most keys", f"topk(10, hsmctl_token_keys{_CHOSEN})", "{{cluster}}", "none"),
+    ("Keys on each HSM", f"hsmctl_hsm_token_keys{_CHOSEN}", "{{cluster}} {{hsm}}", "none"),
+    (
+        "Longest without sync check",
+        f"topk(10, time() - hsmctl_last_sync_check_time_seconds{_CHOSEN})",
+        "{{cluster}}",
+        "s",
+    ),
+    (
+        "Longest without listed keys",
+        f"topk(10, time() - hsmctl_last_key_check_time_seconds{_CHOSEN})",
+        "{{cluster}}",
+        "s",
+    ),
     ("Longest without backup", f"topk(10, time() - hsmctl_newest_backup_time_seconds{_CHOSEN})", "{{cluster}}", "s"),
     (
         "Next certificates to expire",

@@ -71,6 +71,8 @@ class Facts:
     at: datetime
     clients: frozenset[str] = frozenset()
     """The names of the clients that the context gives the cluster."""
+    checked_users: tuple[str, ...] = ("",)
+    """The crypto users whose keys a complete check lists; the empty name stands for any."""
     unhealthy: Outcome[Samples] | None = None
     sessions: Outcome[Samples] | None = None
     coverage: Outcome[CoverageReport] | None = None

@@ -13,6 +13,7 @@ from operator import attrgetter
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import printable
 from hsmctl.net.rules.links import Link, LinkState
+from hsmctl.status.rules.key_check import keys_listed_at
 from hsmctl.status.rules.problem import Problem, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
@@ -97,6 +98,11 @@ def families(collected: MetricsCollection, now: datetime) -> tuple[MetricFamily,
         _family("hsmctl_hsm_users", "Users on an HSM.", _hsm_counts(regions, attrgetter("users"))),
         _family("hsmctl_not_asked", "A subject that no client host reported; always 1.", _not_asked(regions)),
         _family("hsmctl_finding_cause", "The code for the cause of a finding; always 1.", _codes(regions)),
+        _family(
+            "hsmctl_last_key_check_time_seconds",
+            "When every crypto user's keys were last listed, in Unix time.",
+            _key_checks(regions),
+        ),
         *_link_families(regions),
     ]
     metrics += [_family(name, says, _figures(regions, topic)) for topic, (name, says) in _FIGURES.items()]
@@ -176,6 +182,12 @@ def _read(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
 def _levels(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
     for labels, status in _clusters(regions):
         yield labels, int(status.severity.level)
+
+
+def _key_checks(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+    for labels, status in _clusters(regions):
+        if listed_at := keys_listed_at(status):
+            yield labels, listed_at.timestamp()
 
 
 def _not_asked(regions: Iterable[RegionMetrics]) -> Iterator[Series]:

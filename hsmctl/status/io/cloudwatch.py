@@ -1,0 +1,23 @@
+"""Publishes hsmctl's own metrics."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from hsmctl.aws.errors import translated
+from hsmctl.aws.metrics import OWN_NAMESPACE
+from hsmctl.connection import Service
+
+_MOST_VALUES = 1_000
+"""The limit of one PutMetricData."""
+
+
+class MetricPublisher(Service):
+    """CloudWatch in the context's account. It dates the values itself, so this machine's clock does not matter."""
+
+    def publish(self, region: str, metric_data: Sequence[Mapping[str, object]]) -> None:
+        """Send the values; raises an HsmctlError if CloudWatch refuses or does not answer."""
+        for start in range(0, len(metric_data), _MOST_VALUES):
+            batch = metric_data[start : start + _MOST_VALUES]
+            with translated("cloudwatch:PutMetricData"):
+                self.aws.client("cloudwatch", region).put_metric_data(Namespace=OWN_NAMESPACE, MetricData=batch)

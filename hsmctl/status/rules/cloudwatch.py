@@ -1,0 +1,82 @@
+"""The values that hsmctl publishes to CloudWatch for each cluster, and the alarms on them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from hsmctl.aws.metrics import OWN_NAMESPACE
+from hsmctl.base.scale import Level
+from hsmctl.status.rules.key_check import differences, is_unchecked, key_check_age, needs_key_check
+from hsmctl.status.rules.problem import StatusTopic
+from hsmctl.status.rules.status import ClusterStatus
+
+PERIOD_SECONDS = 300
+MOST_CLUSTERS = 500 // 3
+"""A CloudFormation template holds 500 resources."""
+_LEVEL = "Level"
+_DIFFERING = "DifferingKeys"
+_AGE = "KeyCheckAge"
+
+
+@dataclass(frozen=True, slots=True)
+class _Alarm:
+    metric: str
+    says: str
+    threshold: float
+    periods: int
+    """For how many periods every value must reach the threshold, or be missing."""
+
+
+def metric_data(status: ClusterStatus) -> Iterator[dict[str, Any]]:
+    """The values of a cluster as PutMetricData takes them. An unknown age is left out, which raises its alarm."""
+    problems = status.problems
+    if not needs_key_check(status.cluster):
+        problems = tuple(problem for problem in problems if not is_unchecked(problem))
+    level = problems[0].severity.level if problems else Level.OK
+    differing = sum(problem.topic is StatusTopic.KEYS for problem in differences(status))
+    values = [(_LEVEL, int(level), "None"), (_DIFFERING, differing, "Count")]
+    if (age := key_check_age(status)) is not None:
+        values.append((_AGE, round(age.total_seconds()), "Seconds"))
+    for name, value, unit in values:
+        yield {"MetricName": name, "Dimensions": _dimensions(status.cluster.cluster_id), "Value": value, "Unit": unit}
+
+
+def alarm_template(cluster_ids: Sequence[str], topic_arn: str, sync_max_age: float, runbook: str) -> dict[str, Any]:
+    """A CloudFormation template with the alarms of these clusters."""
+    alarms = (
+        _Alarm(_LEVEL, "A problem is critical, or something cannot be checked", int(Level.CRITICAL), 3),
+        _Alarm(_DIFFERING, "Keys differ between HSMs", 1, 2),
+        _Alarm(_AGE, "No recent check has listed all keys", round(sync_max_age), 3),
+    )
+    resources = {}
+    for cluster_id in cluster_ids:
+        for alarm in alarms:
+            advice = f"Run hsmctl status {cluster_id}. If data is missing, hsmctl has stopped publishing."
+            resources[cluster_id.replace("-", "") + alarm.metric] = {
+                "Type": "AWS::CloudWatch::Alarm",
+                "Properties": {
+                    "AlarmDescription": f"{alarm.says}. {advice} Runbook: {runbook}",
+                    "Namespace": OWN_NAMESPACE,
+                    "MetricName": alarm.metric,
+                    "Dimensions": _dimensions(cluster_id),
+                    "Statistic": "Minimum",
+                    "Period": PERIOD_SECONDS,
+                    "EvaluationPeriods": alarm.periods,
+                    "ComparisonOperator": "GreaterThanOrEqualToThreshold",
+                    "Threshold": alarm.threshold,
+                    "TreatMissingData": "breaching",
+                    "AlarmActions": [topic_arn],
+                    "OKActions": [topic_arn],
+                },
+            }
+    return {
+        "Description": "CloudHSM alarms of hsmctl",
+        "AWSTemplateFormatVersion": "2010-09-09",
+        "Resources": resources,
+    }
+
+
+def _dimensions(cluster_id: str) -> list[dict[str, str]]:
+    return [{"Name": "ClusterId", "Value": cluster_id}]

@@ -1,0 +1,71 @@
+"""How the scheduled key check of a cluster stands, also between two checks."""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.evidence import value_or
+from hsmctl.cluster.rules.safety_checks import has_keys
+from hsmctl.state.rules.observation import Memory
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.status import ClusterStatus
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
+
+_DIFFERENCES = (Cause.MISSING, Cause.DIFFERS, Cause.LASTING_GAP, Cause.CHECK_FAILED)
+_TOPICS = (StatusTopic.KEYS, StatusTopic.USERS)
+
+
+def needs_key_check(cluster: Cluster) -> bool:
+    """Whether it has HSMs whose keys can differ."""
+    return has_keys(cluster) and len(cluster.active_hsms) > 1
+
+
+def keys_listed_at(status: ClusterStatus) -> datetime | None:
+    """Since when the keys of every crypto user have been listed; None if those of one never were."""
+    if status.facts is None:
+        return None
+    memory = value_or(status.facts.memory, Memory())
+    checks = [memory.last_key_check(user) for user in status.facts.checked_users]
+    if None in checks:
+        return None
+    return min(check.at for check in checks if check)
+
+
+def key_check_age(status: ClusterStatus) -> timedelta | None:
+    """The time since then; zero for a cluster that needs no check."""
+    if not needs_key_check(status.cluster):
+        return timedelta()
+    if status.facts and (listed_at := keys_listed_at(status)):
+        return max(timedelta(), status.facts.at - listed_at)
+    return None
+
+
+def differences(status: ClusterStatus) -> list[Problem]:
+    """The keys, users and policies that are known to differ."""
+    return [
+        problem
+        for problem in status.problems
+        if problem.topic in _TOPICS and problem.cause in _DIFFERENCES and problem.severity.exit_code is ExitCode.NO
+    ]
+
+
+def is_unchecked(problem: Problem) -> bool:
+    """Whether it says that keys or users could not be checked."""
+    return problem.topic in _TOPICS and problem.severity is StatusSeverity.UNKNOWN
+
+
+def key_check_failure(status: ClusterStatus, max_age: timedelta) -> tuple[ExitCode, str] | None:
+    """The exit code and the reason if `--require-keys` is not met."""
+    if not needs_key_check(status.cluster):
+        return None
+    for problem in differences(status):
+        return ExitCode.NO, problem.says
+    for problem in filter(is_unchecked, status.problems):
+        if not (problem.details and problem.details.kind is EvidenceKind.COUNT):
+            return ExitCode.PARTIAL, problem.says
+    age = key_check_age(status)
+    if age is None or age > max_age:
+        return ExitCode.PARTIAL, "no recent check has listed the keys of every crypto user"
+    return None
