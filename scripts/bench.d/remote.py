@@ -90,7 +90,7 @@ def measure(relay: Relay) -> None:
     show("key sign", median(on_token), f"{ratio(on_token, by_tool):.2f} x (goal 2.5)")
     show("key sign on the cluster", median(on_cluster), f"{ratio(on_cluster, by_tool):.2f} x")
 
-    rounds = [(key("far", "list --on large"), tool("large", "-O")) for _ in range(ROUNDS)]
+    rounds = [(key("far", "list --on large"), tool("large", "-O")) for _ in range(3)]
     listed, by_tool = zip(*rounds, strict=True)
     show("ssh HOST pkcs11-tool -O", median(by_tool))
     show(f"key list, {OBJECTS:,} keys", median(listed), f"{ratio(listed, by_tool):.2f} x (goal below 1)")

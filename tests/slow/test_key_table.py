@@ -73,7 +73,7 @@ def test_every_verb_and_key_type_through_a_client_host_of_the_cluster():
         ("rename, set, rotate, disable, enable, delete", lambda: changes(confirmation)),
         ("bench", lambda: key(f"bench --seconds 50ms --confirm {confirmation}")),
         ("token doctor", lambda: hsmctl("token doctor")),
-        ("kms key import", lambda: hsmctl("kms key import --from data --alias data --expires 30d --yes")),
+        ("kms key import", lambda: hsmctl("kms key import --from data --alias data --expires 30d")),
     ]
     with rehearsal("--hsms 2 --seed-keys 0 --delay 0 --mode FIPS") as lab:
         lab.add_settings("canary = true")
