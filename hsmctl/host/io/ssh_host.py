@@ -156,9 +156,10 @@ class SshStream:
 
     def send(self, data: bytes, deadline: float) -> None:
         """Send all data."""
-        self._channel.settimeout(time_left(deadline))
-        with suppress(paramiko.SSHException, OSError):
-            self._channel.sendall(data)
+        with suppress(paramiko.SSHException, OSError, EOFError):
+            for start in range(0, len(data), _CHUNK):  # paramiko copies all the rest after each packet
+                self._channel.settimeout(time_left(deadline))
+                self._channel.sendall(data[start : start + _CHUNK])
 
     def receive(self, deadline: float) -> bytes | None:
         """Receive data; empty at the end of the connection, None at the deadline."""

@@ -132,9 +132,9 @@ class RemoteChannel:
                     raise TimeoutError("timed out")
                 raise ConnectionResetError(self._process.complaint() or "the connection or the token agent ended")
             self._arrived += part
-        found = bytes(self._arrived[:count])
+        data = bytes(memoryview(self._arrived)[:count])
         del self._arrived[:count]
-        return found
+        return data
 
     def error_output(self) -> str:
         """The last line on standard error, if it is new."""
