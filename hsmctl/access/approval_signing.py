@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from hsmctl.access.admins import Admins
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict
-from hsmctl.base.text_format import shell_word
 from hsmctl.cluster.approvals import fingerprint, registered_keys
 from hsmctl.cluster.io.approval_bundle import FileBundles
 from hsmctl.connection import Service
@@ -49,7 +49,10 @@ class ApprovalSigner(Service):
         if bundle.approvers and name not in bundle.approvers:
             why = f"the registered approvers are {', '.join(bundle.approvers)}"
             raise Conflict(
-                f"{name} cannot approve", why, f"hsmctl quorum register {shell_word(name)}, then ask for a new bundle"
+                f"{name} cannot approve",
+                why,
+                Command("quorum register", name, cluster=SAME_CLUSTER, options={"--key": Blank("KEY")})
+                + ", then ask for a new bundle",
             )
         in_bundle = bundle.approvers.get(name, "")
         in_journal = registered_keys(self.journal, bundle.cluster_id).get(name, "")

@@ -8,11 +8,12 @@ from dataclasses import dataclass, replace
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_setup import CertificatePaths, ClientSetups
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import shell_word, some
+from hsmctl.base.text_format import some
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationFailed, StepResults
@@ -72,7 +73,9 @@ class ClientAdmissions(Service):
         """
         cluster_id = cluster.cluster_id
         if not cluster.active_hsms:
-            raise Conflict(f"{cluster_id} has no ACTIVE HSM", "a client needs one", f"hsmctl hsm add {cluster_id}")
+            raise Conflict(
+                f"{cluster_id} has no ACTIVE HSM", "a client needs one", Command("hsm add", cluster=cluster_id)
+            )
         setup = self.use(ClientSetups).plan_set_up(cluster, host, ca, pair)
         if peers:
             new_peers: tuple[str, ...] | None = self.use(AwsClusterGroups).not_admitted(cluster, peers)
@@ -98,7 +101,7 @@ class ClientAdmissions(Service):
         revocable, kept_reasons = self._sort_rules(cluster, host)
         if not revocable:
             why = "; ".join(kept_reasons) or f"no rule in {cluster.security_group} is known to be for it"
-            raise Conflict(f"no rule to take back for {host}", why, f"hsmctl net exposure {cluster.cluster_id}")
+            raise Conflict(f"no rule to take back for {host}", why, Command("net exposure", cluster=cluster.cluster_id))
         inputs = AdmissionInputs(cluster=cluster.cluster_id, host=host, peers=tuple(rule.peer for rule in revocable))
         says = f"take back the rule for {', '.join(inputs.peers)} in {cluster.security_group}"
         step = _step(AccessAction.REVOKE_HOST, says, inputs, ("ec2:RevokeSecurityGroupIngress",))
@@ -108,7 +111,7 @@ class ClientAdmissions(Service):
         warnings.append(
             f"the files on {host} stay, with the HSMs' addresses; remove its entry from the context yourself"
         )
-        warnings.append(f"to use it for another cluster: hsmctl client configure {shell_word(host)} --cluster CLUSTER")
+        warnings.append("to use it for another cluster: " + Command("client configure", host, cluster=Blank("CLUSTER")))
         title = f"remove client {host} from {cluster.cluster_id}"
         return self.connection.plan("client", title, None, (step,), subject=f"client-{host}", warnings=tuple(warnings))
 
@@ -148,7 +151,7 @@ class ClientAdmissions(Service):
         if will_be_admitted:
             obstacles = [finding for finding in obstacles if finding.code is not FindingCode.SG_INGRESS_NO_MATCH]
         for finding in obstacles[:_MOST_OBSTACLES]:
-            yield f"{host} will not connect: {_sentence(finding)}; fix: {finding.fix}"
+            yield f"{host} will not connect: {_sentence(finding)}; fix: " + finding.fix
         if host not in self.connection.host_names(cluster, [host]):
             table = own_table(self.context, cluster, self.account.described)
             yield f"other commands use {host} for this cluster only if you list it under clients in {table}"
@@ -203,8 +206,14 @@ class ClientAdmissions(Service):
         obstacles = self._obstacles(cluster, host)
         if obstacles:
             says = "; ".join(map(_sentence, obstacles[:_MOST_OBSTACLES]))
-            details = f"hsmctl net explain {inputs.cluster} --client {shell_word(host)}"
-            fix = f"{obstacles[0].fix}; then run hsmctl client add again. For the whole path: {details}"
+            details = Command("net explain", cluster=inputs.cluster, options={"--client": host})
+            fix = (
+                obstacles[0].fix
+                + "; then run "
+                + Command("client add", host, cluster=inputs.cluster, repeats=True)
+                + " again. For the whole path: "
+                + details
+            )
         raise OperationFailed(f"{host} is configured, but does not connect to every HSM", says, fix)
 
     def _test(self, cluster: Cluster, host: str) -> tuple[bool, str, str]:
@@ -224,7 +233,7 @@ class ClientAdmissions(Service):
         return (
             bool(answers) and all(answers),
             says,
-            f"hsmctl net probe {cluster.cluster_id} --client {shell_word(host)}",
+            Command("net probe", cluster=cluster.cluster_id, options={"--client": host}),
         )
 
 

@@ -15,13 +15,14 @@ from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.command import SAME_CLUSTER, Command, OptionValue
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Partial, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.fanout import each, each_within, within
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import counted, shell_word, some
+from hsmctl.base.text_format import counted, some
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
@@ -371,10 +372,10 @@ class ClientSetups(Service):
         state = self.connection.clients.look(host)
         owners = self.ownership()
         if owners.serves_only_others(state, cluster.cluster_id):
-            switch = f"hsmctl client configure {shell_word(host)} --cluster {cluster.cluster_id}"
+            switch = Command("client configure", host, cluster=cluster.cluster_id)
             why = "its applications would lose that cluster"
             raise Conflict(
-                f"{host} serves {some(sorted(owners.clusters_of(state)))}", why, f"to switch it first: {switch}"
+                f"{host} serves {some(sorted(owners.clusters_of(state)))}", why, "to switch it first: " + switch
             )
         ca_paths = dict.fromkeys(
             path for component in state.components for path in _ca_files(component, cluster.cluster_id)
@@ -428,7 +429,7 @@ class ClientSetups(Service):
                 warnings += outcome.value.warnings
         if not steps and not obstacles:
             why = "; ".join(warnings) or "no host needs a change"
-            raise Conflict("nothing to change", why, f"hsmctl client check --cluster {cluster.cluster_id}")
+            raise Conflict("nothing to change", why, Command("client check", cluster=cluster.cluster_id))
         return self.connection.plan(
             "client",
             title,
@@ -461,7 +462,9 @@ class ClientSetups(Service):
             _check_no_tunnel(cluster, findings, NothingToFix)
             why = "hsmctl cannot fix the remaining findings" if to_fix else "nothing to fix"
             refusal = Conflict if to_fix else NothingToFix
-            raise refusal(f"client {host}", why, f"hsmctl client check {shell_word(host)} -o wide")
+            raise refusal(
+                f"client {host}", why, Command("client check", host, cluster=SAME_CLUSTER, options={"-o": "wide"})
+            )
         return self._plan(cluster, state, f"fix the CloudHSM client of {host}", steps)
 
     def plan_install_ca(self, cluster: Cluster, host: str, ca: str = "") -> Plan:
@@ -476,7 +479,7 @@ class ClientSetups(Service):
             raise Conflict(
                 f"no CA file configured on {host}",
                 "its client is not configured yet",
-                f"hsmctl client configure {shell_word(host)}",
+                Command("client configure", host, cluster=SAME_CLUSTER),
             )
         steps = [install_ca_step(state, path, pem) for path in state.ca_files]
         return self._plan(cluster, state, f"install the customer CA on {host}", steps)
@@ -523,7 +526,11 @@ class ClientSetups(Service):
             Conflict: the cluster has no HSM, or a component is configured only for other clusters.
         """
         if not expected_addresses(cluster.hsms, ()):
-            raise Conflict(f"{cluster.cluster_id} has no HSM", "there is no address to configure", "hsmctl hsm add")
+            raise Conflict(
+                f"{cluster.cluster_id} has no HSM",
+                "there is no address to configure",
+                Command("hsm add", cluster=SAME_CLUSTER),
+            )
         for component in state.components:
             configuration = component.configuration
             if configuration is None or not configuration.clusters:
@@ -576,7 +583,7 @@ class ClientSetups(Service):
     def _other_cluster_finding(self, cluster: Cluster, host: str, served: Sequence[Cluster]) -> ClientFinding:
         """Its fix changes nothing on the host, whose applications need the other cluster."""
         served_ids = [other.cluster_id for other in served]
-        check = f"hsmctl client check {shell_word(host)} --cluster {served_ids[0]}"
+        check = Command("client check", host, cluster=served_ids[0])
         table = own_table(self.context, served[0], self.account.described)
         return ClientFinding(
             host=host,
@@ -584,7 +591,7 @@ class ClientSetups(Service):
             what=OTHER_CLUSTER,
             level=FindingLevel.BAD,
             says=f"serves {some(served_ids)}, not {cluster.cluster_id}",
-            fix=f"list it under clients in {table}, and check it with: {check}",
+            fix=f"list it under clients in {table}, and check it with: " + check,
         )
 
     def _connection_finding(
@@ -601,8 +608,8 @@ class ClientSetups(Service):
                 return len(console.hsms())
 
         finding = partial(ClientFinding, host=host, component="cli", what="connection")
-        client_option = "--local" if host == LOCAL else f"--client {shell_word(host)}"
-        probe = f"hsmctl net probe {client_option}"
+        origin: dict[str, OptionValue] = {"--local": True} if host == LOCAL else {"--client": host}
+        probe = Command("net probe", cluster=SAME_CLUSTER, options=origin)
         try:
             connected = within(connect, "cloudhsm-cli", clock=self.clock, deadline=deadline)
         except HsmctlError as error:
@@ -668,7 +675,7 @@ class ClientSetups(Service):
         ]
         if wrong_components:
             why = f"the configuration is still wrong: {', '.join(wrong_components)}"
-            raise Partial(state.host, why, f"hsmctl client check {shell_word(state.host)}")
+            raise Partial(state.host, why, Command("client check", state.host, cluster=SAME_CLUSTER))
         return {"client": state.host}
 
     def _plan(
@@ -710,15 +717,15 @@ def _check_no_tunnel(cluster: Cluster, findings: Sequence[ClientFinding], refusa
     """Only `client configure` writes addresses on a host with a tunnel, which may have no other way to the HSMs."""
     for finding in findings:
         if finding.what == TUNNEL:
-            configure = f"hsmctl client configure {shell_word(finding.host)} --cluster {cluster.cluster_id}"
+            configure = Command("client configure", finding.host, cluster=cluster.cluster_id)
             why = f"{finding.component} connects through a tunnel, so the addresses are left as they are"
-            raise refusal(f"client {finding.host}", why, f"only to connect without the tunnel: {configure}")
+            raise refusal(f"client {finding.host}", why, "only to connect without the tunnel: " + configure)
 
 
 def _obstacle(host: str, error: HsmctlError) -> Precondition:
     fix = "name only the other hosts"
     if error.hint:
-        fix = f"{error.hint}; or {fix}"
+        fix = error.hint + "; or " + fix
     what = f"{host} can be changed"
     return Precondition(what=what, problem=f"{host} cannot be changed", holds=False, why=str(error), fix=fix)
 

@@ -14,11 +14,12 @@ from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_setup import CertificatePaths, ClientSetups, address_step, set_certificate
 from hsmctl.access.recheck import Rechecks
 from hsmctl.aws.cluster import Cluster, Hsm, usual_address
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError, Partial
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import shell_word, some
+from hsmctl.base.text_format import some
 from hsmctl.change.operation_run import Run
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.client_options import ALLOW_STALE
@@ -125,7 +126,7 @@ class ClientUpdates(Service):
             problem="no client host could check the keys before the last deletions",
             holds=False,
             why=f"the addresses on {some(names)} are those of HSMs that are deleted before",
-            fix=f"first run {_configure_command(names, cluster)}",
+            fix="first run " + _configure_command(names, cluster),
         )
         return replace(plan, preconditions=(*plan.preconditions, obstacle))
 
@@ -170,7 +171,11 @@ class ClientUpdates(Service):
         errors = {name: outcome.error for name, outcome in outcomes.items() if isinstance(outcome, Failed)}
         if errors:
             failed_names = sorted(errors)
-            fix = f"fix what hsmctl client check {_arguments(failed_names, cluster)} reports, and resume the operation"
+            fix = (
+                "fix what "
+                + Command("client check", *failed_names, cluster=cluster.cluster_id)
+                + " reports, and resume the operation"
+            )
             raise Partial(f"{some(failed_names)} could not be updated", str(errors[failed_names[0]]), fix)
         return {}
 
@@ -345,14 +350,16 @@ def _update_uses(step: Step, _: StepResults) -> Uses:
 def _obstacles(hosts: _Hosts) -> Iterator[Precondition]:
     """A deletion can take the last valid address from a host that cannot be updated."""
     reasons = {host: (state.locked, state.unlock) for host, state in hosts.locked.items()}
-    reasons |= {host: (str(error), f"hsmctl client check {shell_word(host)}") for host, error in hosts.unread.items()}
+    reasons |= {
+        host: (str(error), Command("client check", host, cluster=SAME_CLUSTER)) for host, error in hosts.unread.items()
+    }
     for host, (why, fix) in reasons.items():
         yield Precondition(
             what=f"{host} can be updated",
             problem=f"{host} cannot be updated",
             holds=False,
             why=why,
-            fix=f"to go on without this host: {ALLOW_STALE} REASON; else {fix}",
+            fix=f"to go on without this host: {ALLOW_STALE} REASON; else " + fix,
             waiver=ALLOW_STALE,
         )
 
@@ -366,19 +373,18 @@ def _leaving_alone(plan: Plan, cluster: Cluster, hosts: _Hosts) -> Plan:
         stranded = _stranded(hosts, kept_addresses | reused_addresses)
     outdated = [host for host in hosts.serving if host not in stranded]
     if outdated and not reused_addresses:
-        plan = _with_warnings(plan, [f"{', '.join(outdated)} will not be updated; {_advice(outdated, cluster)}"])
+        plan = _with_warnings(plan, [f"{', '.join(outdated)} will not be updated; " + _advice(outdated, cluster)])
     if not stranded:
         return plan
-    warning = (
-        f"{', '.join(stranded)} will have NO VALID HSM ADDRESS, so applications cannot start there; "
-        f"{_advice(stranded, cluster)}"
+    warning = f"{', '.join(stranded)} will have NO VALID HSM ADDRESS, so applications cannot start there; " + _advice(
+        stranded, cluster
     )
     title = f"{plan.title}, leaving {some(stranded)} without a valid HSM address"
     return replace(plan, title=title, warnings=(warning, *plan.warnings))
 
 
 def _advice(names: Sequence[str], cluster: Cluster) -> str:
-    return f"add --update-clients, or run afterwards: {_configure_command(names, cluster)}"
+    return "add --update-clients, or run afterwards: " + _configure_command(names, cluster)
 
 
 def _parking_warnings(hosts: _Hosts) -> Iterator[str]:
@@ -391,12 +397,12 @@ def _skipped_warnings(cluster: Cluster, hosts: _Hosts) -> Iterator[str]:
     """The hosts and files that are never updated."""
     for host, error in hosts.unread.items():
         command = _configure_command([host], cluster)
-        yield f"client {host} could not be read ({error}); if it serves this cluster, run afterwards: {command}"
+        yield f"client {host} could not be read ({error}); if it serves this cluster, run afterwards: " + command
     for host in hosts.tunneled:
         yield f"client {host} has a tunnel, which hsmctl does not update; check that it leads to an HSM that remains"
     for host in hosts.unowned:
         command = _configure_command([host], cluster)
-        yield f"the addresses on client {host} do not show whom it serves; if this cluster, run afterwards: {command}"
+        yield f"the addresses on client {host} do not show whom it serves; if this cluster, run afterwards: " + command
     for host, paths in hosts.unmanaged.items():
         yield f"no configure tool manages {', '.join(paths)} on client {host}; edit the addresses by hand"
 
@@ -404,20 +410,16 @@ def _skipped_warnings(cluster: Cluster, hosts: _Hosts) -> Iterator[str]:
 def _host_results(cluster: Cluster, hsms: Sequence[Hsm], hosts: _Hosts) -> Mapping[str, str]:
     texts = dict.fromkeys(hosts.serving, "its addresses are valid")
     for host in _outdated(hosts, hsms):
-        texts[host] = f"has a valid address, but is outdated: {_configure_command([host], cluster)}"
+        texts[host] = "has a valid address, but is outdated: " + _configure_command([host], cluster)
     for host in _stranded(hosts, _addresses(hsms)):
-        texts[host] = f"needs new addresses: {_configure_command([host], cluster)}"
+        texts[host] = "needs new addresses: " + _configure_command([host], cluster)
     for host, error in hosts.unread.items():
-        texts[host] = f"not checked ({error}): hsmctl client check {shell_word(host)}"
+        texts[host] = f"not checked ({error}): " + Command("client check", host, cluster=SAME_CLUSTER)
     return {f"client {host}": text for host, text in texts.items()}
 
 
 def _configure_command(names: Sequence[str], cluster: Cluster) -> str:
-    return f"hsmctl client configure {_arguments(names, cluster)}"
-
-
-def _arguments(names: Sequence[str], cluster: Cluster) -> str:
-    return f"{' '.join(map(shell_word, names))} --cluster {cluster.cluster_id}"
+    return Command("client configure", *names, cluster=cluster.cluster_id)
 
 
 def _with_warnings(plan: Plan, warnings: Iterable[str]) -> Plan:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.admins import AdminPlans, Admins
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Partial, Unreachable, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Reader, Runner
@@ -68,10 +69,16 @@ _PROBLEMS: Mapping[str, str] = {
 }
 _FIXES: Mapping[str, str] = {
     KMS: "mTLS cannot be enforced on a cluster that KMS uses",
-    ANCHORS: "hsmctl mtls register FILE",
+    ANCHORS: Command("mtls register", Blank("FILE"), cluster=SAME_CLUSTER),
     LASTING: "register a trust anchor that expires later, then give the clients certificates issued by it",
-    HOSTS: "run for each host: hsmctl client configure HOST --client-cert PATH --client-key PATH",
-    ADMIN: "hsmctl user list",
+    HOSTS: "run for each host: "
+    + Command(
+        "client configure",
+        Blank("HOST"),
+        cluster=SAME_CLUSTER,
+        options={"--client-cert": Blank("PATH"), "--client-key": Blank("PATH")},
+    ),
+    ADMIN: Command("user list", cluster=SAME_CLUSTER),
 }
 _EFFECTS = ChangeEffects(service=QuorumTopic.CLUSTER)
 
@@ -163,7 +170,7 @@ class MutualTls(AdminPlans):
             raise Conflict(
                 "the trust anchor limit is reached",
                 f"a cluster can have at most {MAX_ANCHORS}",
-                "hsmctl mtls deregister 0x…",
+                Command("mtls deregister", Blank("0x…"), cluster=SAME_CLUSTER),
             )
         inputs = AnchorInputs(certificate=certificate)
         register = access.step(
@@ -183,7 +190,7 @@ class MutualTls(AdminPlans):
             raise Conflict(
                 f"no trust anchor {reference}",
                 f"the cluster has: {', '.join(references) or 'none'}",
-                "hsmctl mtls status",
+                Command("mtls status", cluster=SAME_CLUSTER),
             )
         says = f"deregister trust anchor {reference}"
         step = access.step(AccessAction.DEREGISTER_ANCHOR, says, Effect.DESTROY, ReferenceInputs(reference=reference))
@@ -306,7 +313,9 @@ class MutualTls(AdminPlans):
         if anchor is None or anchor.coverage != FULL:
             state = f"coverage {anchor.coverage}" if anchor else "not registered"
             raise Partial(
-                "the trust anchor", f"not on every HSM: {state}", "register it again: hsmctl mtls register FILE"
+                "the trust anchor",
+                f"not on every HSM: {state}",
+                "register it again: " + Command("mtls register", Blank("FILE"), cluster=SAME_CLUSTER),
             )
         return {"trust_anchor": anchor.reference, "coverage": anchor.coverage}
 

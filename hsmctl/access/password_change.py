@@ -24,10 +24,10 @@ from hsmctl.access.password_sharing import PasswordSharing
 from hsmctl.access.passwords import FROM_CONTEXT, Passwords, place_uses
 from hsmctl.access.user_inputs import RoleInputs
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, PinRefused
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Secret, Source
-from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
@@ -178,8 +178,10 @@ class PasswordChanges(Service):
             if kept_suffix != suffix:
                 says = f"check that the old password stays readable as {kept_in}, for backups and other clusters"
                 warnings.append(
-                    f"IAM allows no copy of the old password, so it is kept only as {kept_in}, one of the parameter's "
-                    "last 100 versions; hsmctl iam policy prints a policy that allows the copy"
+                    f"IAM allows no copy of the old password, so it is kept only as {kept_in}, one of the"
+                    " parameter's last 100 versions; "
+                    + Command("iam policy", Blank("ROLE"), cluster=None)
+                    + " prints a policy that allows the copy"
                 )
             steps.append(access.step(AccessAction.KEEP_PASSWORD, says, Effect.WAIT, inputs))
             setting_inputs.update(self._old_password(cluster, user.name, kept_in).stored())
@@ -342,7 +344,9 @@ class PasswordChanges(Service):
             why = "both the old and the new password were rejected; the change may have reached only some HSMs"
             if user.sink:
                 why += f", and the new one is in {self._new_place(step)}"
-            fix = f"abandon the operation, then: hsmctl user change-password {shell_word(user.name)} --admin OTHER"
+            fix = "abandon the operation, then: " + Command(
+                "user change-password", user.name, cluster=SAME_CLUSTER, options={"--admin": Blank("OTHER")}
+            )
             raise Denied(f"user {user.name}", why, fix) from error
 
     def _set(self, step: Step, password: Secret, log_in_with: Secret | None = None) -> Wait[StepResults]:

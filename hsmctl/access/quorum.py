@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.admins import AdminPlans, Admins
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
@@ -204,4 +205,7 @@ def _single_admin_warnings(values: QuorumValues, service: QuorumTopic, value: in
     """A warning if one admin alone could switch the new quorum off again."""
     if service is QuorumTopic.QUORUM or not approvals(value) or values.get(QuorumTopic.QUORUM) != 0:
         return ()
-    return (f"a single admin can undo this until quorum changes also need approval: hsmctl quorum set quorum {value}",)
+    return (
+        "a single admin can undo this until quorum changes also need approval: "
+        + Command("quorum set", "quorum", str(value), cluster=SAME_CLUSTER),
+    )

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 
 from hsmctl.access.io.signing_key_file import BITS, open_key_file
 from hsmctl.aws.cluster import is_id
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.connection import Service
@@ -41,10 +42,20 @@ class SigningKeyOpener(Service):
         key, public_pem = self.use(KeyCertificates).public((replica,), name, seconds=_SECONDS)
         is_ec = key.key_type == "EC"
         if not is_ec and key.key_type != "RSA":
-            raise UsageError(place, "not an RSA or EC key", "hsmctl key generate rsa --size 2048")
+            raise UsageError(
+                place,
+                "not an RSA or EC key",
+                Command(
+                    "key generate", "rsa", cluster=SAME_CLUSTER, options={"--size": "2048", "--label": Blank("LABEL")}
+                ),
+            )
         if for_hsm and (is_ec or key.bits not in (None, BITS)):
             raise UsageError(
-                place, f"CloudHSM accepts only RSA keys of {BITS} bits", "hsmctl key generate rsa --size 2048"
+                place,
+                f"CloudHSM accepts only RSA keys of {BITS} bits",
+                Command(
+                    "key generate", "rsa", cluster=SAME_CLUSTER, options={"--size": "2048", "--label": Blank("LABEL")}
+                ),
             )
 
         algorithm = "ecdsa" if is_ec else "rsa-pkcs"

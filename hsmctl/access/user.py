@@ -19,6 +19,7 @@ from hsmctl.access.password_sharing import PasswordSharing
 from hsmctl.access.passwords import Passwords
 from hsmctl.access.user_inputs import CoverageInputs, CreationInputs, DeletionInputs, MfaInputs, RoleInputs, UserInputs
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, Partial, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.polling import Wait
@@ -154,7 +155,11 @@ class UserAccounts(AdminPlans):
         users = {user.name: user for user in self.list(cluster, access.host).users}
         if name in users:
             user = users[name]
-            fix = "hsmctl user list" if user.healthy else f"hsmctl user repair {shell_word(name)}"
+            fix = (
+                Command("user list", cluster=SAME_CLUSTER)
+                if user.healthy
+                else Command("user repair", name, cluster=SAME_CLUSTER)
+            )
             raise Conflict(f"user {name} exists", f"role {user.role}, coverage {user.coverage}", fix)
         inputs = CreationInputs(name=name, role=role)
         create = access.step(AccessAction.CREATE_USER, f"create {name} as {role}", Effect.CHANGE, inputs)
@@ -200,7 +205,7 @@ class UserAccounts(AdminPlans):
         """
         user = self._find(cluster, access, name)
         if user.locked == "false":
-            raise Conflict(f"user {user.name}", "it is not locked", "hsmctl user list")
+            raise Conflict(f"user {user.name}", "it is not locked", Command("user list", cluster=SAME_CLUSTER))
         return self._repair_plan(
             cluster, access, f"unlock {user.name}", _password_steps(access, user), _effects_on_approver(user)
         )
@@ -231,7 +236,7 @@ class UserAccounts(AdminPlans):
         """
         user = self._find(cluster, access, name)
         if not user.mfa:
-            raise Conflict(f"user {user.name}", "MFA is not enabled", "hsmctl user list")
+            raise Conflict(f"user {user.name}", "MFA is not enabled", Command("user list", cluster=SAME_CLUSTER))
         steps = (_remove_mfa_step(access, user), _check_step(access, user.name))
         return self._repair_plan(cluster, access, f"disable MFA for {user.name}", steps, _effects_on_approver(user))
 
@@ -260,7 +265,9 @@ class UserAccounts(AdminPlans):
         users = self.list(cluster, access.host).users
         user = find(users, name)
         if Trouble.COVERAGE not in user.troubles:
-            raise Conflict(f"user {user.name}", "every connected HSM has it", "hsmctl user list")
+            raise Conflict(
+                f"user {user.name}", "every connected HSM has it", Command("user list", cluster=SAME_CLUSTER)
+            )
         _check_order(users, access.admin)
         steps = (_replicate_step(access, user.name, _role(user)), _check_step(access, user.name))
         return self._repair_plan(cluster, access, f"replicate user {user.name}", steps, ChangeEffects(user=user.name))
@@ -427,7 +434,9 @@ class UserAccounts(AdminPlans):
 
 
 def _missed_change(name: str, state: str) -> Partial:
-    return Partial(f"user {name}", f"the change is not on every HSM: {state}", f"hsmctl user repair {shell_word(name)}")
+    return Partial(
+        f"user {name}", f"the change is not on every HSM: {state}", Command("user repair", name, cluster=SAME_CLUSTER)
+    )
 
 
 def _is_locked(user: HsmUser) -> bool:
@@ -448,8 +457,10 @@ def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequ
     if _is_locked(user):
         return _password_steps(access, user)[:-1]  # the caller adds the check
     if not user.troubles:
-        raise Conflict(f"user {user.name}", "it does not need a repair", "hsmctl user list")
-    raise Conflict(f"user {user.name}", user.problems, f"hsmctl {user.troubles[0].repair} {shell_word(user.name)}")
+        raise Conflict(f"user {user.name}", "it does not need a repair", Command("user list", cluster=SAME_CLUSTER))
+    raise Conflict(
+        f"user {user.name}", user.problems, Command(user.troubles[0].repair, user.name, cluster=SAME_CLUSTER)
+    )
 
 
 def _password_steps(access: AdminAccess, user: HsmUser) -> tuple[Step, ...]:
@@ -517,10 +528,13 @@ def _warnings(effects: ChangeEffects) -> tuple[str, ...]:
     """What remains to be done afterwards: an approver must register again, and KMS must know its user's password."""
     warnings = []
     if effects.loses:
-        register = f"hsmctl quorum register {shell_word(effects.loses)}"
-        warnings.append(f"{effects.loses} must register as an approver again afterwards: {register}")
+        register = Command("quorum register", effects.loses, cluster=SAME_CLUSTER, options={"--key": Blank("KEY")})
+        warnings.append(f"{effects.loses} must register as an approver again afterwards: " + register)
     if effects.user == KMS_USER:
-        warnings.append("KMS needs this password before it can connect: hsmctl kms store repair --ask-password")
+        warnings.append(
+            "KMS needs this password before it can connect: "
+            + Command("kms store repair", cluster=None, options={"--ask-password": True})
+        )
     return tuple(warnings)
 
 
@@ -532,7 +546,9 @@ def _role(user: HsmUser) -> Role:
     """
     if user.role not in tuple(Role):
         raise Conflict(
-            f"user {user.name}", f"its role is {user.role}", f"hsmctl user repair {shell_word(user.name)} --role ROLE"
+            f"user {user.name}",
+            f"its role is {user.role}",
+            Command("user repair", user.name, cluster=SAME_CLUSTER, options={"--role": Blank("ROLE")}),
         )
     return Role(user.role)
 

@@ -15,6 +15,7 @@ from itertools import pairwise
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.metrics import Samples
+from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.fanout import each
@@ -51,8 +52,8 @@ _MECHANISMS = ("CLOUDHSM_AES_GCM", *_WRAPS)
 _FIRST_VENDOR_NUMBER = 0x80000000
 _SECONDS = 60.0
 """The time limit of one test."""
-_POLICY = "hsmctl iam policy viewer"
-_REPORT = "hsmctl doctor --out report.json, for a bug report"
+_POLICY = Command("iam policy", "viewer", cluster=None)
+_REPORT = Command("doctor", cluster=None, options={"--out": "report.json"}) + ", for a bug report"
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,7 +162,7 @@ class Assumptions:
             return Tested(FindingLevel.OK, f"every HSM reports all {len(_METRICS)} metrics")
         level = FindingLevel.WARN if all(reporting.values()) else FindingLevel.BAD
         says = f"no values in {lasting(_METRIC_SPAN)} for {', '.join(lacking)}"
-        return Tested(level, says, f"if the HSMs are new, wait; otherwise: {_REPORT}")
+        return Tested(level, says, "if the HSMs are new, wait; otherwise: " + _REPORT)
 
     def _metric_period(self) -> Tested:
         series = list(self._samples(KEY_METRIC).values())
@@ -186,7 +187,10 @@ class Assumptions:
         readings = (log.entries(cluster_id, hsm, since, now) for hsm, since in periods)
         read = next((found for found in readings if found.entries or found.unreadable), None)
         if read is None:
-            return _not_tested("no HSM has logged anything for 24 hours", "run hsmctl doctor again after a login")
+            return _not_tested(
+                "no HSM has logged anything for 24 hours",
+                "run " + Command("doctor", cluster=None) + " again after a login",
+            )
         if unreadable := read.unreadable + sum(entry.code < 0 for entry in read.entries):
             total = len(read.entries) + read.unreadable
             return _holds(f"{unreadable:,} of {total:,} entries have an unknown format", holds=False)
@@ -206,7 +210,9 @@ class Assumptions:
         placement = self._connection.use(AwsClusterPlacement)
         if placement.quota().documented or placement.hsm_quota().documented:
             says = "Service Quotas returned no values, so the documented defaults are used"
-            return Tested(FindingLevel.WARN, says, "aws service-quotas list-service-quotas --service-code cloudhsm")
+            return Tested(
+                FindingLevel.WARN, says, AwsCommand("service-quotas list-service-quotas --service-code cloudhsm")
+            )
         return Tested(FindingLevel.OK, "Service Quotas has the quotas of clusters and HSMs")
 
     def _cli_answers(self) -> Tested:
@@ -225,7 +231,7 @@ class Assumptions:
             says = (
                 f"the answers are readable, but cluster hsm-info lists {connected_hsms(len(serials), len(self._hsms))}"
             )
-            return Tested(FindingLevel.WARN, says, "hsmctl client check")
+            return Tested(FindingLevel.WARN, says, Command("client check", cluster=SAME_CLUSTER))
         return Tested(FindingLevel.OK, "the lists of HSMs, users and policies are readable and complete")
 
     def _cli_version(self) -> Tested:
@@ -236,7 +242,9 @@ class Assumptions:
         ).components
         found = [re.search(r"\d{1,2}\.\d{1,3}\.\d{1,3}", part.version) for part in components if part.name == "cli"]
         if not found or found[0] is None:
-            return _not_tested("the version of cloudhsm-cli could not be read", "hsmctl client check")
+            return _not_tested(
+                "the version of cloudhsm-cli could not be read", Command("client check", cluster=SAME_CLUSTER)
+            )
         level, says = judge_release(found[0][0], "hsm2m.medium" if "hsm2" in self._cluster.hsm_type else "")
         return Tested(level, f"cloudhsm-cli {says}", "" if level is FindingLevel.OK else "update the Client SDK")
 
@@ -330,11 +338,13 @@ class Assumptions:
             return _not_tested("no keys were listed; see cli-keys")
         counts = {int(values[-1].value) for values in self._samples(KEY_METRIC).values()}
         if len(counts) != 1:
-            return _not_tested("the HSMs report different key counts, or none", "hsmctl sync check")
+            return _not_tested(
+                "the HSMs report different key counts, or none", Command("sync check", cluster=SAME_CLUSTER)
+            )
         (count,) = counts
         says = f"CloudWatch counts {count:,}, and the crypto user sees {counted(keys, 'key')}"
         if count < keys:
-            return Tested(FindingLevel.WARN, says, f"if keys are new, wait 10 minutes; otherwise: {_REPORT}")
+            return Tested(FindingLevel.WARN, says, "if keys are new, wait 10 minutes; otherwise: " + _REPORT)
         if count == keys:
             about = "certificates are not counted" if certificates else "no certificates were seen"
             return Tested(FindingLevel.OK, f"{says}; {about}")

@@ -11,6 +11,7 @@ import time
 import traceback
 from collections.abc import Callable, Mapping
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.private_files import write_private
 from hsmctl.base.text_format import shell_word
@@ -34,7 +35,7 @@ def machine_error(error: Exception) -> HsmctlError | None:
     if error.errno in _FORBIDDEN:
         return Denied(what, why, f"ls -ld {shell_word(what)}" if error.filename else "check your permissions")
     if error.errno in _EXHAUSTED:
-        return Unreachable(what, why, "hsmctl doctor")
+        return Unreachable(what, why, Command("doctor", cluster=None))
     return None
 
 

@@ -13,6 +13,7 @@ from functools import partial
 from hsmctl.access.actions import AccessAction
 from hsmctl.aws.cluster import Backup, ClusterState
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import within
 from hsmctl.change.operation_run import Playbook
@@ -124,7 +125,7 @@ class _Rules:
                 check = self._command("status")
                 yield LeftBehind(kind="cluster", says=says, certain=False, cost=_ONLY_HSMS, check=check)
             return
-        clean = self._command("recovery", "clean", name)
+        clean = self._command("recovery clean", name)
         for thing, deletion in self._drill_parts(name):
             if not self._is(deletion, StepState.DONE):
                 certain = thing.certain and not self._is(deletion, StepState.UNCERTAIN)
@@ -167,11 +168,18 @@ class _Rules:
     def _is(self, action: str, state: StepState) -> bool:
         return any(each.step.action == action and each.state is state for each in self.operation.steps)
 
-    def _command(self, *words: str, region: str = "") -> str:
+    def _command(
+        self,
+        verb: str,
+        *arguments: str,
+        cluster: str | None = None,
+        options: Mapping[str, str] | None = None,
+        region: str = "",
+    ) -> Command:
         plan = self.operation.plan
         region = region or (plan.region if plan.account else "")
-        where = (*(("--context", self.context) if self.context else ()), *(("--region", region) if region else ()))
-        return shlex.join(("hsmctl", *words, *where))
+        where = {"--context": self.context, "--region": region}
+        return Command(verb, *arguments, cluster=cluster, options={**(options or {}), **where})
 
     @property
     def _reason(self) -> str:
@@ -179,9 +187,9 @@ class _Rules:
 
     def _cluster(self, record: StepRecord) -> LeftBehind:
         if name := record.found.get("cluster_id"):
-            remove = self._command("cluster", "delete", name)
+            remove = self._command("cluster delete", cluster=name)
             return LeftBehind(kind="cluster", says=f"cluster {name}", cost=_ONLY_HSMS, remove=remove)
-        return LeftBehind(kind="cluster", says="a new cluster", cost=_ONLY_HSMS, check=self._command("cluster", "list"))
+        return LeftBehind(kind="cluster", says="a new cluster", cost=_ONLY_HSMS, check=self._command("cluster list"))
 
     def _hsm(self, record: StepRecord) -> LeftBehind | None:
         cluster = self.operation.found["cluster_id"]
@@ -192,13 +200,13 @@ class _Rules:
                 return self._replaced_hsm(replaced, name)
             # A cluster that is not initialized holds no keys and serves nobody.
             unused = record.step.states == {ClusterState.UNINITIALIZED}
-            waivers = ("--allow-outage", self._reason, "--allow-single-az", self._reason) if unused else ()
-            remove = self._command("hsm", "remove", name, "--cluster", cluster, *waivers)
+            waivers = {"--allow-outage": self._reason, "--allow-single-az": self._reason} if unused else {}
+            remove = self._command("hsm remove", name, cluster=cluster, options=waivers)
             return LeftBehind(kind="hsm", says=f"HSM {name} of {cluster}", cost=cost, remove=remove)
         if record.state is StepState.DONE:
             return None  # the zone had enough HSMs
         says = f"a new HSM of {cluster} in {inputs['zone']}"
-        return LeftBehind(kind="hsm", says=says, cost=cost, check=self._command("hsm", "list", cluster))
+        return LeftBehind(kind="hsm", says=says, cost=cost, check=self._command("hsm list", cluster=cluster))
 
     def _still_to_replace(self, zone: str) -> StepRecord | None:
         """The deletion that did not follow although the new HSM of this zone became ACTIVE."""
@@ -214,15 +222,15 @@ class _Rules:
         """Of the two HSMs, the old one is too many: it may be faulty, and the new one the repair."""
         cluster = self.operation.found["cluster_id"]
         old_id = HsmDeletion.of(deletion.step.inputs).hsm
-        waivers: list[str] = []
+        waivers = {}
         for check in deletion.step.preconditions:
             if check.key == SafetyCheck.COUNTS and check.waived:
-                waivers += ["--allow-unequal", check.waived]
+                waivers["--allow-unequal"] = check.waived
         return LeftBehind(
             kind="hsm",
             says=f"HSM {old_id} of {cluster}, beside its replacement {new_id}",
             cost=hsm_cost(self.price),
-            remove=self._command("hsm", "remove", old_id, "--cluster", cluster, *waivers),
+            remove=self._command("hsm remove", old_id, cluster=cluster, options=waivers),
         )
 
     def _backup_copy(self, record: StepRecord) -> LeftBehind:
@@ -230,21 +238,21 @@ class _Rules:
         region = record.step.inputs["region"]
         says = f"copy of {source} in {region}, which contains all keys and never expires"
         if name := self.operation.found.get("copy_id"):
-            remove = self._command("backup", "delete", name, region=region)
+            remove = self._command("backup delete", name, region=region)
             return LeftBehind(kind="backup", says=f"{name}, the {says}", remove=remove)
-        return LeftBehind(kind="backup", says=f"a {says}", check=self._command("backup", "list", region=region))
+        return LeftBehind(kind="backup", says=f"a {says}", check=self._command("backup list", region=region))
 
     def _key_store(self, record: StepRecord) -> LeftBehind:
         name = record.step.inputs["name"]
-        remove = self._command("kms", "store", "delete", record.found.get("key_store_id", name))
+        remove = self._command("kms store delete", record.found.get("key_store_id", name))
         return LeftBehind(kind="key-store", says=f"KMS key store {name}", remove=remove)
 
     def _kms_key(self, record: StepRecord) -> LeftBehind:
         cost = "billed by the month"
         if name := record.found.get("kms_key_id"):
-            remove = self._command("kms", "key", "delete", name, "--now", self._reason)
+            remove = self._command("kms key delete", name, options={"--now": self._reason})
             return LeftBehind(kind="kms-key", says=f"KMS key {name}", cost=cost, remove=remove)
-        return LeftBehind(kind="kms-key", says="a new KMS key", cost=cost, check=self._command("kms", "key", "list"))
+        return LeftBehind(kind="kms-key", says="a new KMS key", cost=cost, check=self._command("kms key list"))
 
     def _new_key(self, record: StepRecord) -> LeftBehind:
         inputs = record.step.inputs
@@ -268,8 +276,8 @@ class _Rules:
         return self._key(f"the copy of {copy.object_class}", [copy], inputs["to_cluster"], inputs["to"])
 
     def _key(self, what: str, objects: Sequence[Identity], cluster: str | None, token: str) -> LeftBehind:
-        where = ("--cluster", cluster) if cluster else ("--on", token)
-        remove = self._command("key", "delete", *map(uri_of, objects), *where, "--now", self._reason)
+        options = {"--on": "" if cluster else token, "--now": self._reason}
+        remove = self._command("key delete", *map(uri_of, objects), cluster=cluster, options=options)
         return LeftBehind(kind="key", says=f"{what} {objects[0]} on {cluster or token}", remove=remove)
 
     def _user(self, record: StepRecord) -> LeftBehind:
@@ -277,12 +285,12 @@ class _Rules:
             return _change(record)
         name = record.step.inputs["name"]
         cluster = self.operation.found["cluster_id"]
-        remove = self._command("user", "delete", name, cluster)
+        remove = self._command("user delete", name, cluster=cluster)
         return LeftBehind(kind="user", says=f"user {name} of {cluster}", remove=remove)
 
     def _hold(self, record: StepRecord) -> LeftBehind:
         cluster = record.step.inputs["cluster_id"]
-        remove = self._command("sync", "hold", "release", cluster, "--reason", self._reason)
+        remove = self._command("sync hold release", cluster=cluster, options={"--reason": self._reason})
         return LeftBehind(kind="hold", says=f"the hold on {cluster}", remove=remove)
 
     def _request(self, record: StepRecord) -> LeftBehind:
@@ -312,12 +320,18 @@ class _Rules:
         inputs = record.step.inputs
         one = json.loads(inputs["integration"])
         says = f"files of integration {one['name']} on {one['host']}"
-        named = (one["name"], "--host", one["host"])
+        on_host = {"--host": one["host"]}
         if inputs["before"] and not inputs["removes"]:  # removing it would take away what worked before
-            return LeftBehind(kind="file", says=f"changed {says}", check=self._command("integration", "check", *named))
+            return LeftBehind(
+                kind="file",
+                says=f"changed {says}",
+                check=self._command("integration check", one["name"], options=on_host),
+            )
         if inputs["removes"] and record.state is StepState.DONE:
             return _change(record)
-        return LeftBehind(kind="file", says=says, remove=self._command("integration", "remove", *named))
+        return LeftBehind(
+            kind="file", says=says, remove=self._command("integration remove", one["name"], options=on_host)
+        )
 
 
 def _change(record: StepRecord) -> LeftBehind:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import sys
 import textwrap
 from collections.abc import Callable, Mapping, Sequence
@@ -14,7 +13,6 @@ from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
 
 from hsmctl import __version__
 from hsmctl.app.plans import next_command, playbook_of, read_ahead, with_clients, with_key_check, with_warnings
-from hsmctl.base.command import Advice, Command
 from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.session import Connect, Session
@@ -205,14 +203,12 @@ def run(
         environ=environ,
         age=age,
     )
-    out.in_context = lambda advice: _in_context(advice, session)
     try:
         code = _invoke(arguments, session)
         out.flush()
     except KeyboardInterrupt:
         return out.error(HsmctlError("interrupted"), ExitCode.INTERRUPTED, lab=session.names_lab)
     except HsmctlError as error:
-        error.hint = _in_context(error.hint, session)
         return out.error(error, error.exit_code, lab=session.names_lab)
     except BrokenPipeError:
         raise
@@ -223,17 +219,6 @@ def run(
             return out.error(found, found.exit_code, lab=session.names_lab)
         return out.error(bug_report(bug, environ, out.say), ExitCode.BUG, lab=session.names_lab)
     return code
-
-
-def _in_context(hint: str, session: Session) -> str:
-    """Give the commands in a hint the options that chose the context; pasted without them, they would use another."""
-    options = Command("", cluster=None, context=session.shell_context()).removeprefix("hsmctl").strip()
-    if isinstance(hint, Advice) or "connection" not in vars(session):
-        return hint
-    if not options or re.search(r"--(lab|context|profile|region|endpoint-url)\b", hint):
-        return hint
-    nouns = "|".join(NOUNS.keys() - {"lab", "help", "explain", "completion", "version"})
-    return re.sub(rf"\bhsmctl (?=({nouns})(?![\w'-]))", lambda found: f"{found[0]}{options} ", hint)
 
 
 def _invoke(arguments: Sequence[str], session: Session) -> int:

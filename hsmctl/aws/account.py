@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState
 from hsmctl.aws.session import Aws, Caller, StsIdentity
 from hsmctl.base.clock import SystemClock
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each as in_parallel
@@ -93,7 +94,9 @@ class Account:
         """The cluster with this id."""
         found = self.described([cluster_id])
         if not found:
-            raise Conflict(f"{cluster_id} not found", f"no such cluster in {self.region}", "hsmctl cluster list")
+            raise Conflict(
+                f"{cluster_id} not found", f"no such cluster in {self.region}", Command("cluster list", cluster=None)
+            )
         return found[0]
 
     def anywhere(self, cluster_id: str) -> Cluster:
@@ -127,7 +130,9 @@ class Account:
             elif outcome.value:
                 return outcome.value[0]
         why = "it is in none of the regions" + (f"; could not read {some(sorted(unread))}" if unread else "")
-        raise Conflict(f"{cluster_id} not found", why, "hsmctl cluster list --regions all")
+        raise Conflict(
+            f"{cluster_id} not found", why, Command("cluster list", cluster=None, options={"--regions": "all"})
+        )
 
     def only(self, cluster_id: str | None) -> Cluster:
         """The cluster with this id, or the only cluster if no id is given."""
@@ -135,7 +140,11 @@ class Account:
             return self.cluster(cluster_id)
         clusters = self.clusters()
         if not clusters:
-            raise Conflict(f"no cluster in {self.location()}", "", "hsmctl cluster create, or another --region")
+            raise Conflict(
+                f"no cluster in {self.location()}",
+                "",
+                Command("cluster create", cluster=None) + ", or another --region",
+            )
         if len(clusters) > 1:
             found = ", ".join(cluster.cluster_id for cluster in clusters)
             raise Conflict(f"{len(clusters)} clusters in {self.region}", found, "specify the cluster's ID or name")

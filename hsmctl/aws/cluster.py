@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from ipaddress import ip_address
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Level, OpenScale
@@ -200,7 +201,7 @@ def check_may_create_hsm(cluster: Cluster, zone: str) -> None:
         raise Conflict(
             f"{cluster.cluster_id} is {cluster.state}",
             "HSMs can only be added to an ACTIVE cluster, or to an UNINITIALIZED one without HSMs",
-            f"hsmctl cluster show {cluster.cluster_id}",
+            Command("cluster show", cluster=cluster.cluster_id),
         )
     if zone not in cluster.subnets:
         raise Conflict(
@@ -221,13 +222,13 @@ def check_may_initialize(cluster: Cluster) -> None:
         raise Conflict(
             f"{cluster.cluster_id} is {cluster.state}",
             "only an UNINITIALIZED cluster can be initialized",
-            f"hsmctl cluster show {cluster.cluster_id}",
+            Command("cluster show", cluster=cluster.cluster_id),
         )
     if not cluster.certificates.csr:
         raise Conflict(
             f"{cluster.cluster_id} has no certificate signing request yet",
             "AWS creates it when the first HSM is ACTIVE",
-            f"hsmctl hsm list {cluster.cluster_id}",
+            Command("hsm list", cluster=cluster.cluster_id),
         )
 
 
@@ -249,7 +250,9 @@ def called(text: str, clusters: Sequence[Cluster]) -> Cluster:
         ids = ", ".join(cluster.cluster_id for cluster in found)
         raise Conflict(f"{len(found)} clusters are named {text}", ids, "use the cluster ID")
     known = ", ".join(f"{each.cluster_id} ({each.name})" if each.name else each.cluster_id for each in clusters)
-    raise Conflict(f"no cluster {text}", f"available clusters: {known or 'none'}", "hsmctl cluster list")
+    raise Conflict(
+        f"no cluster {text}", f"available clusters: {known or 'none'}", Command("cluster list", cluster=None)
+    )
 
 
 def next_command(cluster: Cluster) -> str:
@@ -257,16 +260,16 @@ def next_command(cluster: Cluster) -> str:
     name = cluster.cluster_id
     match cluster.state:
         case ClusterState.UNINITIALIZED if not cluster.hsms:
-            return f"hsmctl hsm add {name}"
+            return Command("hsm add", cluster=name)
         case ClusterState.UNINITIALIZED:
-            return f"hsmctl cluster init {name}"
+            return Command("cluster init run", cluster=name)
         case ClusterState.INITIALIZED:
-            return f"hsmctl cluster activate {name}"
+            return Command("cluster activate", cluster=name)
         case ClusterState.ACTIVE:
-            return f"hsmctl cluster show {name}"
+            return Command("cluster show", cluster=name)
         case ClusterState.DELETED | ClusterState.DELETE_IN_PROGRESS:
-            return "hsmctl cluster list"
+            return Command("cluster list", cluster=None)
         case ClusterState.DEGRADED:
-            return f"hsmctl cluster show {name}, then contact AWS Support"
+            return Command("cluster show", cluster=name) + ", then contact AWS Support"
         case _:
-            return f"hsmctl cluster wait {name}, then try again"
+            return Command("cluster wait", cluster=name) + ", then try again"

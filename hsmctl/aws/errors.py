@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from hsmctl.aws.connection_errors import proxy_error
 from hsmctl.aws.foreign_answers import not_from_aws
 from hsmctl.base.aws_profiles import invalid_aws_file
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.extras import package_install_command
 
@@ -57,11 +58,17 @@ _REFUSED = frozenset(
 _KMS_HINTS = {
     f"{code}Exception": hint
     for hint, codes in {
-        "hsmctl kms store preflight": "CloudHsmClusterInUse CloudHsmClusterInvalidConfiguration "
+        Command(
+            "kms store preflight", cluster=SAME_CLUSTER
+        ): "CloudHsmClusterInUse CloudHsmClusterInvalidConfiguration "
         "CloudHsmClusterNotActive CloudHsmClusterNotFound IncorrectTrustAnchor",
         "use a cluster that was restored from a backup of the key store's cluster": "CloudHsmClusterNotRelated",
-        "hsmctl kms store list": "CustomKeyStoreInvalidState CustomKeyStoreNameInUse CustomKeyStoreNotFound",
-        "hsmctl kms key list": "AlreadyExists CustomKeyStoreHasCMKs Disabled InvalidArn KMSInvalidState NotFound",
+        Command(
+            "kms store list", cluster=None
+        ): "CustomKeyStoreInvalidState CustomKeyStoreNameInUse CustomKeyStoreNotFound",
+        Command(
+            "kms key list", cluster=None
+        ): "AlreadyExists CustomKeyStoreHasCMKs Disabled InvalidArn KMSInvalidState NotFound",
         "import the key that this KMS key had before, or create a new KMS key": "IncorrectKeyMaterial",
         "import the key again": "ExpiredImportToken InvalidCiphertext InvalidImportToken",
         "check the quotas of KMS in Service Quotas": "LimitExceeded",
@@ -166,7 +173,11 @@ def refusal(action: str, error: ClientError, renewal: str) -> HsmctlError:
     why = error.response["Error"].get("Message", "").rstrip(".")
     metadata = error.response["ResponseMetadata"]
     if code in DENIED:
-        return IamDenial(f"{action} denied", why, f"allow {action} in IAM; hsmctl iam policy ROLE prints a policy")
+        return IamDenial(
+            f"{action} denied",
+            why,
+            f"allow {action} in IAM; " + Command("iam policy", Blank("ROLE"), cluster=None) + " prints a policy",
+        )
     may_be_clock = code in (EXPIRED_OR_SKEWED, "AuthFailure")
     if code in _SKEWED or (may_be_clock and _clock_differs(error)) or why.startswith(_SKEWED_TEXTS):
         return Denied("the clock of this machine is wrong", why, "set the clock, then try again: timedatectl status")
@@ -185,7 +196,7 @@ def refusal(action: str, error: ClientError, renewal: str) -> HsmctlError:
         return kind(f"{action} refused", ": ".join(filter(None, (code, why))), _KMS_HINTS[code])
     if code in _REFUSED:
         return (CloudHsmRefusal if service == "cloudhsm" else Conflict)(
-            f"{action} refused", why or code, "hsmctl cluster list"
+            f"{action} refused", why or code, Command("cluster list", cluster=None)
         )
     status = metadata["HTTPStatusCode"]
     if service == "s3" and status < 500 and status != 429 and code not in _S3_TRANSIENT:

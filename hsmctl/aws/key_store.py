@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Level, OpenScale
@@ -44,14 +45,16 @@ class KeyStoreError:
     @property
     def next(self) -> str:
         """All steps of the repair."""
-        return f"disconnect the key store, {self.repair}, then connect it again"
+        return "disconnect the key store, " + self.repair + ", then connect it again"
 
 
 KEY_STORE_ERRORS: Mapping[str, KeyStoreError] = {
     "CLUSTER_NOT_FOUND": KeyStoreError(
         "the cluster was deleted", "restore a backup to a new cluster with HSMs and give KMS its id"
     ),
-    "INSUFFICIENT_CLOUDHSM_HSMS": KeyStoreError("the cluster has no ACTIVE HSM", "run hsmctl hsm add"),
+    "INSUFFICIENT_CLOUDHSM_HSMS": KeyStoreError(
+        "the cluster has no ACTIVE HSM", "run " + Command("hsm add", cluster=SAME_CLUSTER)
+    ),
     "INSUFFICIENT_FREE_ADDRESSES_IN_SUBNET": KeyStoreError(
         "a private subnet of the cluster has no free IP address", "free some addresses"
     ),

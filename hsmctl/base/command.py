@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from itertools import takewhile
 from typing import Self
 
 from hsmctl.base.text_format import shell_word
@@ -27,11 +28,14 @@ CLUSTER_AS_ARGUMENT = frozenset({
     "net explain", "net probe", "net exposure", "net collect",
     "cluster show", "cluster wait", "cluster tag", "cluster modify", "cluster scale", "cluster activate",
     "cluster init run", "cluster init csr", "cluster init verify", "cluster init sign", "cluster init submit",
-    "cluster init status", "hsm list", "hsm add", "hsm wait",
+    "cluster init status", "cluster delete", "hsm list", "hsm add", "hsm wait",
     "key list", "backup list", "backup drill", "recovery report", "recovery manifest",
 })
 """The verbs that are written with the cluster as their first argument; all others get --cluster."""
 # fmt: on
+_CONTEXT_OPTIONS = ("--context", "--region")
+"""A command's own values for these count before those of the run."""
+_TOKEN_OPTIONS = ("--on", "--crypto-user")
 
 
 class Blank(str):
@@ -80,6 +84,8 @@ class Command(Advice):
     arguments: tuple[str, ...]
     cluster: str | None
     options: Mapping[str, OptionValue]
+    words: tuple[str, ...]
+    """What follows `hsmctl`, unquoted."""
     repeats: bool
     context: ShellContext | None
 
@@ -100,6 +106,7 @@ class Command(Advice):
         command.arguments = arguments
         command.cluster = cluster
         command.options = options
+        command.words = (*verb.split(), *words)
         command.repeats = repeats
         command.context = context
         return command
@@ -122,13 +129,29 @@ class Command(Advice):
         )
 
     def in_context(self, context: ShellContext) -> Command:
-        """The command for this context, unless it has one."""
+        """The command for this context, unless it has one. A command about keys stays on the typed token."""
         if self.context is not None:
             return self
         typed = context.typed
         if self.repeats and typed is not None and typed.verb == self.verb:
             return typed.changed(*self.arguments, cluster=self.cluster, options=self.options, context=context)
+        if typed is not None and typed.takes_token and self.takes_token:
+            token_options = {option: typed.options[option] for option in _TOKEN_OPTIONS if option in typed.options}
+            return self.changed(options={**token_options, **self.options}, context=context)
         return self.changed(context=context)
+
+    @property
+    def takes_token(self) -> bool:
+        """Whether it works on one token, which --on chooses."""
+        return self.verb.startswith(("key ", "token ")) and self.verb not in ("key copy", "token list")
+
+    @property
+    def known_words(self) -> list[str]:
+        """The words after the verb for a form: without the context, and without the blanks, which it asks for."""
+        arguments = tuple(takewhile(_is_known, self.arguments))
+        options = {option: value for option, value in self.options.items() if all(map(_is_known, option_values(value)))}
+        cluster = self.cluster if _is_known(self.cluster) else None
+        return _words(self.verb, arguments, cluster, options, None)
 
 
 class AwsCommand(Advice):
@@ -175,6 +198,11 @@ def parts_of(text: str) -> tuple[str, ...]:
 def commands_in(text: str) -> list[Command]:
     """The commands of hsmctl that a text suggests."""
     return [part for part in parts_of(text) if isinstance(part, Command)]
+
+
+def begins_with_aws(text: str) -> bool:
+    """Whether a text begins with a command of the AWS CLI."""
+    return isinstance(parts_of(text)[0], AwsCommand)
 
 
 def joined(separator: str, texts: Iterable[str]) -> str:
@@ -234,14 +262,16 @@ def _words(
     context: ShellContext | None,
 ) -> list[str]:
     """The words after the verb. An argument that looks like an option goes behind `--`."""
-    all_options = dict(options)
+    all_options = {option: value for option, value in options.items() if option not in _CONTEXT_OPTIONS}
     if cluster and verb in CLUSTER_AS_ARGUMENT:
         arguments = (cluster, *arguments)
     elif cluster:
         all_options["--cluster"] = cluster
-    if context is not None:
-        for option, value in context.options.items():
-            all_options[option] = all_options.pop(option, "") or value
+    if context is not None and not verb.startswith("lab "):
+        all_options.update(context.options)
+    all_options.update({option: options[option] for option in _CONTEXT_OPTIONS if options.get(option)})
+    if options.get("--context"):
+        all_options["--lab"] = False
     if any(map(_looks_like_option, arguments)):
         return [*_option_words(all_options), "--", *arguments]
     return [*arguments, *_option_words(all_options)]
@@ -268,6 +298,10 @@ def _option_words(options: Mapping[str, OptionValue]) -> list[str]:
 
 def _looks_like_option(word: str) -> bool:
     return word.startswith("-") and word != "-"
+
+
+def _is_known(word: str | None) -> bool:
+    return not isinstance(word, Blank)
 
 
 def _quoted(word: str) -> str:

@@ -25,6 +25,8 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Any
 
+from hsmctl.base.command import Command
+
 
 class ExitCode(IntEnum):
     """The exit codes of hsmctl; if several apply, NO comes before PARTIAL, and PARTIAL before UNKNOWN."""
@@ -148,6 +150,6 @@ def explained(path: Path, cannot: str) -> Iterator[None]:
     try:
         yield
     except PermissionError as error:
-        raise Denied(f"{path} cannot be {cannot}", str(error.strerror), "hsmctl doctor") from error
+        raise Denied(f"{path} cannot be {cannot}", str(error.strerror), Command("doctor", cluster=None)) from error
     except OSError as error:
-        raise Unreachable(f"{path} cannot be {cannot}", reason(error), "hsmctl doctor") from error
+        raise Unreachable(f"{path} cannot be {cannot}", reason(error), Command("doctor", cluster=None)) from error

@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
 
-from hsmctl.base.command import joined
-
-_LEADING_COMMAND = re.compile(r"""hsmctl(?: (?!(?:or|then|and|&&) )(?:'[^']*'|"[^"]*"|[^\s'",;()]|,(?=\S))+)+""")
-"""`hsmctl` and its words, quoted or not, up to where a hint goes on as a sentence."""
+from hsmctl.base.command import Command, joined
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -24,7 +20,7 @@ class Fix:
     @classmethod
     def of_hint(cls, hint: str) -> Fix:
         """The fix for the hint of an error, which is either one command or a sentence."""
-        if leading_command(hint) == hint:
+        if isinstance(hint, Command):
             return cls(command=hint)
         return cls(says=hint)
 
@@ -37,9 +33,3 @@ class Fix:
 
 
 NO_FIX = Fix()
-
-
-def leading_command(hint: str) -> str:
-    """The command of hsmctl with which a hint begins; empty if it begins otherwise."""
-    match = _LEADING_COMMAND.match(hint)
-    return match[0] if match else ""

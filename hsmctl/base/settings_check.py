@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from hsmctl.base.aws_profiles import aws_profiles
+from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.loopback import NAME_EMULATOR, is_loopback
 from hsmctl.base.pem import read_certificates
@@ -89,7 +90,7 @@ def _is_unwritten_file(source: Source) -> bool:
 def _cluster(key: str, entry: ClusterEntry, context: Context) -> Iterator[SettingProblem]:
     table = f"cluster.{key}"
     if key.startswith(ID_PREFIX) and not _CLUSTER.fullmatch(key):
-        yield SettingProblem(table, f"{key!r} is not a cluster ID", "hsmctl cluster list")
+        yield SettingProblem(table, f"{key!r} is not a cluster ID", Command("cluster list", cluster=None))
     elif key.startswith(ID_PREFIX) and context.clusters and key not in context.clusters:
         yield SettingProblem(table, "the context does not include this cluster", "add it to clusters")
     creates_cluster = _creates_clusters(context) and not key.startswith(ID_PREFIX)
@@ -110,7 +111,9 @@ def _aws(context: Context, environ: Mapping[str, str]) -> Iterator[SettingProble
         yield from _endpoint(context.endpoint_url, emulator=context.emulator)
     for place, cluster_id in enumerate(context.clusters):
         if not _CLUSTER.fullmatch(cluster_id):
-            yield SettingProblem(f"clusters[{place}]", f"{cluster_id!r} is not a cluster ID", "hsmctl cluster list")
+            yield SettingProblem(
+                f"clusters[{place}]", f"{cluster_id!r} is not a cluster ID", Command("cluster list", cluster=None)
+            )
     for zone, subnet in context.subnets.items():
         if context.region and not zone.startswith(context.region):
             yield SettingProblem(f"subnets.{zone}", f"this AZ is not in {context.region}", f"{context.region}a")
@@ -200,7 +203,7 @@ def _token(token: TokenEntry, hosts: Iterable[str]) -> Iterator[SettingProblem]:
         why = f"only CloudHSM has users; this library would get the PIN {token.user}:PIN"
         yield SettingProblem("user", why, "remove user, or set cluster if the library is CloudHSM's")
     if token.cluster and not _CLUSTER.fullmatch(token.cluster):
-        yield SettingProblem("cluster", f"{token.cluster!r} is not a cluster ID", "hsmctl cluster list")
+        yield SettingProblem("cluster", f"{token.cluster!r} is not a cluster ID", Command("cluster list", cluster=None))
     if token.password and is_template(token.password) and not token.cluster:
         yield SettingProblem("password", f"it has {PLACEHOLDER}, but the token names no cluster", "set cluster")
     yield from _source("password", token.password)

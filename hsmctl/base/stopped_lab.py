@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Unreachable
 
 
@@ -20,4 +21,4 @@ def is_stopped(folder: Path) -> bool:
 def check_lab_runs(folder: Path) -> None:
     """Raise Unreachable if the lab in this folder is stopped."""
     if is_stopped(folder):
-        raise Unreachable("the lab is stopped", "its keys and faults are kept", "hsmctl lab up")
+        raise Unreachable("the lab is stopped", "its keys and faults are kept", Command("lab up", cluster=None))

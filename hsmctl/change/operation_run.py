@@ -17,6 +17,7 @@ from hsmctl.aws.account import Account
 from hsmctl.aws.cluster import next_command
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults, StepState, operations
@@ -231,7 +232,10 @@ class OperationRun:
         raise Conflict(
             f"step {record.number} of {self.operation.operation_id} may or may not have run",
             f"hsmctl cannot check it ({record.step.says})",
-            f"check it yourself, then hsmctl operation abandon {self.operation.operation_id} --reason TEXT",
+            "check it yourself, then "
+            + Command(
+                "operation abandon", self.operation.operation_id, cluster=None, options={"--reason": Blank("TEXT")}
+            ),
         )
 
     def _prepare(self, record: StepRecord, runner: Runner, results: StepResults) -> StepResults:
@@ -273,7 +277,9 @@ class OperationRun:
             yield StepProgress(number, text, self.clock.now() - began, step.usual)
             if expires and self.clock.now() > expires:
                 why = "the safety checks are out of date, for example because this machine slept"
-                raise Unreachable(step.says, why, f"hsmctl operation resume {self.operation.operation_id}")
+                raise Unreachable(
+                    step.says, why, Command("operation resume", self.operation.operation_id, cluster=None)
+                )
 
     def _check_state(self, step: Step, cluster_id: str | None) -> None:
         """Refuse a step that the cluster's current state does not allow."""
@@ -285,7 +291,7 @@ class OperationRun:
             raise Conflict(
                 f"{cluster_id} is {state}",
                 f"{step.action} needs state {allowed_states}",
-                f"hsmctl cluster show {cluster_id}",
+                Command("cluster show", cluster=cluster_id),
             )
 
     def _record(self, kind: str, **fields: object) -> None:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from hsmctl.aws.account import Account
 from hsmctl.aws.session import Caller
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.text_format import numbered, shell_word
 from hsmctl.change.operation_run import OperationRun
@@ -121,7 +122,9 @@ class Operations:
                 "give a longer prefix of the ID",
             )
         why = "it is not in the journal"
-        raise Conflict(f"no operation {operation_id}", why, "hsmctl operation list --all")
+        raise Conflict(
+            f"no operation {operation_id}", why, Command("operation list", cluster=None, options={"--all": True})
+        )
 
     def open_one(self, operation_id: str) -> Operation:
         """The open operation with this id.
@@ -131,7 +134,11 @@ class Operations:
         """
         operation = self.find(operation_id)
         if operation.state is not OperationState.OPEN:
-            raise Conflict(f"operation {operation_id} is {operation.state}", "it is not open", "hsmctl operation list")
+            raise Conflict(
+                f"operation {operation_id} is {operation.state}",
+                "it is not open",
+                Command("operation list", cluster=None),
+            )
         return operation
 
     def open_on(self, plan: Plan) -> tuple[Operation, ...]:
@@ -154,7 +161,7 @@ class Operations:
         if not damaged_lines:
             return ()
         what = f"the journal is damaged in {numbered('line', damaged_lines)}"
-        return (f"{what}: an open operation may be missing; see hsmctl doctor",)
+        return (f"{what}: an open operation may be missing; see " + Command("doctor", cluster=None),)
 
     def holder(self, operation: Operation) -> int | None:
         """The id of the local process that is running an open operation, or None."""
@@ -186,7 +193,7 @@ class Operations:
             raise Conflict(
                 f"{plan.target} has an open operation",
                 f"{operation.operation_id}: {operation.plan.title}",
-                f"hsmctl operation resume {operation.operation_id}, or abandon it",
+                Command("operation resume", operation.operation_id, cluster=None) + ", or abandon it",
             )
 
     def _blocked_by(self, operation: Operation) -> Precondition:
@@ -197,7 +204,7 @@ class Operations:
             why += f" (running {where})"
             fix = "wait until it has finished"
         else:
-            fix = f"hsmctl operation resume {operation.operation_id}, or abandon it"
+            fix = Command("operation resume", operation.operation_id, cluster=None) + ", or abandon it"
         return Precondition(
             what=f"no other operation is open on {operation.target}",
             problem=f"another operation is open on {operation.target}",

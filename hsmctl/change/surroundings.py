@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Plan
@@ -53,7 +54,10 @@ class Surroundings:
             Conflict: a path is relative, a name has another meaning, or they belong to another machine.
         """
         what = f"operation {operation.operation_id} cannot be resumed here"
-        start_again = f"hsmctl operation abandon {operation.operation_id} --reason TEXT, then run the command again"
+        start_again = (
+            Command("operation abandon", operation.operation_id, cluster=None, options={"--reason": Blank("TEXT")})
+            + ", then run the command again"
+        )
         current_meanings = self.meanings(operation.plan, uses)
         # Plans of earlier versions stored no meanings: those count as unchanged.
         planned_meanings = {
@@ -65,14 +69,14 @@ class Surroundings:
         machine_bound = [*files, *keyring_entries, *local_labels]
         if machine_bound and self._is_another_machine(operation.machine):
             why = f"it uses {machine_bound[0]} of the machine {operation.machine}"
-            raise Conflict(what, why, f"resume it there; or {start_again}")
+            raise Conflict(what, why, "resume it there; or " + start_again)
         for path in files:
             if not is_lasting(path):
                 raise Conflict(what, f"{path} may not be the same file as when the operation started", start_again)
         for label, meaning in current_meanings.items():
             if meaning != planned_meanings[label]:
                 why = f"{label} was {planned_meanings[label] or 'not set'} and is now {meaning or 'not set'}"
-                raise Conflict(what, why, f"resume it with the earlier settings; or {start_again}")
+                raise Conflict(what, why, "resume it with the earlier settings; or " + start_again)
 
     def _is_another_machine(self, machine: str) -> bool:
         """Only the ids of HOST/ID are compared, because a machine can get another host name."""

@@ -134,7 +134,7 @@ def run_change(
         return session.show(plan_view(plan), plan_document(plan), region=plan.region, code=code)
     shown = plan if session.out.format is Format.WIDE else summarized(plan)
     for line in plan_lines(session.out.runnable(plan_document(shown))):
-        session.out.say(session.out.in_context(clipped(line)))
+        session.out.say(clipped(line))
     from hsmctl.change.operations import check_preconditions
 
     check_preconditions(shown)

@@ -245,12 +245,10 @@ PLAN: View[PlanShown] = View(
     lines=_dry_run_lines,
     names=lambda plan: [plan.target],
     items=lambda plan: plan.steps,
-    advises=True,
 )
 CHANGE: View[CompletedChange] = View(
     schema="operation.change@1",
     document=CompletedChange,
     lines=_change_lines,
     names=_new_names,
-    advises=True,
 )

@@ -71,8 +71,6 @@ class Output:
     colour: bool = True
     context: str = ""
     """The name of the chosen context, for hints."""
-    in_context: Callable[[str], str] = str
-    """Gives the commands in a line of advice the options that chose the context."""
     shell_context: Callable[[], ShellContext] = ShellContext
     """What suggested commands need to run in the context of this run."""
     cluster: str | None = None
@@ -262,8 +260,6 @@ class Output:
             self.say(view.nothing)
             return
         lines = view.lines(document, Page(now=now, wide=self.format is Format.WIDE, width=self._width))
-        if view.advises:
-            lines = map(self.in_context, lines)
         self.text(lines)
 
     def _nagios(self, check: Check, *, lab: bool) -> int:
@@ -282,7 +278,7 @@ class Output:
 
     def _warn(self, warnings: Iterable[str]) -> None:
         for warning in warnings:
-            self.say(f"warning: {self.in_context(warning)}")
+            self.say(f"warning: {warning}")
 
     def write(self, line: str) -> None:
         """Write a line to standard output as it is."""

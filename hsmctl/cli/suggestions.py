@@ -26,6 +26,8 @@ def _complete(value: Any, context: ShellContext, cluster: str | None) -> object:
         if all(map(is_, elements, value)):
             return value
         return type(value)(elements)
+    if type(value) is dict:
+        return {name: _complete(element, context, cluster) for name, element in value.items()}
     cluster = getattr(value, "cluster_id", None) or cluster
     changes = {}
     for name in _field_names(value.__class__):

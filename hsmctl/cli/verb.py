@@ -76,21 +76,25 @@ class Verb(click.Command):
         unused = ctx.meta.get(_UNUSED_WAY)
         return [parameter for parameter in (*before_help, self.other_way, help_option) if parameter is not unused]
 
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse the command line, with the cluster as the option if that is typed, else as the argument."""
+    def choose_way(self, ctx: click.Context, args: Sequence[str]) -> None:
+        """Take the cluster as the option if that is typed, else as the argument."""
         if self.other_way is not None:
             ways = [parameter for parameter in self.get_params(ctx) if parameter.name == self.other_way.name]
             option = next(way for way in ways if isinstance(way, click.Option))
             (argument,) = (way for way in ways if way is not option)
             ctx.meta[_UNUSED_WAY] = argument if has_option(args, option.opts[0]) else option
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse the command line, and keep it for a suggestion to repeat it."""
+        self.choose_way(ctx, args)
         try:
             if isinstance(ctx.obj, Session) and not ctx.resilient_parsing:
-                ctx.obj.typed_command = self._as_typed(ctx, args)
+                ctx.obj.typed_command = self.as_typed(ctx, args)
             return super().parse_args(ctx, args)
         finally:
             ctx.meta.pop(_UNUSED_WAY, None)
 
-    def _as_typed(self, ctx: click.Context, args: Sequence[str]) -> Command:
+    def as_typed(self, ctx: click.Context, args: Sequence[str]) -> Command:
         """The command line as data, with its values unconverted."""
         values, _, parameters = self.make_parser(ctx).parse_args(list(args))
         arguments: list[str] = []

@@ -69,8 +69,6 @@ class View(Generic[T]):
     check: Callable[[T], Check] | None = None
     exports: Mapping[str, Callable[[T], str]] = field(default_factory=dict)
     """Additional formats of this document."""
-    advises: bool = False
-    """Whether its text suggests commands, which then get the options that chose the context."""
 
     @property
     def name(self) -> str:

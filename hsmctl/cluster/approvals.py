@@ -16,8 +16,9 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import TYPE_CHECKING
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import counted
 from hsmctl.change.storage import Journal
 from hsmctl.cluster.io.approval_bundle import FileBundles
 from hsmctl.connection import Service
@@ -96,8 +97,10 @@ class Approvals(Service):
             )
         for _ in range(MAX_TOKENS):
             bundle = self._request_approval(session, request, needed, approvers)
-            command = f"hsmctl quorum sign {shell_word(request.path)} --user NAME --key FILE"
-            yield f"{counted(needed, 'approver')} must sign: {command}"
+            command = Command(
+                "quorum sign", request.path, cluster=None, options={"--user": Blank("NAME"), "--key": Blank("FILE")}
+            )
+            yield f"{counted(needed, 'approver')} must sign: " + command
             signed = yield from self._wait_for_signatures(request.path, bundle)
             if len(signed.signers) >= needed:
                 return signed.token
@@ -161,7 +164,9 @@ def _new_token(session: CliSession, request: ApprovalRequest) -> Approval:
         own_name = request.asked_by.lower()
         requesters = {token.user for token in tokens or () if token.service == request.service}
         if others := sorted(requesters - {own_name}):
-            fix = "wait until it expires, or delete it: hsmctl quorum delete --everybody"
+            fix = "wait until it expires, or delete it: " + Command(
+                "quorum delete", cluster=SAME_CLUSTER, options={"--everybody": True}
+            )
             why = f"{', '.join(others)} already requested approval, and only one token can be open per service"
             raise Conflict(request.says, why, fix) from None
         if tokens is not None:

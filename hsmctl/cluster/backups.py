@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.polling import Wait, until
 from hsmctl.change.operations import Playbook, Runner
@@ -79,7 +80,11 @@ class Backups(Service):
         for backup in self.plane.backups():
             if backup.backup_id == backup_id:
                 return backup
-        raise Conflict(f"{backup_id} not found", f"no such backup in {self.plane.region}", "hsmctl backup list")
+        raise Conflict(
+            f"{backup_id} not found",
+            f"no such backup in {self.plane.region}",
+            Command("backup list", cluster=SAME_CLUSTER),
+        )
 
     def inspect(self, backup_id: str) -> BackupDetails:
         """The backup with its sharing and whether it can be deleted."""
@@ -146,14 +151,16 @@ class Backups(Service):
             BackupAction.DELETE_BACKUP, f"delete {backup.backup_id}", backup, "cloudhsm:DeleteBackup", Effect.DESTROY
         )
         step = replace(step, preconditions=(self._deletable(backup),), undo_days=7)
-        warning = f"to cancel the deletion: hsmctl backup undelete {backup.backup_id}"
+        warning = "to cancel the deletion: " + Command("backup undelete", backup.backup_id, cluster=None)
         return self._plan(f"delete {backup.backup_id}", backup, (step,), is_ready(backup), warnings=(warning,))
 
     def plan_restore(self, backup: Backup) -> Plan:
         """Cancel the backup's pending deletion."""
-        fix = "hsmctl backup list"
+        fix: str = Command("backup list", cluster=SAME_CLUSTER)
         if backup.state is BackupState.READY:
-            fix = f"to restore it into a new cluster: hsmctl cluster up NAME --from-backup {backup.backup_id}"
+            fix = "to restore it into a new cluster: " + Command(
+                "cluster up", Blank("NAME"), cluster=None, options={"--from-backup": backup.backup_id}
+            )
         pending = Precondition(
             what=f"{backup.backup_id} is pending deletion",
             problem=f"{backup.backup_id} is not pending deletion",
@@ -163,7 +170,9 @@ class Backups(Service):
         )
         step = _step(BackupAction.RESTORE_BACKUP, f"undelete {backup.backup_id}", backup, "cloudhsm:RestoreBackup")
         warnings = (
-            "if the retention policy deleted it, it will be deleted again: run hsmctl backup retain afterwards",
+            "if the retention policy deleted it, it will be deleted again: run "
+            + Command("backup retain", Blank("BACKUP"), cluster=None)
+            + " afterwards",
         )
         return self._plan(f"undelete {backup.backup_id}", backup, (step,), pending, warnings=warnings)
 
@@ -204,7 +213,11 @@ class Backups(Service):
         missing = [account for account in accounts if account not in current_accounts]
         if missing or not current_accounts:
             what = f"{backup.backup_id} is not shared with {', '.join(missing) or 'any account'}"
-            raise Conflict(what, f"it is shared with: {', '.join(current_accounts) or 'none'}", "hsmctl backup inspect")
+            raise Conflict(
+                what,
+                f"it is shared with: {', '.join(current_accounts) or 'none'}",
+                Command("backup inspect", Blank("BACKUP"), cluster=None),
+            )
         remaining = []
         if accounts:
             remaining = [account for account in current_accounts if account not in accounts]

@@ -13,8 +13,9 @@ from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import counted
 from hsmctl.change.operations import Reader
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
@@ -184,7 +185,7 @@ class ChangePreconditions(Service):
             return
         for store in stores:
             if store.cluster_id == cluster_id and store.state != "disconnected":
-                fix = f"hsmctl kms store disconnect {store.store_id}"
+                fix = Command("kms store disconnect", store.store_id, cluster=None)
                 check_may_touch(KMS_USER, key_store=store.name, fix=fix)
 
 
@@ -217,7 +218,8 @@ def _approved(precondition: Precondition, _: Cluster, console: CliConsole) -> Pr
         problem="the change needs quorum approval",
         holds=not needed or bool(inputs.bundle),
         why=why,
-        fix="add --bundle FILE; approvers sign with: hsmctl quorum sign FILE",
+        fix="add --bundle FILE; approvers sign with: "
+        + Command("quorum sign", Blank("FILE"), cluster=None, options={"--user": Blank("NAME"), "--key": Blank("KEY")}),
     )
 
 
@@ -235,7 +237,9 @@ def _connected(precondition: Precondition, cluster: Cluster, console: CliConsole
         problem=f"{console.host} is not connected to all {len(cluster.active_hsms)} ACTIVE HSMs",
         holds=connected_count >= len(cluster.active_hsms),
         why=why or f"connected to {connected_count}",
-        fix=f"hsmctl net probe --client {shell_word(console.host)}; hsmctl client check {shell_word(console.host)}",
+        fix=Command("net probe", cluster=SAME_CLUSTER, options={"--client": console.host})
+        + "; "
+        + Command("client check", console.host, cluster=SAME_CLUSTER),
     )
 
 
@@ -249,7 +253,7 @@ def _configured(precondition: Precondition, cluster: Cluster, console: CliConsol
         problem=f"the configuration on {console.host} does not match the cluster's HSMs",
         holds=not mismatch,
         why=mismatch or f"{len(configured)} addresses",
-        fix=f"hsmctl client configure {shell_word(console.host)}",
+        fix=Command("client configure", console.host, cluster=SAME_CLUSTER),
     )
 
 
@@ -269,7 +273,7 @@ def _settled(precondition: Precondition, cluster: Cluster, _: CliConsole) -> Pre
         problem="an HSM is being added or removed",
         holds=not changing_hsms,
         why=", ".join(changing_hsms) or "according to AWS",
-        fix=f"wait: hsmctl hsm list {cluster.cluster_id}",
+        fix="wait: " + Command("hsm list", cluster=cluster.cluster_id),
     )
 
 

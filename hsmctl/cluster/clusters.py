@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmState
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.text_format import counted
@@ -137,7 +138,7 @@ class Clusters(Service):
         """
         name = cluster.cluster_id
         if existing_hsms(cluster):
-            fix = f"hsmctl cluster scale {name} --to 0 --allow-outage REASON"
+            fix = Command("cluster scale", cluster=name, options={"--to": "0", "--allow-outage": Blank("REASON")})
             hsms = counted(len(existing_hsms(cluster)), "HSM")
             raise Conflict(f"{name} has {hsms}", "only a cluster without HSMs can be deleted", fix)
         checks = [SafetyCheck.HOLD, SafetyCheck.SETTLED, SafetyCheck.KEY_STORE]
@@ -173,7 +174,11 @@ class Clusters(Service):
         if cluster.backup_retention_days is not None and days < cluster.backup_retention_days:
             # Backups that the shorter retention deletes can be restored for 7 days only.
             effect = Effect.DESTROY
-            warnings = ("older backups will be deleted; to keep some of them, run hsmctl backup retain first",)
+            warnings = (
+                "older backups will be deleted; to keep some of them, run "
+                + Command("backup retain", Blank("BACKUP"), cluster=None)
+                + " first",
+            )
         step = Step(
             action=ClusterAction.MODIFY_CLUSTER,
             says=f"set the backup retention to {days} days",
@@ -192,7 +197,9 @@ class Clusters(Service):
         """
         name = cluster.cluster_id
         if cluster.hsm_type == hsm_type:
-            raise Conflict(f"{name} is already {hsm_type}", "there is nothing to do", f"hsmctl cluster show {name}")
+            raise Conflict(
+                f"{name} is already {hsm_type}", "there is nothing to do", Command("cluster show", cluster=name)
+            )
         is_rollback = hsm_type == "hsm1.medium"
         if is_rollback and (cluster.rollback_until is None or cluster.rollback_until <= self.clock.now()):
             why = "AWS offers no rollback"
@@ -206,7 +213,7 @@ class Clusters(Service):
             problem=f"the cluster has more than {MIGRATION_LIMIT} HSMs",
             holds=len(existing_hsms(cluster)) <= MIGRATION_LIMIT,
             why=f"{len(existing_hsms(cluster))} HSMs",
-            fix=f"hsmctl cluster scale {name} --to {MIGRATION_LIMIT}",
+            fix=Command("cluster scale", cluster=name, options={"--to": str(MIGRATION_LIMIT)}),
         )
         verb = "roll back" if is_rollback else "migrate"
         return self.connection.plan(
@@ -289,7 +296,9 @@ class Clusters(Service):
                 return backup
         if name.startswith("arn:"):
             return Backup(backup_id=name.rpartition("/")[2], state=BackupState.READY, arn=name)
-        raise Conflict(f"{name} not found", f"no such backup in {self.plane.region}", "hsmctl backup list")
+        raise Conflict(
+            f"{name} not found", f"no such backup in {self.plane.region}", Command("backup list", cluster=SAME_CLUSTER)
+        )
 
     def _create_cluster(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "calling CreateCluster"
@@ -329,7 +338,7 @@ class Clusters(Service):
             raise Conflict(
                 "several new clusters match this operation",
                 ", ".join(new_ids),
-                "hsmctl operation abandon ID --reason TEXT",
+                Command("operation abandon", Blank("ID"), cluster=None, options={"--reason": Blank("TEXT")}),
             )
         if new_ids:
             return {"cluster_id": new_ids[0]}
@@ -421,7 +430,7 @@ class Clusters(Service):
         cluster = self.account.cluster(cluster_id)
         if cluster.state in _NEVER_READY:
             why = cluster.message or "AWS gave no reason"
-            raise Conflict(f"{cluster_id} is {cluster.state}", why, f"hsmctl cluster show {cluster_id}")
+            raise Conflict(f"{cluster_id} is {cluster.state}", why, Command("cluster show", cluster=cluster_id))
         return cluster
 
 
@@ -429,7 +438,9 @@ def _check_restorable(backup: Backup, wanted: NewCluster) -> None:
     """Refuse a restore that CloudHSM would refuse (user guide, cluster-hsm-types)."""
     if backup.state is not BackupState.READY:
         raise Conflict(
-            f"{backup.backup_id} is {backup.state}", "only a READY backup can be restored", "hsmctl backup list"
+            f"{backup.backup_id} is {backup.state}",
+            "only a READY backup can be restored",
+            Command("backup list", cluster=SAME_CLUSTER),
         )
     if backup.mode and backup.mode != wanted.mode:
         raise Conflict(

@@ -9,11 +9,12 @@ from typing import TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
 from hsmctl.aws.errors import CloudHsmRefusal
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each as in_parallel
 from hsmctl.base.polling import Wait, until
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import counted
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationFailed, StepResults
@@ -96,7 +97,9 @@ class Hsms(Service):
         if not change.add and not change.remove:
             counts_text = " ".join(f"{zone[-1:]}:{count}" for zone, count in sorted(wanted.items()))
             raise Conflict(
-                f"{cluster.cluster_id} already has this size", counts_text, f"hsmctl hsm list {cluster.cluster_id}"
+                f"{cluster.cluster_id} already has this size",
+                counts_text,
+                Command("hsm list", cluster=cluster.cluster_id),
             )
         steps: tuple[Step, ...] = ()
         if change.add:
@@ -226,7 +229,9 @@ class Hsms(Service):
             warnings.append(f"AWS documents a maximum of {DOCUMENTED_MOST} HSMs for a cluster and may refuse more")
         if leaving and len(leaving) == total and has_keys_on_hsms(cluster):
             warnings += (
-                "without HSMs no client can use the keys; hsmctl cluster scale restores them from the backup",
+                "without HSMs no client can use the keys; "
+                + Command("cluster scale", cluster=SAME_CLUSTER)
+                + " restores them from the backup",
                 "the restore requests the old IP addresses; if AWS assigns others, reconfigure the clients",
             )
         cost = self._cost(joining - len(leaving))
@@ -309,7 +314,7 @@ class Hsms(Service):
             raise Conflict(
                 f"{hsm_id} no longer exists",
                 f"CloudHSM did not replace it within {_REPLACED_WITHIN.total_seconds() / 60:.0f} min",
-                f"hsmctl hsm list {cluster.cluster_id}",
+                Command("hsm list", cluster=cluster.cluster_id),
             )
 
     def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
@@ -387,7 +392,7 @@ class Hsms(Service):
                 lambda _: "no new READY backup yet",
             )
         except Unreachable as error:
-            raise Unreachable(step.says, error.why, f"hsmctl backup list {cluster_id}") from error
+            raise Unreachable(step.says, error.why, Command("backup list", cluster=cluster_id)) from error
         if backup:
             return {"backup_id": backup.backup_id}
         return {}
@@ -403,8 +408,8 @@ class Hsms(Service):
         hosts = self.connection.host_names(cluster, clients.names())
         for host, state in in_parallel(hosts, clients.look, clock=self.clock, deadline=deadline):
             if isinstance(state, Failed):
-                advice_by_host[f"client {host}"] = (
-                    f"not checked ({state.error}): hsmctl client check {shell_word(host)}"
+                advice_by_host[f"client {host}"] = f"not checked ({state.error}): " + Command(
+                    "client check", host, cluster=SAME_CLUSTER
                 )
             elif owners.serves_only_others(state.value, cluster.cluster_id):
                 continue
@@ -459,7 +464,10 @@ def _to_delete(deletion: HsmDeletion, hsms: Sequence[Hsm]) -> Hsm:
     raise OperationFailed(
         f"{deletion.hsm} no longer exists",
         f"{deletion.zone} has {len(new_hsms)} new HSMs, and it is unclear which one replaced it",
-        "choose an HSM: hsmctl hsm list, then hsmctl hsm remove ID",
+        "choose an HSM: "
+        + Command("hsm list", cluster=SAME_CLUSTER)
+        + ", then "
+        + Command("hsm remove", Blank("ID"), cluster=SAME_CLUSTER),
     )
 
 

@@ -7,6 +7,7 @@ from typing import TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, Hsm, HsmState
 from hsmctl.aws.metrics import Samples
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.change.operations import Reader
@@ -95,7 +96,9 @@ class SafetyChecks(Service):
         clusters = self.plane.clusters([results["cluster_id"]])
         if not clusters:
             raise Conflict(
-                f"{results['cluster_id']} not found", "it existed when this was planned", "hsmctl cluster list"
+                f"{results['cluster_id']} not found",
+                "it existed when this was planned",
+                Command("cluster list", cluster=None),
             )
         key = SafetyCheck(precondition.key)
         removal = removal_of(precondition.inputs)

@@ -13,13 +13,14 @@ from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.settings_tokens import is_cloudhsm_library, names_aws
-from hsmctl.base.text_format import printable, shell_word
+from hsmctl.base.text_format import printable
 from hsmctl.host.io.host_files import HostFiles, parse_configuration
 from hsmctl.host.io.trusted_ca import check_trusted_ca, read_trusted_ca
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientConfiguration
@@ -179,7 +180,9 @@ class LibraryCheck:
             complaint = printable(run.stderr.decode(errors="replace").strip().removeprefix("cat: "))
             parts = run.stdout.decode(errors="replace").split("\0", 3)
             if len(parts) < 4:
-                raise Unreachable(f"cannot read files on {host}", complaint, f"hsmctl client check {shell_word(host)}")
+                raise Unreachable(
+                    f"cannot read files on {host}", complaint, Command("client check", host, cluster=SAME_CLUSTER)
+                )
             installed, cli_configuration, trusted_ca, text = parts
             if run.status:
                 return _Installation(host, bool(installed), None, complaint, "", cli_configuration)
@@ -210,7 +213,7 @@ class LibraryCheck:
         except (Denied, Unreachable, UsageError) as error:
             if configuration.of(cluster_id) is None:
                 why = "its library is configured for another cluster"
-                raise _OtherCluster(what, why, "hsmctl config show") from error
+                raise _OtherCluster(what, why, Command("config show", cluster=None)) from error
             if not names_cluster:  # then nothing but its addresses ties it to the cluster
                 raise
             # Keys must stay usable while AWS's API is not.
@@ -244,8 +247,8 @@ def _usable_configuration(replica: Replica, installation: _Installation) -> Clie
     """
     host, module = _host_and_module(replica)
     if not installation.has_library:
-        configure = f"hsmctl client configure {shell_word(host)} --cluster {replica.cluster_id}"
-        fix = f"install AWS's package cloudhsm-pkcs11 on {host}, then run: {configure}"
+        configure = Command("client configure", host, cluster=replica.cluster_id)
+        fix = f"install AWS's package cloudhsm-pkcs11 on {host}, then run: " + configure
         raise NoLibrary(host, f"{host} has no {module.path}", fix)
     if installation.configuration is None:
         raise NoLibrary(host, f"its configuration on {host} cannot be read ({installation.why_unread})", _NO_FILE)

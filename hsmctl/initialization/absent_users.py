@@ -6,8 +6,8 @@ import json
 from collections.abc import Collection, Sequence
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Command, joined
 from hsmctl.base.settings import Context
-from hsmctl.base.text_format import shell_word
 from hsmctl.cluster.cluster_table import cluster_table
 
 
@@ -24,11 +24,13 @@ def absent_users(context: Context, cluster_users: Collection[str]) -> list[str]:
 
 def absent_users_warning(context: Context, cluster: Cluster, absent: Sequence[str]) -> str:
     """What that means, and both ways to a sync check that passes."""
-    cluster_word = shell_word(cluster.cluster_id or cluster.name)
+    cluster_word = cluster.cluster_id or cluster.name
     remaining = [name for name in further_users(context) if name not in absent]
-    commands = [f"hsmctl user create {shell_word(name)} --role crypto-user --cluster {cluster_word}" for name in absent]
+    commands = [
+        Command("user create", name, cluster=cluster_word, options={"--role": "crypto-user"}) for name in absent
+    ]
     return (
-        f"crypto_users names {', '.join(absent)}, which cluster up does not create, so later sync checks of this "
-        f"cluster will be incomplete. Set crypto_users = {json.dumps(remaining)} under "
-        f"{cluster_table(context, cluster)}, or run afterwards: {'; '.join(commands)}"
+        f"crypto_users names {', '.join(absent)}, which cluster up does not create, so later sync "
+        f"checks of this cluster will be incomplete. Set crypto_users = {json.dumps(remaining)} under "
+        f"{cluster_table(context, cluster)}, or run afterwards: " + joined("; ", commands)
     )

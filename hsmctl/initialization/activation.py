@@ -14,10 +14,10 @@ from dataclasses import replace
 from hsmctl.access.io.password_storage import PasswordStorage
 from hsmctl.access.passwords import Passwords, new_password, place_uses
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Secret
-from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
@@ -86,7 +86,7 @@ class Activations(Service):
 
     def _check(self, cluster: Cluster, first_sink: str, second_sink: str, second_admin: str) -> None:
         if cluster.state is not ClusterState.INITIALIZED:
-            fix = f"hsmctl cluster init status {cluster.cluster_id}"
+            fix = Command("cluster init status", cluster=cluster.cluster_id)
             raise Conflict(
                 f"{cluster.cluster_id} is {cluster.state}", "only INITIALIZED clusters can be activated", fix
             )
@@ -115,7 +115,7 @@ class Activations(Service):
         with suppress(HsmctlError):
             state = self.connection.clients.look(self.use(CliActivation).host(cluster))
             if not has_addresses(state, cluster) or not all(state.ca_files.values()):
-                command = f"hsmctl client fix {shell_word(state.host)} --cluster {cluster.cluster_id}"
+                command: str = Command("client fix", state.host, cluster=cluster.cluster_id)
                 if not self.connection.context_of(cluster).customer_ca:
                     command += " --ca FILE"
                 return command

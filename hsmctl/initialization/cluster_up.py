@@ -12,6 +12,7 @@ from hsmctl.access.password_sharing import PasswordSharing
 from hsmctl.access.passwords import FROM_CONTEXT, Passwords
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Certificates, Cluster, ClusterState, HsmState, called, is_id
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
@@ -499,7 +500,9 @@ class ClusterUp(Service):
     def _warnings(self, cluster: Cluster, request: UpRequest, target: UpTarget, anchor: str | None) -> Iterator[str]:
         if not cluster.cluster_id:
             for other in filter(needs_activation, self.account.described()):
-                yield f"{other.cluster_id} is {other.state}; to finish it instead: hsmctl cluster up {other.cluster_id}"
+                yield f"{other.cluster_id} is {other.state}; to finish it instead: " + Command(
+                    "cluster up", other.cluster_id, cluster=None
+                )
         if needs_signature(cluster):
             if anchor:
                 yield from expiry_warnings(self.use(CertificateChecker).describe(anchor).expires, self.clock.now())
@@ -519,8 +522,8 @@ class ClusterUp(Service):
             yield from self.use(PasswordSharing).reuse_warnings(cluster, user.name, user.sink)
         hsm_count = len(existing_hsms(cluster))
         if request.hsms < hsm_count:
-            command = f"hsmctl cluster scale {cluster.cluster_id} --to {request.hsms}"
-            yield f"its {hsm_count} HSMs are all kept; to remove some: {command}"
+            command = Command("cluster scale", cluster=cluster.cluster_id, options={"--to": str(request.hsms)})
+            yield f"its {hsm_count} HSMs are all kept; to remove some: " + command
         elif request.hsms == 1:
             yield "with one HSM, clients cannot create or use keys unless the key availability check is disabled"
 
@@ -540,7 +543,9 @@ def _check_distinct(users: Sequence[PlannedUser]) -> None:
     sinks = [user.sink for user in users if ":" in user.sink]
     if len(set(names)) < len(names) or len(set(sinks)) < len(sinks):
         why = ", ".join(f"{user.name}: {user.sink or 'typed'}" for user in users)
-        raise UsageError("each user needs its own name and its own place for the password", why, "hsmctl config show")
+        raise UsageError(
+            "each user needs its own name and its own place for the password", why, Command("config show", cluster=None)
+        )
 
 
 def _cluster_checks(cluster: Cluster, new: NewCluster) -> Iterator[Precondition]:
@@ -569,4 +574,6 @@ def _cluster_checks(cluster: Cluster, new: NewCluster) -> Iterator[Precondition]
         if hsm.state is HsmState.DEGRADED:
             what = f"{hsm.hsm_id} is healthy"
             problem = f"{hsm.hsm_id} is DEGRADED"
-            yield Precondition(what=what, problem=problem, holds=False, why=hsm.message, fix=f"hsmctl status {name}")
+            yield Precondition(
+                what=what, problem=problem, holds=False, why=hsm.message, fix=Command("status", cluster=name)
+            )

@@ -10,6 +10,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
@@ -40,7 +41,7 @@ class Proofs:
     def waivable(self) -> Proofs:
         """The same findings about a host that the operator can do without."""
         checks = (
-            replace(check, fix=f"{check.fix}; or {ALLOW_UNREACHABLE} REASON", waiver=ALLOW_UNREACHABLE)
+            replace(check, fix=check.fix + f"; or {ALLOW_UNREACHABLE} REASON", waiver=ALLOW_UNREACHABLE)
             for check in self.preconditions
         )
         return Proofs(tuple(checks), self.warnings)
@@ -116,11 +117,11 @@ class HostProofs(Service):
             yield f"warning: the connection from {host} could not be tested"
             return
         target = failures[0].target
-        explain = f"hsmctl net explain {cluster.cluster_id} --client {shell_word(host)}"
+        explain = Command("net explain", cluster=cluster.cluster_id, options={"--client": host})
         raise Conflict(
             f"{host} cannot reach {target.hsm_id} at {target.address} port {target.port}",
             f"{failures[0].detail or failures[0].answer}; the cluster was not initialized",
-            f"{explain}; if the path is open, the HSM may not listen yet: add {ALLOW_UNREACHABLE} REASON",
+            explain + f"; if the path is open, the HSM may not listen yet: add {ALLOW_UNREACHABLE} REASON",
         )
 
     def _probe(self, host: str, target: ProbeTarget) -> ProbeResult:
@@ -149,7 +150,8 @@ class HostProofs(Service):
             problem=f"the cluster's security group will not allow {host}",
             holds=admitted,
             why=f"it allows {', '.join(sources) or 'only the HSMs'}",
-            fix=f"hsmctl cluster up {name} --admit {prefix or 'GROUP'}, or {ALLOW_UNREACHABLE} REASON",
+            fix=Command("cluster up", name, cluster=None, options={"--admit": prefix or Blank("GROUP")}, repeats=True)
+            + f", or {ALLOW_UNREACHABLE} REASON",
             waiver=ALLOW_UNREACHABLE,
         )
         return Proofs((check,))

@@ -7,6 +7,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.settings_hints import SET_HARDWARE_ROOTS
@@ -126,7 +127,7 @@ class Initializations(Service):
         csr_sha256 = self._csr_sha256(cluster)
         check_unchanged(name, initialization.signed_csr_sha256 or initialization.csr_sha256, csr_sha256, "fetched")
         if initialization.verified_sha256 != csr_sha256:
-            raise Conflict(f"the hardware of {name} is not verified", "", f"hsmctl cluster init verify {name}")
+            raise Conflict(f"the hardware of {name} is not verified", "", Command("cluster init verify", cluster=name))
         csr = cluster.certificates.csr or ""
         if choice.get("ca") == "new":
             unfinished_ca = self._store.document(name, NEW_CA)
@@ -174,7 +175,7 @@ class Initializations(Service):
         if cluster.state is not ClusterState.UNINITIALIZED:
             fix = self.standing(cluster).next
             if cluster.state is ClusterState.ACTIVE:
-                fix = f"hsmctl status {cluster.cluster_id}"
+                fix = Command("status", cluster=cluster.cluster_id)
             why = "only an UNINITIALIZED cluster can be initialized"
             raise Conflict(f"{cluster.cluster_id} is {cluster.state}", why, fix)
         first_hsm_steps: tuple[Step, ...] = ()
@@ -386,7 +387,7 @@ class Initializations(Service):
             raise Conflict(
                 f"{name} is missing",
                 "the file was deleted from the state folder",
-                f"hsmctl cluster init sign {cluster_id}",
+                Command("cluster init sign", cluster=cluster_id),
             )
         return text
 

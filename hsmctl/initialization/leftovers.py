@@ -11,11 +11,12 @@ from hsmctl.access.passwords import FROM_CONTEXT, Passwords
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState
 from hsmctl.aws.control_plane import rows
 from hsmctl.aws.errors import translated
+from hsmctl.base.command import AwsCommand, Blank, Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import counted, shell_word, some
+from hsmctl.base.text_format import counted, some
 from hsmctl.change.operation_run import Run
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Step
@@ -76,7 +77,7 @@ class Leftovers(Service):
         backup_ids = [backup.backup_id for backup in backups if backup.state not in _GONE_BACKUPS]
         if backup_ids:
             left = f"{counted(len(backup_ids), 'backup')} with its keys ({some(backup_ids)})"
-            yield f"{left}; only to destroy the keys, for each: {aws_deletion('ID', cluster.region)}"
+            yield f"{left}; only to destroy the keys, for each: " + aws_deletion("ID", cluster.region)
 
     def _passwords(self, cluster: Cluster) -> Iterator[str]:
         passwords = self.use(Passwords)
@@ -97,7 +98,7 @@ class Leftovers(Service):
                 yield f"{sentence}; keep it for {some(restored_ids)}, restored from its backup with the same users"
             else:
                 removal = _removal(place, cluster.region)
-                yield f"{sentence}; once no backup or restored copy needs it, in any region or account: {removal}"
+                yield f"{sentence}; once no backup or restored copy needs it, in any region or account: " + removal
 
     def _places(self, cluster: Cluster) -> dict[str, str]:
         """The users by the places of their passwords: those in the context, and those that operations have used."""
@@ -121,14 +122,16 @@ class Leftovers(Service):
         if not own_id:
             return
         group_ids = self.use(GroupLeftovers).naming(own_id)
-        region = f"--region {cluster.region}"
         for group_id in group_ids:
             if group_id != own_id:
-                listing = f"aws ec2 describe-security-group-rules --filters Name=group-id,Values={group_id} {region}"
-                yield f"of {group_id} that name {own_id}; to find and revoke them: {listing}"
+                listing = AwsCommand(
+                    f"ec2 describe-security-group-rules --filters Name=group-id,Values={group_id}",
+                    region=cluster.region,
+                )
+                yield f"of {group_id} that name {own_id}; to find and revoke them: " + listing
         if own_id in group_ids:
-            command = f"aws ec2 delete-security-group --group-id {own_id} {region}"
-            yield f"in its security group {own_id}; once no host is a member: {command}"
+            command = AwsCommand(f"ec2 delete-security-group --group-id {own_id}", region=cluster.region)
+            yield f"in its security group {own_id}; once no host is a member: " + command
 
     def _hosts(self, cluster: Cluster) -> Iterator[str]:
         clients = self.connection.clients
@@ -144,14 +147,14 @@ class Leftovers(Service):
                 continue
             use = other_use(outcome.value, planned_cluster(cluster.region, {}))
             owner_ids = {owners[address] for address in use.addresses if address in owners}
-            configure = f"hsmctl client configure {shell_word(name)} --cluster OTHER"
+            configure = Command("client configure", name, cluster=Blank("OTHER"))
             if cluster.cluster_id in use.cluster_ids:
                 command = f"remove-cluster --cluster-id {cluster.cluster_id}"
                 yield f"{name} is still configured for it; run each configure tool there with: {command}"
             elif cluster.cluster_id in owner_ids:
-                yield f"{name} still has its addresses; to give it to another cluster: {configure}"
+                yield f"{name} still has its addresses; to give it to another cluster: " + configure
             elif use.addresses and not owner_ids:
-                yield f"{name} has addresses of no HSM in this region; if they were this cluster's: {configure}"
+                yield f"{name} has addresses of no HSM in this region; if they were this cluster's: " + configure
 
 
 def _named_groups(group: Mapping[str, Any]) -> Iterator[str]:
@@ -174,5 +177,5 @@ def _removal(place: str, region: str) -> str:
     if where.startswith("arn:"):
         region = where.split(":")[3]
     if kind == "ssm":
-        return shlex.join(("aws", "ssm", "delete-parameter", "--name", where, "--region", region))
-    return shlex.join(("aws", "secretsmanager", "delete-secret", "--secret-id", where, "--region", region))
+        return AwsCommand(f"ssm delete-parameter --name {shlex.quote(where)}", region=region)
+    return AwsCommand(f"secretsmanager delete-secret --secret-id {shlex.quote(where)}", region=region)

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
@@ -183,8 +184,8 @@ class UpHosts(Service):
 
 def left_out_warning(host: str, why: str, cluster: Cluster) -> str:
     """The warning about a host that is not set up, with the command that sets it up."""
-    command = f"hsmctl client fix {shell_word(host)} --cluster {cluster.cluster_id or shell_word(cluster.name)}"
-    return f"{host} is not set up: {why}; to give it to this cluster later: {command}"
+    command = Command("client fix", host, cluster=cluster.cluster_id or cluster.name)
+    return f"{host} is not set up: {why}; to give it to this cluster later: " + command
 
 
 def change_checks(host: UpHost) -> Iterator[Precondition]:

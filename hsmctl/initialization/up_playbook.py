@@ -14,10 +14,10 @@ from hsmctl.access.passwords import Passwords, place_uses
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, joined
 from hsmctl.base.errors import Conflict, Denied, ExitCode, LoginBlocked, Partial, PinRefused, Unreachable
 from hsmctl.base.output_files import write_output
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import shell_word
 from hsmctl.change.operation_run import Run
 from hsmctl.change.operations import Playbook, Runner, check_preconditions
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
@@ -222,7 +222,9 @@ class UpSteps(Service):
         if existing and (existing.coverage, existing.role) != (FULL, user.role):
             why = f"its role is {existing.role} and its coverage {existing.coverage}"
             raise Conflict(
-                f"user {user.name} exists", why, f"hsmctl user repair {shell_word(user.name)} --role {user.role}"
+                f"user {user.name} exists",
+                why,
+                Command("user repair", user.name, cluster=SAME_CLUSTER, options={"--role": user.role}),
             )
         if existing is None:
             self.connection.carry_answers(user.cluster, cluster.cluster_id)
@@ -280,7 +282,7 @@ class UpSteps(Service):
         if report.exit_code is not ExitCode.OK:
             why = "; ".join(finding.sentence for finding in report.findings[:3])
             what = f"the sync check of {cluster.cluster_id} did not pass"
-            raise Partial(what, why, f"hsmctl sync check {cluster.cluster_id}")
+            raise Partial(what, why, Command("sync check", cluster=cluster.cluster_id))
         if not lists_keys:
             return {**findings, KEYS_UNCHECKED: _one_hsm_warning(host, cluster)}
         return findings
@@ -328,13 +330,16 @@ def _only_refused_users(report: CoverageReport) -> list[str]:
 def _old_passwords_warning(users: Sequence[str], cluster: Cluster) -> str:
     cluster_id = cluster.cluster_id
     commands = [
-        f"hsmctl user change-password {shell_word(user)} --cluster {cluster_id} --sink secretsmanager:NAME"
+        Command("user change-password", user, cluster=cluster_id, options={"--sink": Blank("secretsmanager:NAME")})
         for user in users
     ]
     return (
-        f"the keys of {', '.join(users)} were not checked, because the cluster has the passwords of the time of its "
-        f"backup. Store the old password in a new secret, or set a new one: {'; '.join(commands)}. Name that secret "
-        f"in the cluster's table (see hsmctl help recovery), then run: hsmctl sync check {cluster_id}"
+        f"the keys of {', '.join(users)} were not checked, because the cluster has the passwords of "
+        "the time of its backup. Store the old password in a new secret, or set a "
+        "new one: "
+        + joined("; ", commands)
+        + ". Name that secret in the cluster's table (see hsmctl help recovery), then run: "
+        + Command("sync check", cluster=cluster_id)
     )
 
 
@@ -347,8 +352,10 @@ def _checks_availability(state: ClientState, cluster: Cluster) -> bool:
 
 def _one_hsm_warning(host: str, cluster: Cluster) -> str:
     return (
-        f"keys were not checked: with one HSM, the key availability check on {host} refuses them; add an HSM with "
-        f"hsmctl hsm add {cluster.cluster_id}, or run each configure tool there with --disable-key-availability-check"
+        f"keys were not checked: with one HSM, the key availability check on {host} "
+        "refuses them; add an HSM with "
+        + Command("hsm add", cluster=cluster.cluster_id)
+        + ", or run each configure tool there with --disable-key-availability-check"
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
@@ -30,7 +31,11 @@ class IntegrationChecks(Service):
         listing = self.use(IntegrationRecords).list(hosts, seconds=seconds / 3)
         chosen = {str(one): one for one in listing.integrations if not names or one.name in names}
         if not listing.unread and (missing := set(names) - {one.name for one in chosen.values()}):
-            raise Conflict(f"no integration {min(missing)}", "it is not on any client host", "hsmctl integration list")
+            raise Conflict(
+                f"no integration {min(missing)}",
+                "it is not on any client host",
+                Command("integration list", cluster=None),
+            )
         # Passwords are read here, because a prompt cannot be shared by threads.
         access = {name: self._access(one, password_file) for name, one in chosen.items()}
         done = dict(

@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.findings import Finding, FindingLevel
-from hsmctl.base.text_format import shell_word
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
 from hsmctl.integration.rules.finding import bad, ok, unread, warn
@@ -50,10 +50,12 @@ class IntegrationGuides(Service):
         except HsmctlError as error:
             return unread("crypto user", error)
         if user is None or user.role == Role.ADMIN:
-            fix = f"hsmctl user create {shell_word(name)}"
+            fix = Command("user create", name, cluster=SAME_CLUSTER, options={"--role": Blank("ROLE")})
             return bad("crypto user", f"the cluster has no crypto user {name}", fix)
         if not user.healthy:
-            return bad("crypto user", f"{name} is locked, or differs between HSMs", "hsmctl user list")
+            return bad(
+                "crypto user", f"{name} is locked, or differs between HSMs", Command("user list", cluster=SAME_CLUSTER)
+            )
         return ok("crypto user", f"{name} exists and is not locked")
 
     def _keys(self, cluster: Cluster, user: str, password_file: str, labels: Sequence[str]) -> Iterator[Finding]:

@@ -53,7 +53,7 @@ def handshake_findings(host: ServiceHost, integration: Integration) -> list[Find
     try:
         served = read_certificates(host.handshakes(integration), "the answer of the server")
     except Conflict as error:
-        return [bad("handshake", str(error), f"{integration.command('apply')}; see the log of {integration.unit}")]
+        return [bad("handshake", str(error), integration.command("apply") + f"; see the log of {integration.unit}")]
     return [handshake_finding(integration, key, served) for key in integration.keys]
 
 

@@ -62,7 +62,7 @@ class IntegrationInspection:
         yield from files
         if one.token and one.variables:
             says = f"every user can read the values of {', '.join(one.variables)} in {one.path(RECORD)}"
-            yield warn("rights", says, f"{one.command('apply')}; then change those that are secret")
+            yield warn("rights", says, one.command("apply") + "; then change those that are secret")
         yield from _or_unread("access", lambda: self._access(around.needed_files()))
         yield from around.findings()
         if one.product is Product.ORACLE:
@@ -178,7 +178,7 @@ class IntegrationInspection:
         installed = self.host.files.read([one.module]).get(one.module)
         if installed and installed.content == self._files.get(copy, HostFile()).content:
             return ok("library copy", f"{copy} is the installed library")
-        return bad("library copy", f"{copy} differs from {one.module}", f"{one.command('apply')}; restart the database")
+        return bad("library copy", f"{copy} differs from {one.module}", one.command("apply") + "; restart the database")
 
     def _master_keys(self, hsm: ServiceKeys) -> Iterator[Finding]:
         one = self.one

@@ -109,7 +109,7 @@ class KeyPlanner:
         for key in (each for each in integration.keys if each.certificate):
             found = chain_finding(integration, key, key.certificate, self.connection.clock.now())
             if found.level is FindingLevel.WARN:
-                yield f"{found.says} ({found.fix})"
+                yield f"{found.says} (" + found.fix + ")"
 
     def steps(self, integration: Integration) -> Iterator[Step]:
         """The steps for each key."""

@@ -157,7 +157,7 @@ class IntegrationPlans(Service):
         found = [*around.findings(), access_finding(one, host.closed_to(one.user, around.needed_files()))]
         found += [each for each in limit_findings(service) if each.fix and one.cluster_id]
         needed = [required(*_REQUIREMENTS[each.what], [each]) for each in found if each.level is not FindingLevel.WARN]
-        warnings = [f"{each.says} ({each.fix})" for each in found if each.level is FindingLevel.WARN]
+        warnings = [f"{each.says} (" + each.fix + ")" for each in found if each.level is FindingLevel.WARN]
         plan = self._plan(
             f"{'update' if change.before else 'set up'} {one}: {one.product} with {one.library}",
             change,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
@@ -42,7 +43,7 @@ class IntegrationRecords(Service):
         found = {one.name: one for one in self._read(self.host_named(host))}
         if name not in found:
             why = f"{self.host_named(host)} has {', '.join(found) or 'none'}"
-            raise Conflict(f"no integration {name}", why, "hsmctl integration list")
+            raise Conflict(f"no integration {name}", why, Command("integration list", cluster=None))
         return found[name]
 
     def host_named(self, host: str) -> str:

@@ -9,6 +9,7 @@ from functools import cached_property
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import Finding
@@ -48,7 +49,7 @@ def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Rep
     if connection.context.conveniences.hsms_are_tokens and not token:
         if hsms := connection.replicas(connection.account.only(cluster or None)):
             return hsms
-        raise Conflict("no HSM available", "the cluster has no HSM", "hsmctl hsm add")
+        raise Conflict("no HSM available", "the cluster has no HSM", Command("hsm add", cluster=SAME_CLUSTER))
     known = connection.token_replicas()
     cluster_id = connection.account.only(cluster).cluster_id if cluster else ""
     found = [each for each in known if cluster_id in ("", each.cluster_id)]
@@ -56,7 +57,11 @@ def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Rep
     found = [each for each in found if token in ("", each.name)] or (found if cluster else [])
     names = ", ".join(each.name for each in known)
     if not found:
-        raise Conflict(f"no token {token or f'for {cluster}'}", f"the context has {names}", "hsmctl token list")
+        raise Conflict(
+            f"no token {token or f'for {cluster}'}",
+            f"the context has {names}",
+            Command("token list", cluster=SAME_CLUSTER),
+        )
     if len({each.cluster_id or each.name for each in found}) > 1:
         raise UsageError("cannot choose a token", f"the context has several unrelated tokens: {names}", "--on NAME")
     return (found[0],)
@@ -212,7 +217,7 @@ def _reported(session: CliSession, identity: Identity) -> Sequence[ReportedKey]:
 def _only(key: ServiceKey, reported: Sequence[ReportedKey]) -> str:
     if len(reported) != 1:
         why = f"cloudhsm-cli lists {len(reported)} private keys with its label and id"
-        raise Conflict(f"cannot refer to the key {key.label}", why, "hsmctl key list")
+        raise Conflict(f"cannot refer to the key {key.label}", why, Command("key list", cluster=SAME_CLUSTER))
     return reported[0].reference
 
 

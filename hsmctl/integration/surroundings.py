@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from hsmctl.access.client_setup import ClientSetups
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import Finding, FindingLevel
-from hsmctl.base.text_format import shell_word
 from hsmctl.connection import Connection
 from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules import oracle
@@ -68,7 +68,7 @@ class Surroundings:
             if each.fix
         ]
         if not found:
-            fix = f"install cloudhsm-{component}, then hsmctl client configure {shell_word(one.host)}"
+            fix = f"install cloudhsm-{component}, then " + Command("client configure", one.host, cluster=SAME_CLUSTER)
             wrong.append(bad("client", f"{one.host} has no configuration for {component}", fix))
         if one.product is Product.ORACLE and "version" in found and version_of(found["version"].says) < (5, 6):
             wrong.append(bad("client", "Oracle needs Client SDK 5.6 or later", "update the CloudHSM client"))

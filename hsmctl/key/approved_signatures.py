@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, DeviceError, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals
@@ -72,12 +73,16 @@ class ApprovedSignatures(Service):
             report = only_report(session, key)
             if report.use_quorum is None:
                 why = "cloudhsm-cli does not report its quorum, or the HSMs disagree"
-                raise Conflict(what, why, "hsmctl sync check --via login")
+                raise Conflict(what, why, Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"}))
             needed = approvals(report.use_quorum)
             approvers = key_approvers(report, console.users())
             if len(approvers) < needed:
                 why = f"it needs {needed} approvals; its registered approvers: {', '.join(approvers) or 'none'}"
-                raise Conflict(what, why, "hsmctl quorum register USER --key FILE")
+                raise Conflict(
+                    what,
+                    why,
+                    Command("quorum register", Blank("USER"), cluster=SAME_CLUSTER, options={"--key": Blank("FILE")}),
+                )
             request = ApprovalRequest(
                 cluster_id=replica.cluster_id,
                 service=KEY_USAGE,
@@ -95,7 +100,9 @@ class ApprovedSignatures(Service):
             )
         elif not verified(public_key, signing, signed_input, signature):
             why = "its public key does not verify the signature that cloudhsm-cli returned"
-            raise DeviceError(what, why, "check the version of cloudhsm-cli: hsmctl client check")
+            raise DeviceError(
+                what, why, "check the version of cloudhsm-cli: " + Command("client check", cluster=SAME_CLUSTER)
+            )
         if options.der:
             signature = KeyFormats().der_signature(signature)
         return Signature(

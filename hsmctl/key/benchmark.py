@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.connection import Service
 from hsmctl.key.refusals import check_session_keys
@@ -33,7 +34,11 @@ class KeyBenchmark(Service):
         missing = next((bench for bench in chosen if not bench.offered(facts)), None)
         if missing or not chosen:
             what = f"{missing.name} with {missing.mechanism.name}" if missing else "any benchmark"
-            raise Conflict("cannot run the benchmark", f"{facts.label} does not support {what}", "hsmctl token show")
+            raise Conflict(
+                "cannot run the benchmark",
+                f"{facts.label} does not support {what}",
+                Command("token show", cluster=SAME_CLUSTER),
+            )
         return tuple(chosen)
 
     def measure(

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import cache, partial
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.pem import PemBlock
-from hsmctl.base.text_format import shell_word
 from hsmctl.connection import Service
 from hsmctl.key.io.certificates import (
     certificate_facts,
@@ -210,7 +210,12 @@ class KeyCertificates(Service):
             key = find_one(token, name, (ObjectClass.CERTIFICATE, ObjectClass.PRIVATE), replica.name)
             if key.identity.object_class is ObjectClass.CERTIFICATE:
                 return KeyFormats().public(key, token.objects.values(key), encoding)
-            stored = self.stored_for(replica, token, key, f"hsmctl key cert import FILE --key {shell_word(name.text)}")
+            stored = self.stored_for(
+                replica,
+                token,
+                key,
+                Command("key cert import", Blank("FILE"), cluster=SAME_CLUSTER, options={"--key": name.text}),
+            )
             der = bytes(self.own_certificate(token, key, stored).template["value"])
             return der if encoding == "der" else PemBlock("CERTIFICATE", der).pem
 

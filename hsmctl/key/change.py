@@ -11,10 +11,10 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from hsmctl.aws.cluster import Backup
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed, Grade, Ok, Outcome
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Reader, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -133,12 +133,16 @@ class KeyChange(Service):
         for key in chosen:
             disable = DISABLE_INSTEAD
             if len(chosen) == 1:
-                disable = f"hsmctl key disable {shell_word(label_naming(key, keys) or uri(key))}"
+                disable = Command("key disable", label_naming(key, keys) or uri(key), cluster=SAME_CLUSTER)
             preconditions.append(self._disabled_long_enough(key, name(key), disabled(key), disable, waiver_reason))
         warnings = (
             *self._backup_warnings(scope, keys, chosen),
             *import_warnings(records, chosen),
-            _unchanged_halves(other_halves(chosen, keys), "not deleted", lambda key: f"delete {shell_word(uri(key))}"),
+            _unchanged_halves(
+                other_halves(chosen, keys),
+                "not deleted",
+                lambda key: Command("key delete", uri(key), cluster=SAME_CLUSTER),
+            ),
         )
         return self.make_plan(f"delete {_count_or_name(chosen)}", scope, replica, steps, tuple(preconditions), warnings)
 
@@ -153,7 +157,9 @@ class KeyChange(Service):
         usable = [key for key in chosen if key.attributes & {*USES}]
         if not usable:
             raise Conflict(
-                f"cannot disable {_count_or_name(chosen)}", "no permitted uses are left", "hsmctl key list -o wide"
+                f"cannot disable {_count_or_name(chosen)}",
+                "no permitted uses are left",
+                Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
             )
         uri = exact_uris(keys)
         name = plan_names(keys)
@@ -168,7 +174,9 @@ class KeyChange(Service):
             for key in usable
         )
         usable_halves = [half for half in other_halves(chosen, keys) if half.attributes & {*USES}]
-        warning = _unchanged_halves(usable_halves, "not disabled", lambda key: f"disable {shell_word(uri(key))}")
+        warning = _unchanged_halves(
+            usable_halves, "not disabled", lambda key: Command("key disable", uri(key), cluster=SAME_CLUSTER)
+        )
         return self._attribute_plan(f"disable {_count_or_name(usable)}", scope, replica, steps, warning)
 
     def plan_enable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
@@ -194,12 +202,15 @@ class KeyChange(Service):
                 raise Conflict(
                     f"cannot enable {key.identity}",
                     why,
-                    f"set each use that it needs: hsmctl key set {shell_word(uri(key))} USE=true",
+                    "set each use that it needs: "
+                    + Command("key set", uri(key), Blank("USE=true"), cluster=SAME_CLUSTER),
                 )
             says = f"enable {key.identity.object_class} {name(key)}: {', '.join(record.uses)}"
             steps.append(change_step(key, token, dict.fromkeys(record.uses, True), says, "enable"))
         disabled_halves = [half for half in other_halves(chosen, keys) if disabled(half)]
-        warning = _unchanged_halves(disabled_halves, "not enabled", lambda key: f"enable {shell_word(uri(key))}")
+        warning = _unchanged_halves(
+            disabled_halves, "not enabled", lambda key: Command("key enable", uri(key), cluster=SAME_CLUSTER)
+        )
         return self._attribute_plan(f"enable {_count_or_name(was_disabled)}", scope, replica, tuple(steps), warning)
 
     def plan_set(
@@ -284,7 +295,7 @@ class KeyChange(Service):
         chosen = tuple(choose(listed.keys))
         if not chosen:
             where = scope.cluster_id or listed.replica.name
-            raise Conflict("no matching key", f"no key on {where} matches", "hsmctl key list")
+            raise Conflict("no matching key", f"no key on {where} matches", Command("key list", cluster=SAME_CLUSTER))
         check_no_backing_key(chosen)
         return listed._replace(chosen=chosen)
 
@@ -346,7 +357,7 @@ class KeyChange(Service):
             )
         why = "this machine has no record that it was disabled"
         problem = f"{name} must be disabled for {days} first"
-        fix = f"add --now REASON, or first: {disable}"
+        fix = "add --now REASON, or first: " + disable
         if disabled:
             since = f"since {disabled.at:%Y-%m-%d %H:%M} UTC"
             still_disabled = not key.attributes & {*USES}
@@ -466,7 +477,7 @@ def _unchanged_halves(halves: Sequence[Key], state: str, command: Callable[[Key]
     half = halves[0].identity
     warning = f"the {HALVES[half.object_class]} key {half} of this pair is {state}; --pair includes it"
     if command:
-        warning += f", or run: hsmctl key {command(halves[0])}"
+        warning += ", or run: " + command(halves[0])
     return warning
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, UsageError
 from hsmctl.base.evidence import Grade
 from hsmctl.base.polling import Wait
@@ -81,7 +82,11 @@ class ClusterAttributes(Service):
             if report is None or report.differing:
                 differing = ", ".join(report.differing) if report else identity
                 what = f"{differing} of {reference}"
-                raise Partial(what, "the new value is not on every HSM", "hsmctl sync check --via login")
+                raise Partial(
+                    what,
+                    "the new value is not on every HSM",
+                    Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"}),
+                )
 
     def _set_with_approvals(
         self, replica: Replica, reference: str, wanted: Mapping[str, Value], bundle: str
@@ -138,7 +143,9 @@ def _key_of_step(listed: Reports, step: Step) -> ReportedKey:
     if len(candidates) == 1 or (candidates and "label" in attributes_of_inputs(step.inputs)):
         return candidates[0]
     raise Conflict(
-        f"{key.identity}", f"cloudhsm-cli lists {len(reports)} keys with its class, id and label", "hsmctl key list"
+        f"{key.identity}",
+        f"cloudhsm-cli lists {len(reports)} keys with its class, id and label",
+        Command("key list", cluster=SAME_CLUSTER),
     )
 
 
@@ -152,10 +159,10 @@ def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:
         holds = False
         why = f"its coverage is {reported.coverage}"
         group = "not on every HSM"
-        fix = "hsmctl sync check --via login"
+        fix = Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"})
     elif reported.manage_quorum is None:
         why = "the HSMs disagree about whether changing it needs approvals"
-        fix = "hsmctl sync check --via login"
+        fix = Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"})
         group = "the HSMs disagree about the quorum"
         holds = False
     what = f"{key.identity} can be changed by its owner"

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.agent.object_reader import usual_encoding
 from hsmctl.base.alarm import alarm, time_limit_error
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError
 from hsmctl.base.pem import from_hex
 from hsmctl.connection import Service
@@ -96,13 +97,19 @@ class ClusterKeys(Service):
         identity = reported_identity(reported[0]) if reported else None
         if identity is None:
             why = f"no key with this key-reference or label is visible to this user on {replica.cluster_id}"
-            raise Conflict(f"no key {name.text}", why, "hsmctl key list -o wide")
+            raise Conflict(
+                f"no key {name.text}", why, Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"})
+            )
         namesakes = [key for key in keys if key.identity == identity]
         matches = [key for key in namesakes if len(namesakes) == 1 or _has_fingerprint(reported[0], key.material)]
         if len(matches) != 1:
             count = len(matches)
             why = f"it is {identity}, and {replica.name} has {count} keys with its class, id, label and fingerprint"
-            raise Conflict(f"cannot find {name.text} over PKCS#11", why, "hsmctl key list -o wide")
+            raise Conflict(
+                f"cannot find {name.text} over PKCS#11",
+                why,
+                Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
+            )
         fingerprint = fingerprints_for_uris(namesakes).get((identity, matches[0].material), "")
         uri = Uri(
             label=identity.label, key_id=identity.key_id, object_class=identity.object_class, fingerprint=fingerprint
@@ -149,7 +156,11 @@ def by_reference(session: CliSession, reference: str) -> ReportedKey:
     """
     reports, _ = session.keys({"key-reference": reference})
     if not reports:
-        raise Conflict(f"no key {reference}", "it was deleted after the plan was made", "hsmctl key list -o wide")
+        raise Conflict(
+            f"no key {reference}",
+            "it was deleted after the plan was made",
+            Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
+        )
     return reports[0]
 
 

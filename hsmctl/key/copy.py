@@ -16,10 +16,10 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Step
@@ -106,7 +106,9 @@ class KeyCopy(Service):
         (target_content, target_inputs) = self._read_end(target, "to")
         chosen = tuple(choose(source_content.keys))
         if not chosen:
-            raise Conflict("no key to copy", f"no key on {source.replica.name} matches", "hsmctl key list")
+            raise Conflict(
+                "no key to copy", f"no key on {source.replica.name} matches", Command("key list", cluster=SAME_CLUSTER)
+            )
         objects = (*chosen, *public_keys_of(chosen, source_content.keys))
         name = plan_names(source_content.keys)
         noun = "objects" if len(objects) > 1 else "object"
@@ -373,7 +375,11 @@ def _find_one(token: Token, key: Key) -> Key:
     identity = key.identity
     matches = token.objects.find(_search_attributes(key))
     if len(matches) != 1:
-        raise Conflict(f"cannot find {identity}", f"{len(matches)} objects match instead of one", "hsmctl key list")
+        raise Conflict(
+            f"cannot find {identity}",
+            f"{len(matches)} objects match instead of one",
+            Command("key list", cluster=SAME_CLUSTER),
+        )
     return matches[0]
 
 
@@ -388,7 +394,7 @@ def _check_free(token: Token, key: Key, target: Replica) -> None:
 
 
 def _list_hint(target: Replica) -> str:
-    return f"hsmctl key list --on {shell_word(target.name)} -o wide"
+    return Command("key list", cluster=None, options={"--on": target.name, "-o": "wide"})
 
 
 def _search_attributes(key: Key) -> dict[str, Value]:

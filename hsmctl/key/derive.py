@@ -8,6 +8,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Sequence
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import DeviceError, UsageError
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
@@ -91,10 +92,10 @@ class KeyDerive(Service):
                 if not facts.offers(mechanism.name):
                     what = f"{replica.name} does not support HKDF"
                     why = explain_missing(facts, [mechanism.name], DERIVES)
-                    raise DeviceError(what, why, "hsmctl token show", ckr=error.ckr) from error
+                    raise DeviceError(what, why, Command("token show", cluster=SAME_CLUSTER), ckr=error.ckr) from error
                 if "derive" not in key.attributes:
                     why = f"the key has no permission to derive ({error.ckr})"
-                    fix = "hsmctl key set KEY derive=true"
+                    fix = Command("key set", Blank("KEY"), "derive=true", cluster=SAME_CLUSTER)
                     raise DeviceError(f"cannot derive with {key.identity}", why, fix, ckr=error.ckr) from error
                 why = f"{key.identity} is sensitive, so the derived secret cannot be read ({error.ckr})"
                 raise DeviceError(

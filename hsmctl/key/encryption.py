@@ -7,6 +7,7 @@ import secrets
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.pem import text_of
 from hsmctl.connection import Service
@@ -122,7 +123,9 @@ class KeyEncryption(Service):
             key = find_one(token, name, _ENCRYPTS, replica.name)
             if key.key_type != "AES" or not key.attributes >= {"encrypt", "decrypt"}:
                 why = "that needs an AES key that may encrypt and decrypt"
-                hint = "create one: hsmctl key generate AES --for data --label NAME"
+                hint = "create one: " + Command(
+                    "key generate", "AES", cluster=SAME_CLUSTER, options={"--for": "data", "--label": Blank("NAME")}
+                )
                 raise UsageError(f"{key.identity} cannot protect data keys", why, hint)
             data_key = secrets.token_bytes(bits // 8)
             output = _use(token, "encrypt", key, data_key, options.gcm(_gcm_iv(token, options)))
@@ -213,9 +216,11 @@ def _whole(parts: Iterable[bytes], options: CipherOptions, most: int) -> bytes:
     data = at_most(parts, most)
     if len(data) > most:
         key = "KEY" if options.algorithm == "aes-gcm" else "AES_KEY"
-        fix = (
-            "use aes-cbc or aes-ctr with a MAC, or encrypt the file locally with a data key: "
-            f"hsmctl key data-key generate {key} --out data.key --plaintext data.plain"
+        fix = "use aes-cbc or aes-ctr with a MAC, or encrypt the file locally with a data key: " + Command(
+            "key data-key generate",
+            key,
+            cluster=SAME_CLUSTER,
+            options={"--out": "data.key", "--plaintext": "data.plain"},
         )
         raise UsageError("the data is too long", f"{options.algorithm} takes at most {most:,} bytes with this key", fix)
     return data

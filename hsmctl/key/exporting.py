@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
 from hsmctl.connection import Service
@@ -86,14 +87,20 @@ class KeyExport(Service):
             reports = matching(key, reports_of(reported_keys(session, key.identity)))
             if len(reports) != 1:
                 why = f"cloudhsm-cli lists {len(reports)} keys with its class, id, label and fingerprint"
-                raise Conflict(f"cannot refer to {key.identity}", why, "hsmctl key list -o wide")
+                raise Conflict(
+                    f"cannot refer to {key.identity}",
+                    why,
+                    Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
+                )
             return key, session.reference_pem(reports[0].reference, encoding).encode()
 
 
 def _exportable(replica: Replica, token: Token, name: KeyName) -> Key:
     key = find_one(token, name, _EXPORTED, replica.name)
     if key.identity.object_class is ObjectClass.SECRET:
-        hint = f"hsmctl key wrap {shell_word(name.text)} --by WRAPPING_KEY --out FILE"
+        hint: str = Command(
+            "key wrap", name.text, cluster=SAME_CLUSTER, options={"--by": Blank("WRAPPING_KEY"), "--out": Blank("FILE")}
+        )
         if "extractable" not in key.attributes:
             hint = "this one is not extractable: use it on the token"
         raise UsageError(f"cannot export {key.identity}", "secret keys can only be exported wrapped", hint)

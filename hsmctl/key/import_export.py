@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, DeviceError, UsageError
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
@@ -123,7 +124,9 @@ class KeyImportExport(Service):
                 raise
             if not any("unwrap" in mechanism.uses for mechanism in token.objects.describe().mechanisms):
                 why = f"it rejects plaintext keys ({error.why}) and has no unwrap mechanism"
-                fix = "import it with the token's own tool, or create a new key: hsmctl key generate TYPE --label NAME"
+                fix = "import it with the token's own tool, or create a new key: " + Command(
+                    "key generate", Blank("TYPE"), cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}
+                )
                 raise DeviceError(f"{replica.name} cannot import the key", why, fix, ckr=error.ckr) from error
         return self._unsealed(replica, token, imported, template, OWNER_ONLY)
 

@@ -14,8 +14,8 @@ from itertools import chain
 from cryptography.hazmat.primitives.serialization import load_der_public_key
 
 from hsmctl.agent.object_reader import usual_encoding
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.text_format import shell_word
 from hsmctl.key.io.certificates import certified_key
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.public_keys import load_public_key, public_values, signed_by
@@ -163,6 +163,10 @@ def named_alike(token: Token, key: Key) -> list[Key]:
 
 def _missing(key: Key) -> Conflict:
     why = "the private key does not expose it, and the token has no matching public key or certificate"
-    same_id = f" --id {key.identity.key_id.hex()}" if key.identity.key_id else ""
-    hint = f"hsmctl key import PUBLIC_KEY_FILE --label {shell_word(text(key.identity.label) or 'NAME')}{same_id}"
+    hint = Command(
+        "key import",
+        Blank("PUBLIC_KEY_FILE"),
+        cluster=SAME_CLUSTER,
+        options={"--label": text(key.identity.label) or Blank("NAME"), "--id": key.identity.key_id.hex()},
+    )
     return Conflict(f"the public key of {key.identity} is missing", why, hint)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.connection import Service
@@ -80,7 +81,7 @@ class Keys(Service):
             except (Conflict, DeviceError, Unreachable) as failed:
                 error = failed
                 if replica.absent:
-                    error = Unreachable(replica.name, replica.absent, "hsmctl hsm list")
+                    error = Unreachable(replica.name, replica.absent, Command("hsm list", cluster=SAME_CLUSTER))
         raise error
 
     def list_or_ask_cli(self, replicas: Sequence[Replica], *, seconds: float) -> Listing:
@@ -153,7 +154,7 @@ class Keys(Service):
             self.journal.append(kind, {"label": spec.label, "error": str(error)})
             if unknown:
                 raise Unreachable(
-                    error.what, f"{error.why}; the key may have been created", "hsmctl key list"
+                    error.what, f"{error.why}; the key may have been created", Command("key list", cluster=SAME_CLUSTER)
                 ) from error
             raise
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, Unreachable, UsageError
-from hsmctl.base.text_format import shell_word
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import ENABLED, find
@@ -42,7 +42,7 @@ class NewKeyAccess(Service):
         """
         if not replica.cluster_id:
             why = f"only CloudHSM shares keys between users, and {replica.name} names no cluster"
-            raise UsageError("cannot share the key", why, "hsmctl token list")
+            raise UsageError("cannot share the key", why, Command("token list", cluster=SAME_CLUSTER))
         if allow_duplicate:
             raise UsageError("--allow-duplicate", "a key that is shared when it is created needs a new name", "omit it")
         owner = self.connection.login(replica).user.lower()
@@ -55,7 +55,8 @@ class NewKeyAccess(Service):
         if not access.has_quorum:
             return ()
         return tuple(
-            f"{name} cannot approve yet: hsmctl quorum register {name} --key FILE"
+            f"{name} cannot approve yet: "
+            + Command("quorum register", name, cluster=SAME_CLUSTER, options={"--key": Blank("FILE")})
             for name in (owner, *access.users)
             if find(users, name).quorum != ENABLED
         )
@@ -94,12 +95,13 @@ class NewKeyAccess(Service):
             with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_console, session):
                 report = _shared(session, only_report(session, key), access.users)
         except HsmctlError as error:
-            users = " ".join(f"--with {user}" for user in access.users)
-            fix = f"hsmctl key share {shell_word(uri_of(key.identity))} {users}"
+            fix: str = Command(
+                "key share", uri_of(key.identity), cluster=SAME_CLUSTER, options={"--with": tuple(access.users)}
+            )
             raise Partial(f"{key.identity} was created, but is not shared", str(error), fix) from error
         if access.has_quorum and (report.use_quorum, report.manage_quorum) != (access.use_quorum, access.manage_quorum):
             why = "cloudhsm-cli reports other values, or none"
-            fix = f"do not use it; see: hsmctl key show {report.reference}"
+            fix = "do not use it; see: " + Command("key show", report.reference, cluster=SAME_CLUSTER)
             raise Partial(f"{key.identity} was created, but its quorum is not confirmed", why, fix)
         return report
 
@@ -111,7 +113,9 @@ class NewKeyAccess(Service):
                 if key.identity == identity:
                     return key
             self.clock.sleep(0.2)
-        raise Unreachable(f"cannot check {identity}", "PKCS#11 does not list the new key", "hsmctl key list")
+        raise Unreachable(
+            f"cannot check {identity}", "PKCS#11 does not list the new key", Command("key list", cluster=SAME_CLUSTER)
+        )
 
 
 def _shared(session: CliSession, key: ReportedKey, users: Sequence[str]) -> ReportedKey:

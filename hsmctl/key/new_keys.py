@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.rights import as_words, excess_rights, rights_of_spec
@@ -16,7 +17,7 @@ from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, KeySpec, ObjectClass
 from hsmctl.token.rules.replica import Replica
 
-_REMOVE = "do not use it; hsmctl key list shows it"
+_REMOVE = "do not use it; " + Command("key list", cluster=SAME_CLUSTER) + " shows it"
 
 
 def narrowed(token: Token, key: Key, wanted: Mapping[str, object], *, delete: bool = True) -> Key:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.cloudhsm import PKCS1_IN_FIPS
@@ -20,11 +21,12 @@ _WRONG_DATA = ("CKR_ENCRYPTED_DATA_", "CKR_AEAD_DECRYPT_FAILED", "CKR_WRAPPED_KE
 _OAEP = ("RSA_PKCS_OAEP", "RSA_AES_KEY_WRAP")
 _RARE_WRAPS = ("AES_GCM", "RSA_AES_KEY_WRAP")
 _ON_CLOUDHSM = {
-    KeyKind.ED25519: "Ed25519 needs SDK 5.18 and a cluster of hsm2m.medium in NON_FIPS mode: hsmctl cluster show",
+    KeyKind.ED25519: "Ed25519 needs SDK 5.18 and a cluster of hsm2m.medium in NON_FIPS mode: "
+    + Command("cluster show", cluster=SAME_CLUSTER),
     KeyKind.ML_DSA: "ML-DSA needs SDK 5.18 and hsm2m.medium; try: cloudhsm-cli key generate-asymmetric-pair ml-dsa",
 }
 _NO_CURVE = ("CKR_CURVE_NOT_SUPPORTED", "CKR_DOMAIN_PARAMS_INVALID")
-_CURVES = "hsmctl token doctor tests each curve"
+_CURVES = Command("token doctor", cluster=SAME_CLUSTER) + " tests each curve"
 _Cause = tuple[str, str]
 """Why, and the next step."""
 
@@ -71,7 +73,7 @@ def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> 
         if not uses:
             return (
                 f"the key has no permission to {use}, or for any other use",
-                "if it was disabled: hsmctl key enable KEY",
+                "if it was disabled: " + Command("key enable", Blank("KEY"), cluster=SAME_CLUSTER),
             )
         return (
             f"the key has no permission to {use}, only to {uses}",
@@ -103,8 +105,13 @@ def _other_key(key: Key, use: str) -> str:
             continue
         for purpose in purposes_of(kind):
             if any(use in uses for uses in attributes_for(kind, purpose).values()):
-                return f"use a key for this purpose: hsmctl key generate {key.key_type} --for {purpose} --label NAME"
-    return "use a key for this purpose: hsmctl key list"
+                return "use a key for this purpose: " + Command(
+                    "key generate",
+                    key.key_type,
+                    cluster=SAME_CLUSTER,
+                    options={"--for": purpose, "--label": Blank("NAME")},
+                )
+    return "use a key for this purpose: " + Command("key list", cluster=SAME_CLUSTER)
 
 
 def _refused_parameters(facts: TokenFacts, use: str, mechanism: Mechanism) -> _Cause | None:
@@ -112,7 +119,9 @@ def _refused_parameters(facts: TokenFacts, use: str, mechanism: Mechanism) -> _C
     other_mask = mechanism.mgf not in ("", mechanism.hash)
     local_padding = "; or keep the options and add --local-padding" if use.endswith("crypt") else ""
     if not facts.offers(name) and not facts.offers(f"CLOUDHSM_{name}"):
-        return f"the token does not support the mechanism {name}", "list the supported mechanisms: hsmctl token show"
+        return f"the token does not support the mechanism {name}", "list the supported mechanisms: " + Command(
+            "token show", cluster=SAME_CLUSTER
+        )
     if name in _OAEP and facts.is_softhsm:
         return "SoftHSM supports OAEP only with sha1 and without a label", f"--hash sha1{local_padding}"
     if other_mask:
@@ -125,7 +134,7 @@ def _refused_parameters(facts: TokenFacts, use: str, mechanism: Mechanism) -> _C
             parameters += " and a label"
         return (
             f"the token does not support OAEP with {parameters}",
-            f"hsmctl token doctor shows which --hash works{local_padding}",
+            Command("token doctor", cluster=SAME_CLUSTER) + f" shows which --hash works{local_padding}",
         )
     if name == "AES_GCM":
         parameters = f"an IV of {len(mechanism.iv) or 12} bytes with a tag of {mechanism.tag_bits} bits"
@@ -148,7 +157,7 @@ def check_session_keys(facts: TokenFacts, what: str) -> None:
     """Raise Conflict if the token cannot hold the temporary keys of a test."""
     if facts.library.startswith("tpm2-software"):
         why = "tpm2-pkcs11 has no session keys, and hsmctl does not store keys for a test"
-        raise Conflict(what, why, "hsmctl token show lists its mechanisms")
+        raise Conflict(what, why, Command("token show", cluster=SAME_CLUSTER) + " lists its mechanisms")
 
 
 def generate_or_explain(replica: Replica, token: Token, spec: KeySpec) -> tuple[Key, ...]:
@@ -181,7 +190,9 @@ def explain_unsupported_type(replica: Replica, token: Token, kind: KeyKind | Non
     facts = token.objects.describe()
     if kind is KeyKind.ED25519 and facts.is_cloudhsm:
         why = f"CloudHSM cannot import Ed25519 keys ({error.ckr})"
-        hint = "create one there: hsmctl key generate ED25519 --label NAME"
+        hint = "create one there: " + Command(
+            "key generate", "ED25519", cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}
+        )
         raise DeviceError(f"{replica.name} does not accept {kind} keys", why, hint, ckr=error.ckr) from error
     if kind is KeyKind.EC and error.ckr in _NO_CURVE:
         why = f"it does not support the key's curve ({error.ckr})"
@@ -189,7 +200,9 @@ def explain_unsupported_type(replica: Replica, token: Token, kind: KeyKind | Non
     if kind is None or any(facts.offers(name) for name in MAKES[kind]):
         return
     why = f"{explain_missing(facts, MAKES[kind], GENERATES)} ({error.ckr})"
-    raise DeviceError(f"{replica.name} does not accept {kind} keys", why, "hsmctl token show", ckr=error.ckr) from error
+    raise DeviceError(
+        f"{replica.name} does not accept {kind} keys", why, Command("token show", cluster=SAME_CLUSTER), ckr=error.ckr
+    ) from error
 
 
 @contextmanager
@@ -206,7 +219,9 @@ def explained_storage(replica: Replica, token: Token, object_class: ObjectClass)
         if not is_certificate or not token.objects.describe().is_cloudhsm:
             raise
         why = "certificate storage is disabled, full (60 certificates) or throttled (one write per second)"
-        fix = "configure-pkcs11 --enable-certificate-storage (hsm2m.medium only); hsmctl key cert list"
+        fix = "configure-pkcs11 --enable-certificate-storage (hsm2m.medium only); " + Command(
+            "key cert list", cluster=SAME_CLUSTER
+        )
         raise DeviceError(
             f"{replica.name} did not store the certificate", f"{why} ({error.ckr})", fix, ckr=error.ckr
         ) from error

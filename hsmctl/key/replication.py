@@ -13,10 +13,11 @@ from enum import StrEnum
 from functools import partial
 from typing import TYPE_CHECKING
 
+from hsmctl.base.command import SAME_CLUSTER, Advice, Command, parts_of
 from hsmctl.base.errors import Conflict, Partial, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind
-from hsmctl.base.text_format import counted, shell_word, some
+from hsmctl.base.text_format import counted, some
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
@@ -48,10 +49,11 @@ class CloneAction(StrEnum):
     COMPARE_CLONE = "compare-clone"
 
 
-class KeyLeftOut(str):
+class KeyLeftOut(Advice):
     """A warning about a key that the clone will still lack, or hold differently."""
 
-    __slots__ = ()
+    def __init__(self, text: str) -> None:
+        self.parts = parts_of(text)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -80,7 +82,9 @@ class KeyReplication(Service):
             Conflict: No key matches, or the client host is not configured for both clusters.
         """
         if route.source == route.clone:
-            raise UsageError("cannot replicate", f"--from and --to both mean {route.source}", "hsmctl cluster list")
+            raise UsageError(
+                "cannot replicate", f"--from and --to both mean {route.source}", Command("cluster list", cluster=None)
+            )
         source = self._content(route, route.source)
         clone = self._content(route, route.clone)
         user = self._login(route, route.source).user.lower()
@@ -89,7 +93,9 @@ class KeyReplication(Service):
         if choose:
             chosen = rules.chosen_keys(visible, choose)
         if choose and not chosen:
-            raise Conflict("no key to copy", f"no key on {route.source} matches", "hsmctl key list")
+            raise Conflict(
+                "no key to copy", f"no key on {route.source} matches", Command("key list", cluster=SAME_CLUSTER)
+            )
         lacking = [key for key in chosen if not rules.is_replicated(key, clone)]
         blocked = rules.obstacles(lacking, source, clone)
         keys = [key for key in lacking if key.reference not in blocked]
@@ -202,7 +208,7 @@ class KeyReplication(Service):
             entry.cluster for entry in self.context.tokens
         }
         if readable:
-            results["next"] = f"hsmctl sync diff {shell_word(route.source)} {shell_word(route.clone)}"
+            results["next"] = Command("sync diff", route.source, route.clone, cluster=None)
         return results
 
     def _content(self, route: Replication, cluster_id: str) -> ClusterContent:
@@ -289,7 +295,7 @@ class KeyReplication(Service):
 def _left_out(blocked: Mapping[str, Precondition], source: ClusterContent, user: str) -> list[str]:
     """Warnings about the keys that a replication of all keys does not bring to the clone."""
     warnings: list[str] = [
-        KeyLeftOut(f"left out {key_name(source.keys[reference])}: {obstacle.why}; {obstacle.fix}")
+        KeyLeftOut(f"left out {key_name(source.keys[reference])}: {obstacle.why}; " + obstacle.fix)
         for reference, obstacle in blocked.items()
     ]
     crypto_users = {name for name, account in source.users.items() if account.role == Role.CRYPTO_USER}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Partial
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Runner
@@ -90,7 +91,7 @@ class ReplicationCheck(Service):
             what = f"not every HSM of {cluster_id} lists the copied keys"
             present_on = ", ".join(created.seen_on) or "none"
             why = f"present on {present_on}; timed out waiting for {', '.join(created.missing_on)}"
-            raise Partial(what, why, f"hsmctl sync check {cluster_id}")
+            raise Partial(what, why, Command("sync check", cluster=cluster_id))
         # Being listed is a report by the HSM, not a proof.
         results = {"seen_on": f"{', '.join(created.seen_on)} (reported)"}
         coverage = created.coverage
@@ -110,5 +111,9 @@ def _find_keys(wanted: Sequence[Identity], keys: Sequence[Key], replica: Replica
     new_keys = tuple(key for key in keys if key.identity in wanted)
     missing = {*wanted} - {key.identity for key in new_keys}
     if missing:
-        raise Conflict(f"{missing.pop()} no longer exists", f"{replica.name} does not list it", "hsmctl key list")
+        raise Conflict(
+            f"{missing.pop()} no longer exists",
+            f"{replica.name} does not list it",
+            Command("key list", cluster=SAME_CLUSTER),
+        )
     return new_keys

@@ -10,6 +10,7 @@ import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings_hints import ADD_CLIENT, SET_TOKEN_CLUSTER
@@ -137,7 +138,9 @@ class KeyRotation(Service):
                 disabling, steps=(*steps, *last_steps), preconditions=(*preconditions, *disabling.preconditions)
             )
         else:
-            warning = f"the old key is not changed. When all programs use {label}: hsmctl key disable {old_name}"
+            warning = f"the old key is not changed. When all programs use {label}: " + Command(
+                "key disable", old_name, cluster=SAME_CLUSTER
+            )
             if access.wanted.has_quorum:
                 warning += " --bundle approve.json"
             plan = self.use(KeyChange).make_plan("", scope, replica, steps, preconditions, (warning,))
@@ -249,7 +252,11 @@ class KeyRotation(Service):
             old = by_reference(session, inputs.old_reference)
             new_keys, _ = session.keys({"class": old.object_class, "id": f"0x{inputs.new_id}"})
         if not new_keys:
-            raise Conflict("the new key no longer exists", "cloudhsm-cli does not list it", "hsmctl key list")
+            raise Conflict(
+                "the new key no longer exists",
+                "cloudhsm-cli does not list it",
+                Command("key list", cluster=SAME_CLUSTER),
+            )
         return still_same_users(planned, old, new_keys[0])
 
     def _make(self, step: Step, results: StepResults) -> Wait[StepResults]:
@@ -358,7 +365,10 @@ def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
         algorithm = key.algorithm if kind else key.key_type
         why = f"hsmctl cannot create {algorithm} keys"
         raise Conflict(
-            f"cannot rotate {key.identity}", why, "create another type of key: hsmctl key generate TYPE --label NAME"
+            f"cannot rotate {key.identity}",
+            why,
+            "create another type of key: "
+            + Command("key generate", Blank("TYPE"), cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}),
         )
     return KeySpec(
         kind=kind,

@@ -6,9 +6,10 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Partial, UsageError
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import counted, printable, shell_word
+from hsmctl.base.text_format import counted, printable
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
@@ -49,13 +50,17 @@ class KeyShare(Service):
         """
         if scope.cluster_id is None:
             why = f"only CloudHSM shares keys between users, and {scope.replicas[0].name} names no cluster"
-            raise UsageError(f"cannot {wanted.verb} keys", why, "hsmctl token list")
+            raise UsageError(f"cannot {wanted.verb} keys", why, Command("token list", cluster=SAME_CLUSTER))
         replica, token, _, chosen = self.use(KeyChange).chosen(scope, choose, seconds)
         owner = self.connection.login(replica).user.lower()
         shareable = [key for key in chosen if key.identity.object_class is not ObjectClass.PUBLIC]
         if not shareable:
             why = "every crypto user can use every public key"
-            raise Conflict(f"cannot {wanted.verb} a public key", why, "name a private or secret key: hsmctl key list")
+            raise Conflict(
+                f"cannot {wanted.verb} a public key",
+                why,
+                "name a private or secret key: " + Command("key list", cluster=SAME_CLUSTER),
+            )
         with self.use(ClusterKeys).session(replica, seconds) as (console, session):
             users = console.users()
             connected = len(console.hsms())
@@ -88,7 +93,7 @@ class KeyShare(Service):
             problem=f"{host} is not connected to all {active} ACTIVE HSMs",
             holds=connected >= active,
             why=f"connected to {connected}",
-            fix=f"hsmctl client check {shell_word(host)}",
+            fix=Command("client check", host, cluster=SAME_CLUSTER),
         )
 
     def _run(self, step: Step, results: StepResults) -> Wait[StepResults]:
@@ -159,7 +164,11 @@ def _only_one(key: Key, listed: Reports) -> ReportedKey:
     reports = matching(key, listed)
     if len(reports) != 1:
         why = f"cloudhsm-cli lists {len(reports)} keys with its class, id and label"
-        raise Conflict(f"cannot find {key.identity.object_class} {key.identity}", why, "hsmctl key list -o wide")
+        raise Conflict(
+            f"cannot find {key.identity.object_class} {key.identity}",
+            why,
+            Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
+        )
     return reports[0]
 
 

@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.connection import Service
 from hsmctl.key.io.claims import claim
@@ -164,7 +165,7 @@ def aes_key_wrap(facts: TokenFacts) -> Mechanism:
     raise Conflict(
         f"{facts.label} cannot wrap keys with AES",
         "it does not support AES key wrap with padding (RFC 5649)",
-        "hsmctl token show",
+        Command("token show", cluster=SAME_CLUSTER),
     )
 
 
@@ -190,7 +191,9 @@ def by_token_name(facts: TokenFacts, mechanism: Mechanism) -> Mechanism:
         else:
             why = "it does not support the mechanism AES_GCM"
 
-        fix = "--algorithm aes-kwp" if any(map(facts.offers, KEY_WRAPS)) else "hsmctl token show"
+        fix = (
+            "--algorithm aes-kwp" if any(map(facts.offers, KEY_WRAPS)) else Command("token show", cluster=SAME_CLUSTER)
+        )
         raise Conflict(f"{facts.label} cannot wrap keys with AES-GCM", why, fix)
     return mechanism
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import instant
@@ -189,7 +190,11 @@ class KmsImport(Service):
         public = yield from self.use(KmsKeys).when_visible(self.use(AwsKmsKeys).public_key, step, found)
         if public.hex() != PublicKeyInputs.of(step.inputs).public:
             why = "its public key differs from the one on the token with the same label and id"
-            raise OperationFailed(f"KMS key {key_id}", why, f"hsmctl kms key disable {key_id}; hsmctl key lint")
+            raise OperationFailed(
+                f"KMS key {key_id}",
+                why,
+                Command("kms key disable", key_id, cluster=None) + "; " + Command("key lint", cluster=SAME_CLUSTER),
+            )
         return {"public_key": "the same in KMS and on the token"}
 
 
@@ -237,4 +242,8 @@ def _unchanged(token: Token, shown: Key) -> Key:
     for key in _same_name(token, shown):
         if (key.identity, key.material) == (shown.identity, shown.material):
             return key
-    raise Conflict(str(shown.identity), "the key on the token has changed since the plan was made", "hsmctl key list")
+    raise Conflict(
+        str(shown.identity),
+        "the key on the token has changed since the plan was made",
+        Command("key list", cluster=SAME_CLUSTER),
+    )

@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.access.admins import Admins
 from hsmctl.aws.key_store import KeyStore
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each_within
@@ -43,7 +44,7 @@ class KmsKeyReader(Service):
         key = self._kms.describe(reference)
         if key is None:
             why = f"this account has none in {self.plane.region}"
-            raise Conflict(f"no KMS key {reference}", why, "hsmctl kms key list")
+            raise Conflict(f"no KMS key {reference}", why, Command("kms key list", cluster=None))
         if reference.startswith("alias/"):
             return replace(key, aliases=(reference,))
         return key

@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from hsmctl.aws.errors import KmsStateRefusal
 from hsmctl.aws.key_store import KeyStore
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.polling import Wait, until
@@ -44,10 +45,6 @@ _VISIBLE = timedelta(minutes=5)
 """How long to wait until KMS shows a change; its answers are eventually consistent."""
 _STALE = timedelta(seconds=20)
 """How long a refusal about a key that an earlier command changed may be out of date."""
-_NEXT: Mapping[str, str] = {
-    KmsKeyState.PENDING_DELETION: "hsmctl kms key undelete {}",
-    KmsKeyState.PENDING_IMPORT: "hsmctl kms key import --from KEY --into {} --expires WHEN",
-}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -100,7 +97,7 @@ def check_state(key: KmsKey, verb: str, *allowed: KmsKeyState) -> None:
         why = "it is neither in a CloudHSM key store nor imported"
         raise Conflict(f"cannot {verb} {key.name}", why, "use the AWS CLI or console for this key")
     if key.state not in allowed:
-        hint = _NEXT.get(key.state, "hsmctl kms key list").format(key.name)
+        hint = _next_command(key)
         raise Conflict(f"cannot {verb} {key.name}", f"its state is {key.state}", hint)
 
 
@@ -170,14 +167,14 @@ class KmsKeys(Service):
             key,
             replace(step, effect=Effect.DESTROY, preconditions=must),
             "after that, the KMS key cannot be recovered, not even from a backup or a copy of the key material",
-            f"to cancel before then: hsmctl kms key undelete {key.name}",
+            "to cancel before then: " + Command("kms key undelete", key.name, cluster=None),
         )
 
     def undelete(self, key: KmsKey) -> Plan:
         """Cancel the deletion of a key."""
         check_state(key, "undelete", KmsKeyState.PENDING_DELETION)
         step = _step(KmsAction.UNDELETE_KMS_KEY, f"cancel the deletion of {key.name}", "CancelKeyDeletion")
-        return self._plan(key, step, f"the key stays disabled: hsmctl kms key enable {key.name}")
+        return self._plan(key, step, "the key stays disabled: " + Command("kms key enable", key.name, cluster=None))
 
     def runners(self) -> Mapping[str, Runner]:
         """The runner of each action."""
@@ -303,7 +300,17 @@ def _unusable(key: KmsKey) -> Precondition:
         problem=f"{key.name} is not disabled",
         holds=key.state in (KmsKeyState.DISABLED, KmsKeyState.PENDING_IMPORT),
         why=f"its state is {key.state}",
-        fix=f"hsmctl kms key disable {key.name}, so remaining users notice; or add --now REASON",
+        fix=Command("kms key disable", key.name, cluster=None) + ", so remaining users notice; or add --now REASON",
         waiver="--now",
         inputs=KmsKeyInputs(kms_key_id=key.arn).stored(),
     )
+
+
+def _next_command(key: KmsKey) -> Command:
+    """The command that takes a key out of its state."""
+    if key.state == KmsKeyState.PENDING_DELETION:
+        return Command("kms key undelete", key.name, cluster=None)
+    if key.state == KmsKeyState.PENDING_IMPORT:
+        options = {"--from": Blank("KEY"), "--into": key.name, "--expires": Blank("WHEN")}
+        return Command("kms key import", cluster=SAME_CLUSTER, options=options)
+    return Command("kms key list", cluster=None)

@@ -9,6 +9,7 @@ from typing import Any
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.key_store import KeyStore
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.evidence import Grade
 from hsmctl.base.fanout import each_within
@@ -90,13 +91,21 @@ class StoreChecks(Service):
     def needs_other_cluster(self, store: KeyStore, why: str) -> Precondition:
         """The unmet requirement of a usable cluster, with the commands that restore its newest backup."""
         backup = newest_ready(self.use(Backups).usable(store.cluster_id), store.cluster_id)
-        restore = f"hsmctl cluster create --from-backup {backup.backup_id if backup else 'ID'} --subnet ID --subnet ID"
+        restore = Command(
+            "cluster create",
+            cluster=None,
+            options={"--from-backup": backup.backup_id if backup else "ID", "--subnet": (Blank("ID"), Blank("ID"))},
+        )
         return Precondition(
             what=f"KMS can use {store.cluster_id}",
             problem=f"KMS cannot use {store.cluster_id}",
             holds=False,
             why=why if backup else f"{why}; this region has no READY backup of it, or only ones that failed a drill",
-            fix=f"{restore}; hsmctl hsm add NEW --count 2; {store_command('repair', store)} --to-cluster NEW",
+            fix=restore
+            + "; "
+            + Command("hsm add", cluster=Blank("NEW"), options={"--count": "2"})
+            + "; "
+            + store_command("repair", store).changed(options={"--to-cluster": Blank("NEW")}),
         )
 
     def _users(self, cluster: Cluster, host: str | None) -> KmsUserFacts:

@@ -20,10 +20,11 @@ from hsmctl.access.password_sharing import PasswordSharing
 from hsmctl.access.passwords import FROM_CONTEXT, Passwords, new_password
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.secret import Prompt, PromptKind, Secret
-from hsmctl.base.text_format import instant, shell_word
+from hsmctl.base.text_format import instant
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
@@ -163,7 +164,7 @@ class KeyStores(Service):
 
     def disconnect(self, store: KeyStore) -> Plan:
         """Disconnect a key store; raises Conflict if it is disconnected."""
-        has_state(store, CONNECTED, CONNECTING, FAILED, fix="hsmctl kms store list").check()
+        has_state(store, CONNECTED, CONNECTING, FAILED, fix=Command("kms store list", cluster=None)).check()
         title = f"disconnect key store {store.name}"
         return self._plan(title, store.cluster_id, disconnect_steps(store), (), self._no_outage(store))
 
@@ -203,7 +204,8 @@ class KeyStores(Service):
         empty = replace(
             empty,
             problem="the key store still has KMS keys",
-            fix="hsmctl kms key delete KEY for each, then wait until KMS has deleted them",
+            fix=Command("kms key delete", Blank("KEY"), cluster=None)
+            + " for each, then wait until KMS has deleted them",
         )
         stays = f"{store.cluster_id}, its HSMs, its backups and the user kmsuser are kept"
         plan = self._plan(f"delete key store {store.name}", None, (delete_step(store),), (empty,))
@@ -286,7 +288,7 @@ class KeyStores(Service):
         try:
             ready = self.use(ChangePreconditions).preconditions(access, ChangeEffects(service=QuorumTopic.USER))
         except HsmctlError as error:
-            fix = f"{error.hint}; or set the password yourself and add --ask-password"
+            fix = error.hint + "; or set the password yourself and add --ask-password"
             ready = (
                 Precondition(
                     what="a client host can change kmsuser",
@@ -334,7 +336,7 @@ class KeyStores(Service):
         """The new cluster is a clone of the old one, and its backup is younger than all keys, as far as both exist."""
         if old := self._checks.cluster(store):
             what = f"{to.cluster_id} is a clone of {old.cluster_id}"
-            fix = f"hsmctl backup list {old.cluster_id}"
+            fix: str = Command("backup list", cluster=old.cluster_id)
             yield Precondition(
                 what=what,
                 problem=f"{to.cluster_id} is not a clone of {old.cluster_id}",
@@ -513,10 +515,12 @@ def _waivable(required: Sequence[Precondition]) -> tuple[Precondition, ...]:
 
 def _repair_warnings(code: str, to: Cluster | None) -> Iterator[str]:
     if code:
-        advice = f"; first {KEY_STORE_ERRORS[code].repair}" if code in _BY_HAND else ""
-        yield f"the last connection failed with {cause(code)}{advice}"
+        advice = "; first " + KEY_STORE_ERRORS[code].repair if code in _BY_HAND else ""
+        yield f"the last connection failed with {cause(code)}" + advice
     if to:
-        yield f"only keys that {to.cluster_id} holds will work; afterwards run: hsmctl kms key list --compare"
+        yield f"only keys that {to.cluster_id} holds will work; afterwards run: " + Command(
+            "kms key list", cluster=None, options={"--compare": True}
+        )
 
 
 def login_step(access: AdminAccess) -> Step:
@@ -603,4 +607,4 @@ def repeat(_: Step, __: StepResults) -> None:
 
 
 def _new_store(name: str, store_id: str) -> StepResults:
-    return {"key_store_id": store_id, "next": f"hsmctl kms store connect {shell_word(name)}"}
+    return {"key_store_id": store_id, "next": Command("kms store connect", name, cluster=None)}

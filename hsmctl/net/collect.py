@@ -12,6 +12,7 @@ from dataclasses import asdict, dataclass, replace
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_clients import client_hint
@@ -178,7 +179,7 @@ def _selected_hsm(cluster: Cluster, hsm_id: str | None) -> Hsm:
         raise Conflict(
             f"no {hsm_id or 'HSM'} in {cluster.cluster_id}",
             f"its HSMs are {', '.join(hsm.hsm_id for hsm in cluster.hsms) or 'none'}",
-            f"hsmctl hsm list {cluster.cluster_id}",
+            Command("hsm list", cluster=cluster.cluster_id),
         )
     return matching_hsms[0]
 

@@ -12,6 +12,7 @@ from typing import Any
 
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import each
@@ -237,7 +238,9 @@ class PostureChecks(Service):
         hsms = tuple(log.streams(cluster_id, since))
         found = in_batches(self.connection, hsms, lambda hsm: log.entries(cluster_id, hsm, since, now))
         if any(each.unreadable and not each.entries for each in found):
-            raise Conflict(f"audit log of {cluster_id}", "its format is not known", f"hsmctl timeline {cluster_id}")
+            raise Conflict(
+                f"audit log of {cluster_id}", "its format is not known", Command("timeline", cluster=cluster_id)
+            )
         return {hsm: each.entries for hsm, each in zip(hsms, found, strict=True)}
 
     @property
@@ -303,7 +306,7 @@ class PostureChecks(Service):
             raise Conflict(
                 f"keys of {cluster.cluster_id}",
                 why,
-                toml_hint("run hsmctl key lint, or store the password", "password"),
+                toml_hint("run " + Command("key lint", cluster=SAME_CLUSTER) + ", or store the password", "password"),
             )
         listing = self.use(Keys).list(mine, seconds=_KEY_SECONDS)
         return self.use(KeyLinter).judge(listing, mine, LintOptions())

@@ -9,6 +9,7 @@ from functools import partial
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.metrics import Sample
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.setting_repairs import stored_login_hint
@@ -81,7 +82,7 @@ class Capacities(Service):
         read = partial(self.use(AwsMetrics).samples, cluster.cluster_id, ids, name)
         now = [used(values[-1].value) for values in read(_NOW).values() if values] if ids else []
         if not now:
-            raise Unreachable(f"CloudWatch has no recent {name}", hint=f"hsmctl status {cluster.cluster_id}")
+            raise Unreachable(f"CloudWatch has no recent {name}", hint=Command("status", cluster=cluster.cluster_id))
         past = (Sample(each.at, used(each.value)) for values in read(_PAST).values() for each in values)
         return int(max(now)), by_day(past)
 

@@ -9,8 +9,9 @@ from __future__ import annotations
 from contextlib import suppress
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import counted
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Service
 from hsmctl.host.io.cli_console import CliConsole
@@ -114,7 +115,7 @@ def _index_of(state: ClientState, source: str) -> int:
     ids = [each.cluster_id for each in _configured(state)]
     if source not in ids and len(ids) != 1:
         why = "a drill takes the customer CA and the client certificate from the configuration of cloudhsm-cli"
-        hint = f"hsmctl client configure {shell_word(state.host)}, or choose another --client"
+        hint = Command("client configure", state.host, cluster=SAME_CLUSTER) + ", or choose another --client"
         raise Conflict(f"{source} is not configured on {state.host}", why, hint)
     if source in ids:
         return ids.index(source)

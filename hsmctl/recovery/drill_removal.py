@@ -12,6 +12,7 @@ from functools import partial
 
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.polling import Wait, until
 from hsmctl.change.operations import Runner
@@ -29,7 +30,7 @@ from hsmctl.recovery.rules.drill_steps import DrillInputs
 from hsmctl.status.rules.drill_leftovers import TAG, own_backups
 
 _LIMIT = timedelta(hours=1)
-_KEEP = "to keep it: hsmctl operation abandon ID --reason TEXT"
+_KEEP = "to keep it: " + Command("operation abandon", Blank("ID"), cluster=None, options={"--reason": Blank("TEXT")})
 
 Attempt = Callable[[DrillInputs, str], str]
 """Deletes what it can of a cluster, and returns what is still there; empty when it is done."""

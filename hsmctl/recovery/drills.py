@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from hsmctl.aws.cluster import Backup, Cluster
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.text_format import counted, instant, lasting
@@ -88,7 +89,11 @@ class Drills(Service):
         plane = self.plane
         for backup in ready_backups(plane.backups(), cluster_id):
             return backup
-        raise Conflict(f"no backup of {cluster_id}", f"none is READY in {plane.region}", "hsmctl backup list")
+        raise Conflict(
+            f"no backup of {cluster_id}",
+            f"none is READY in {plane.region}",
+            Command("backup list", cluster=SAME_CLUSTER),
+        )
 
     def plan_drill(self, backup: Backup, options: DrillOptions) -> Plan:
         """Restore a backup into a temporary cluster, compare it with a manifest, and delete the cluster.
@@ -137,7 +142,9 @@ class Drills(Service):
         every = leftovers(plane.clusters(), plane.backups(), self.connection.operations.all())
         chosen = [each for each in every if cluster_id in (None, each.cluster_id)]
         if not every:
-            raise Conflict("nothing to delete", f"no leftovers of a drill in {plane.region}", "hsmctl cluster list")
+            raise Conflict(
+                "nothing to delete", f"no leftovers of a drill in {plane.region}", Command("cluster list", cluster=None)
+            )
         if len(chosen) != 1:
             names = ", ".join(each.cluster_id for each in every)
             raise Conflict(cluster_id or "recovery clean", f"the temporary clusters are {names}", "give one of them")
@@ -229,7 +236,9 @@ class Drills(Service):
         """The recorded result of the drill with this step."""
         found = self._result_of(step)
         if found is None:
-            raise OperationFailed("the drill has no result", "its record in the journal is damaged", "hsmctl doctor")
+            raise OperationFailed(
+                "the drill has no result", "its record in the journal is damaged", Command("doctor", cluster=None)
+            )
         return found
 
     def _result_of(self, step: Step) -> DrillResult | None:
@@ -373,7 +382,9 @@ def _begun(step: Step, temporary: str, now: datetime) -> DrillResult:
         manifest=compared.manifest,
         manifest_sha256=compared.sha256,
         at=now,
-        fix=f"hsmctl backup drill --backup {older}" if older else "repeat the drill after the next backup",
+        fix=Command("backup drill", cluster=SAME_CLUSTER, options={"--backup": older})
+        if older
+        else "repeat the drill after the next backup",
     )
 
 

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.settings_hints import ADD_CRYPTO_USER
 from hsmctl.connection import Connection, Service
@@ -77,7 +78,10 @@ class Manifests(Service):
         """The last manifest before a backup, else the first after it."""
         kept = self.kept(cluster_id)
         if not kept:
-            hint = f"hsmctl recovery manifest {cluster_id} --sign KEY, or give --manifest FILE"
+            hint = (
+                Command("recovery manifest", cluster=cluster_id, options={"--sign": Blank("KEY")})
+                + ", or give --manifest FILE"
+            )
             raise Conflict(f"no manifest of {cluster_id}", "a drill needs one to compare the backup with", hint)
         return kept[max((at for at in kept if at <= backup_at), default=min(kept))]
 
@@ -99,7 +103,7 @@ class Manifests(Service):
 def _manifest(report: CoverageReport, now: datetime) -> Manifest:
     seen = report.evidence
     if against := _unhealthy(report):
-        hint = f"hsmctl sync check {seen.cluster_id} --via login"
+        hint = Command("sync check", cluster=seen.cluster_id, options={"--via": "login"})
         raise Conflict(f"cannot sign a manifest: {seen.cluster_id} could not be confirmed healthy", against, hint)
     keys = key_entries(seen.keys or ())
     return Manifest(

@@ -10,6 +10,7 @@ from datetime import datetime
 from typing import TypeVar
 
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
@@ -21,7 +22,9 @@ T = TypeVar("T")
 PAUSE_SECONDS = 10.0
 """A bucket that did not answer is not asked for this long, so that a command waits for it only once."""
 _OFFLINE_UNTIL = "offline until"
-_OFFLINE_HINT = "in an emergency tell your team, then: hsmctl team offline --reason TEXT"
+_OFFLINE_HINT = "in an emergency tell your team, then: " + Command(
+    "team offline", cluster=None, options={"--reason": Blank("TEXT")}
+)
 _BATCH = 200
 _BATCH_SECONDS = 120.0
 
@@ -35,7 +38,7 @@ class BucketFailed(HsmctlError):
         why = re.sub(r'(https?://[^/"]+)[^"\s]*', r"\1", str(cause))  # the SDK names the whole request
         hint = cause.hint
         if _silent(cause):
-            hint = f"{cause.hint or 'try again'}; {_OFFLINE_HINT}"
+            hint = (cause.hint or "try again") + "; " + _OFFLINE_HINT
         super().__init__(f"shared state {url}", why, hint)
         self.exit_code = cause.exit_code
 

@@ -12,6 +12,7 @@ from hashlib import sha256
 from threading import RLock
 from typing import Any
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.state.bucket_access import BucketAccess
 from hsmctl.state.io.s3_bucket import BucketObject
@@ -171,7 +172,7 @@ class EntryLog:
             self._copy.keep(objects)
 
     def _damaged(self, why: str) -> Conflict:
-        return Conflict(f"the journal in {self._bucket.url} is damaged", why, "hsmctl journal verify")
+        return Conflict(f"the journal in {self._bucket.url} is damaged", why, Command("journal verify", cluster=None))
 
 
 def _chain_of(objects: Mapping[str, BucketObject]) -> Chain:

@@ -11,8 +11,9 @@ from secrets import token_hex
 from threading import Event, Lock, Thread
 
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.base.text_format import age, lasting, shell_word
+from hsmctl.base.text_format import age, lasting
 from hsmctl.change.storage import Locks
 from hsmctl.state.bucket_access import BucketAccess
 from hsmctl.state.io.s3_bucket import BucketObject
@@ -80,7 +81,9 @@ class HeldLease:
         """The version of the stored lease, if this process may replace it."""
         there = parse_lease(found.body) if found else None
         if self._version and (there is None or there.ended or there.lease_id != self._lease.lease_id):
-            raise Conflict(f"the lock on {self._target} was lost", self._how_lost(there), "hsmctl team status")
+            raise Conflict(
+                f"the lock on {self._target} was lost", self._how_lost(there), Command("team status", cluster=None)
+            )
         # Another lease of this machine belongs to a dead process: a living one would hold the machine's own lock.
         if found and there and there.valid(found.age) and there.machine != self._lease.machine:
             raise self._busy(there, found)
@@ -94,11 +97,11 @@ class HeldLease:
         return f"{there} has taken it"
 
     def _busy(self, there: Lease, found: BucketObject) -> Conflict:
-        unlock = f"hsmctl team unlock {shell_word(self._target)} --reason TEXT"
+        unlock = Command("team unlock", self._target, cluster=None, options={"--reason": Blank("TEXT")})
         return Conflict(
             f"{self._target} is being changed",
             f"by {there} for {age(self._clock.now(), there.since)}, last seen {lasting(found.age)} ago",
-            f"wait (the lock expires {lasting(LIFE)} after its process stops), or break it: {unlock}",
+            f"wait (the lock expires {lasting(LIFE)} after its process stops), or break it: " + unlock,
         )
 
 
@@ -170,11 +173,15 @@ class SharedLocks:
         """
         found = self.bucket.get(lease_key(name))
         if found is None or (lease := parse_lease(found.body)).ended:
-            raise Conflict(f"{name} is not locked", "there is no lock to break", "hsmctl team status")
+            raise Conflict(f"{name} is not locked", "there is no lock to break", Command("team status", cluster=None))
         self.journal.append("lock-break", {"cluster": name, "holder": str(lease), "reason": reason})
         broken = replace(lease, ended=f"broken by {self._new_lease()}: {reason}")
         if not self.bucket.put(lease_key(name), broken.encoded(), found.version):
-            raise Conflict(f"the lock on {name} was not broken", "its holder has just renewed it", "hsmctl team status")
+            raise Conflict(
+                f"the lock on {name} was not broken",
+                "its holder has just renewed it",
+                Command("team status", cluster=None),
+            )
         return self._lock(name, found)
 
     def _new_lease(self) -> Lease:

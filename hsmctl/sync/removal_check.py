@@ -7,6 +7,7 @@ from dataclasses import replace
 from itertools import count
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Command, joined
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.text_format import counted
@@ -192,14 +193,16 @@ class _Search:
         checks = self._service.use(ReplicaCliChecks)
         self._obstacle = self._failure
         if not self._lists_keys:
-            self._obstacle = "that needs a client host and a stored password, or hsmctl sync check --via each-hsm"
+            self._obstacle = "that needs a client host and a stored password, or " + Command(
+                "sync check", cluster=SAME_CLUSTER, options={"--via": "each-hsm"}
+            )
         try:
             if Topic.USERS in topics and evidence.users is not None:
                 self._users_by_hsm = checks.users(self._cluster, seconds=_SECONDS)
             if Topic.KEYS in topics and not self._obstacle:
                 checks.check(self._cluster, seconds=_SECONDS, absent_users=self._typed_users)
         except HsmctlError as error:
-            self._obstacle = ": ".join(filter(None, (str(error), error.hint)))
+            self._obstacle = joined(": ", (str(error), error.hint))
 
     def _is_shown(self, problem: OpenProblem, report: CoverageReport) -> bool:
         if self._users_by_hsm and problem.finding.subject.topic is Topic.USERS:
@@ -228,7 +231,9 @@ class _Search:
         if self._lists_keys:
             return report.checked.removesuffix(".")
         unchecked = "keys" if report.evidence.users is not None else "users and keys"
-        return f"{unchecked} were not checked now, which needs a stored login and a client host; run hsmctl sync check"
+        return f"{unchecked} were not checked now, which needs a stored login and a client host; run " + Command(
+            "sync check", cluster=SAME_CLUSTER
+        )
 
 
 def _reference(finding: Finding) -> str:

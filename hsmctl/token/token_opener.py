@@ -11,6 +11,7 @@ from functools import cache
 from typing import TypeVar
 
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
 from hsmctl.token.io.agent_tokens import Token, Tokens
 from hsmctl.token.login import Login
@@ -104,13 +105,13 @@ class TokenOpener:
             if error.ckr not in LOST:
                 raise
             why = f"it lost two sessions in a row ({error.ckr})"
-            fix = f"hsmctl token list; hsmctl explain {error.ckr}"
+            fix = Command("token list", cluster=SAME_CLUSTER) + f"; hsmctl explain {error.ckr}"
             raise Unreachable(f"no answer from {replica.name}", why, fix) from error
 
 
 def no_hsm_error() -> Conflict:
     """The error for a cluster without a replica to ask."""
-    return Conflict("no HSM available", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
+    return Conflict("no HSM available", "the cluster has no ACTIVE HSM", Command("hsm list", cluster=SAME_CLUSTER))
 
 
 def time_share(deadline: float, clock: Clock, others: int) -> float:
@@ -138,7 +139,7 @@ def explain_unsupported(token: Token, what: str, wanted: Sequence[str], instead:
         if error.ckr not in UNSUPPORTED:
             raise
         why = f"{explain_missing(token.objects.describe(), wanted, instead)} ({error.ckr})"
-        raise DeviceError(what, why, "hsmctl token show", ckr=error.ckr) from error
+        raise DeviceError(what, why, Command("token show", cluster=SAME_CLUSTER), ckr=error.ckr) from error
 
 
 def permanent_identity(replica: Replica, token: Token) -> str:

@@ -20,6 +20,7 @@ from hsmctl.screens.state.arming import Arming
 from hsmctl.screens.state.background_threads import call, stream
 from hsmctl.screens.state.fleet_state import FleetState
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.conveniences import Conveniences
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.settings import ContextKind
@@ -453,7 +454,9 @@ class ContextSession:
             return self.connection.token_replicas()
         replicas = self.connection.replicas(cluster)
         if not replicas:
-            raise Conflict("the keys cannot be read", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
+            raise Conflict(
+                "the keys cannot be read", "the cluster has no ACTIVE HSM", Command("hsm list", cluster=SAME_CLUSTER)
+            )
         return replicas
 
     def _is_due(self, cluster: Cluster) -> bool:

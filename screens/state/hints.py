@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import re
-
+from hsmctl.base.command import Command, commands_in
 from hsmctl.base.errors import HsmctlError, TimedOut
 from hsmctl.base.fix import Fix
 
@@ -47,14 +46,14 @@ UI_NAMES = {
     "user unlock": "unlock",
 }
 """Commands of the UI by the shell command that does the same."""
-_ABOUT_AN_HSM = ("hsm remove", "hsm replace")
-_SUGGESTED = (*_ABOUT_AN_HSM, "cluster init", "hsm add", "hsm list", "timeline")
+_SUGGESTED = ("hsm remove", "hsm replace", "hsm add", "hsm list", "timeline")
 
 
 def ui_hint(hint: str) -> str:
     """Add the UI's commands to a hint that names shell commands."""
-    named = re.findall(rf"hsmctl (?:--lab )?({'|'.join(UI_NAMES)})\b", hint)
-    here = ", ".join(dict.fromkeys(f":{UI_NAMES[name]}" for name in named))
+    verbs = [command.verb for command in commands_in(hint)]
+    names = (name for verb in verbs for path, name in UI_NAMES.items() if f"{verb} ".startswith(f"{path} "))
+    here = ", ".join(dict.fromkeys(f":{name}" for name in names))
     if here:
         return f"{hint} (here {here})"
     return hint
@@ -62,28 +61,21 @@ def ui_hint(hint: str) -> str:
 
 def ui_line(fix: Fix) -> str:
     """Return what to type after `:` for a suggestion that a command of the UI carries out; else nothing."""
-    words = fix.command.split()[1:]
-    if _has_options(fix):
+    command = fix.command
+    if not isinstance(command, Command) or command.options:  # the UI's short command would drop them
         return ""
-    for path in _SUGGESTED:
-        if words[: len(path.split())] == path.split():
-            hsm = ""
-            if path in _ABOUT_AN_HSM:
-                hsm = words[2]
-            return f"{UI_NAMES[path]} {hsm}".strip()
+    if command.verb.startswith("cluster init "):
+        return UI_NAMES["cluster init"]
+    if command.verb in _SUGGESTED and len(command.arguments) <= 1:
+        return " ".join((UI_NAMES[command.verb], *command.arguments))
     return ""
-
-
-def _has_options(fix: Fix) -> bool:
-    """Return whether the command has options that the UI's short command would drop."""
-    return any(word.startswith("--") and word != "--cluster" for word in fix.command.split())
 
 
 def next_step_text(fix: Fix) -> str:
     """Return what to do about a problem."""
     if fix.says and (line := ui_line(fix)):
         return f"{fix.says} (:{line})"
-    if fix.says and fix.command.startswith("hsmctl hsm add "):  # a plain :add would lack its options
+    if fix.says and isinstance(fix.command, Command) and fix.command.verb == "hsm add":  # :add would lack its options
         return f"{fix.says} (press f)"
     return ui_hint(str(fix)) or "press r to read it again"
 

@@ -15,6 +15,7 @@ from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.state.sync_check import SyncCheck
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import Severity
 from hsmctl.base.marks import Mark
@@ -168,7 +169,9 @@ def list_keys(connection: Connection, cluster: Cluster, check: SyncCheck) -> Lis
     candidates = [replica for replica in replicas if replica.cluster_id == cluster.cluster_id]
     candidates = candidates or [replica for replica in replicas if not replica.cluster_id]
     if not candidates:
-        raise Conflict("the keys cannot be read", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
+        raise Conflict(
+            "the keys cannot be read", "the cluster has no ACTIVE HSM", Command("hsm list", cluster=SAME_CLUSTER)
+        )
     return connection.use(Keys).list_or_ask_cli(
         sorted(candidates, key=lambda replica: replica.name in troubled), seconds=_LISTING_SECONDS
     )

@@ -6,12 +6,13 @@ from typing import TYPE_CHECKING
 
 from hsmctl.screens.state.fleet_state import FleetState
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Unreachable
 
 if TYPE_CHECKING:
     from hsmctl.connection import Connection
 
-LAB_STOPPED = Unreachable("the lab is stopped", "its keys and faults are kept", "hsmctl lab up")
+LAB_STOPPED = Unreachable("the lab is stopped", "its keys and faults are kept", Command("lab up", cluster=None))
 
 
 def is_lab_stopped(connection: Connection) -> bool:

@@ -32,6 +32,7 @@ from hsmctl.screens.widgets.table import Table
 from textual import on
 from textual.app import ComposeResult
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, UsageError
 
 if TYPE_CHECKING:
@@ -338,7 +339,10 @@ class BaseScreen(DataScreen):
             self.hsmctl_app.check_tokens(token.session, options)
 
     def _refuse_check(self, error: HsmctlError) -> None:
-        self.warn(f"{error}; {error.hint.replace('hsmctl sync check --deep', ':check --deep')}")
+        hint = error.hint
+        if isinstance(hint, Command) and hint.verb == "sync check":
+            hint = " ".join((":check", *hint.known_words))
+        self.warn(f"{error}; {hint}")
 
     @on(HandedOver)
     async def _handed_over(self, event: HandedOver) -> None:

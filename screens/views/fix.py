@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING, NamedTuple
 from hsmctl.screens.state import command_list as commands
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.command import ArgumentKind, UiCommand
+from hsmctl.screens.state.command import ArgumentKind
 from hsmctl.screens.state.hints import error_text, ui_line
 from hsmctl.screens.state.stopped_lab import LAB_STOPPED, start_lab
 from hsmctl.screens.views.unavailable_command import OWN_WAYS, read_line, why_refused
 
+from hsmctl.base.command import Blank, Command, begins_with_aws, option_values, parts_of
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.fix import Fix, leading_command
+from hsmctl.base.fix import Fix
 
 if TYPE_CHECKING:
     from hsmctl.screens.views.command_runner import CommandRunner
@@ -36,8 +37,6 @@ _TITLES: Mapping[str, str] = {
 }
 """What the UI's own ways do."""
 _LAB_START_SECONDS = 180.0
-_DEEPER = ("cluster init", "kms key", "kms store", "user mfa")
-"""Commands with a third word. The tree of commands would know, but drawing a problem must not import it."""
 
 
 class FixAction(NamedTuple):
@@ -56,58 +55,51 @@ def fix_action(fix: Fix) -> FixAction | None:
     """Return what `f` does with a fix; None if it has no command."""
     if line := ui_line(fix):
         return FixAction(capital(line), line)
-    shell_line = fix.command or leading_command(fix.says)
-    if not shell_line:
-        return _of_hint(fix.says)
-    line = shell_line.removeprefix("hsmctl ").removeprefix("--lab ")
-    for path, command in OWN_WAYS.items():
-        if f"{line} ".startswith(f"{path} "):
-            title = _TITLES[path]
-            if fix.title and command is commands.CHECK:
-                title = fix.title
-            own_line = f"{command.name} {_argument(command, line.removeprefix(path))}".strip()
-            return FixAction(title, own_line, client=_client_of(line))
-    return FixAction(fix.title or command_title(line), line, fix.command or fix.says)
+    text = fix.command or fix.says
+    suggested = parts_of(text)[0]
+    if not isinstance(suggested, Command):
+        return _of_hint(text)
+    command = OWN_WAYS.get(suggested.verb)
+    if command is None:
+        return FixAction(fix.title or command_title(suggested), form_line(suggested), text)
+    title = _TITLES[suggested.verb]
+    if fix.title and command is commands.CHECK:
+        title = fix.title
+    argument = suggested.arguments[0] if command is commands.RESUME else _known_value(suggested, "--reason")
+    return FixAction(title, f"{command.name} {argument}".strip(), client=_known_value(suggested, "--client"))
+
+
+def fix_title(fix: Fix) -> str:
+    """Return what `f` does with a fix; empty if it has no command."""
+    action = fix_action(fix)
+    return action.title if action else ""
+
+
+def form_line(command: Command) -> str:
+    """Return the line that opens the command's form. What the command leaves blank is left for the form to ask."""
+    return f"{command.verb} {shlex.join(command.known_words)}".strip()
 
 
 def _of_hint(hint: str) -> FixAction | None:
     """Return the action for a hint that names a command of the UI, or is a command of the AWS CLI."""
     if match := re.search(r"(?<!\S):([a-z_]+)", hint):
         return FixAction(capital(match[1].replace("_", " ")), match[1])
-    if hint.startswith("aws "):
+    if begins_with_aws(hint):
         return FixAction("Copy the command", copied=hint)
     return None
 
 
-def command_title(line: str) -> str:
+def command_title(command: Command) -> str:
     """Return what a shell command does: as a rule the title of its form."""
     from hsmctl.app.form_labels import form_title
 
-    for path, title in _TITLES.items():
-        if f"{line} ".startswith(f"{path} "):
-            return title
-    words = line.split()
-    if " ".join(words[:2]) in _DEEPER:
-        return form_title(words[:3])
-    return form_title(words[:2])
+    return _TITLES.get(command.verb) or form_title(command.verb.split())
 
 
-def _client_of(line: str) -> str:
-    """Return the client that a shell command names; empty if none."""
-    if match := re.search(r"--client ('[^']*'|\S+)", line):
-        return match[1].strip("'")
-    return ""
-
-
-def _argument(command: UiCommand, rest: str) -> str:
-    """Return the one argument that the UI's own command takes: a reason, or an operation."""
-    if command is commands.RESUME:
-        return next(iter(rest.split()), "")
-    if "--reason " not in rest:
-        return ""
-    words = shlex.split(rest)
-    reason = words[words.index("--reason") + 1]
-    return "" if reason == "REASON" else reason
+def _known_value(command: Command, option: str) -> str:
+    """Return the value of an option; empty if it is missing or blank."""
+    values = option_values(command.options.get(option, ""))
+    return next((value for value in values if not isinstance(value, Blank)), "")
 
 
 async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction) -> None:

@@ -11,7 +11,7 @@ from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import COPY, FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.views.base_screen import BaseScreen
-from hsmctl.screens.views.finding_fix import finding_fix, fix_title
+from hsmctl.screens.views.fix import fix_title
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
@@ -126,7 +126,7 @@ class IntegrationScreen(BaseScreen):
         if checked := self.integrations.current:
             for finding in checked.worst_first:
                 if finding.fix:
-                    return finding_fix(finding.fix)
+                    return Fix.of_hint(finding.fix)
         return NO_FIX
 
     def form_values(self, form: Form) -> FieldValues | None:

@@ -13,7 +13,7 @@ from hsmctl.screens.state.command_list import COPY, FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.views.base_screen import BaseScreen
-from hsmctl.screens.views.finding_fix import finding_fix, fix_title
+from hsmctl.screens.views.fix import fix_title
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
@@ -219,7 +219,7 @@ class KmsScreen(BaseScreen):
         """The fix of the selected key store or key."""
         line = self.lines.current
         if line:
-            return finding_fix(line.fix)
+            return Fix.of_hint(line.fix)
         return NO_FIX
 
     def form_values(self, form: Form) -> FieldValues | None:

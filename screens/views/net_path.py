@@ -20,6 +20,7 @@ from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, s
 from hsmctl.screens.widgets.tinted import tinted
 from textual.geometry import Size
 
+from hsmctl.base.command import begins_with_aws
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
@@ -313,7 +314,7 @@ def _labelled(label: str, text: str, text_role: TextRole, width: int) -> list[Sp
 
 def _fix(fix: str, width: int) -> list[Spans]:
     """Show a fix; a command is wrapped as in a shell."""
-    if not fix.startswith("aws "):
+    if not begins_with_aws(fix):
         return _labelled("Fix", ui_hint(fix), TextRole.ACCENT, width)
     # NUL stands for the space between an option and its value, so that no line ends there.
     *first, last = _labelled("Fix", re.sub(r"(--[\w-]+) (?!-)", "\\1\0", fix), TextRole.ACCENT, width - 2)

@@ -12,7 +12,7 @@ from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import COPY, FILTER, FIX, OPEN, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.finding_fix import finding_fix, fix_title
+from hsmctl.screens.views.fix import fix_title
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
@@ -110,7 +110,7 @@ class PostureScreen(ClusterBaseScreen):
         """The fix of the selected rule."""
         result = self.rules.current
         if result:
-            return finding_fix(next(_fixes(result), ""))
+            return Fix.of_hint(next(_fixes(result), ""))
         return NO_FIX
 
     async def _ask(self) -> PostureReport:

@@ -14,7 +14,7 @@ from hsmctl.screens.state.command_list import FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.views.backups import DRILL
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.finding_fix import finding_fix, fix_title
+from hsmctl.screens.views.fix import fix_title
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading
@@ -147,7 +147,7 @@ class RecoveryScreen(ClusterBaseScreen):
         """The fix of the selected statement."""
         row = self.rows.current
         if row:
-            return finding_fix(row.finding.fix)
+            return Fix.of_hint(row.finding.fix)
         return NO_FIX
 
     def on_mount(self) -> None:

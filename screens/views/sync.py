@@ -42,6 +42,7 @@ from textual.geometry import Size
 
 from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix
 from hsmctl.base.home_paths import at_home
@@ -86,7 +87,9 @@ REPORTS = (
         available=about_cluster
     ),
 )
-_CHECK_AGAIN = NextStep(StepAction.CHECK, "Check again", "A passed check clears the problem.", "hsmctl sync check")
+_CHECK_AGAIN = NextStep(
+    StepAction.CHECK, "Check again", "A passed check clears the problem.", Command("sync check", cluster=SAME_CLUSTER)
+)
 _KEEP = "Do not delete any copy of the key, and do not recreate it."
 _MOST_NAMES = 600
 """More names than fit into the largest panel."""

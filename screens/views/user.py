@@ -37,10 +37,11 @@ from hsmctl.access.quorum import Quorums, QuorumState
 from hsmctl.access.user import UserAccounts, Users
 from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import counted
 from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, approvers_level, largest
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import APPLIANCE, FULL, HsmUser, Trouble
@@ -263,7 +264,7 @@ class UserScreen(ClusterBaseScreen):
             return super().selected_fix
         trouble = user.troubles[0]
         repair = "user unlock" if trouble is Trouble.LOCKED else trouble.repair
-        return Fix(command=f"hsmctl {repair} {shell_word(user.name)}")
+        return Fix(command=Command(repair, user.name, cluster=SAME_CLUSTER))
 
     @property
     def selected_id(self) -> str | None:

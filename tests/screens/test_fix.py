@@ -6,6 +6,7 @@ from hsmctl.screens.views.command_form import typed_values
 from hsmctl.screens.views.fix import fix_action
 from hsmctl.screens.views.unavailable_command import read_line, why_refused
 from support.screens.stage import opened
+from support.suggested_commands import parsed
 from support.world import CLUSTER, HSMS
 
 from hsmctl.app import forms
@@ -54,7 +55,7 @@ async def test_every_fix_is_understood() -> None:
         await stage.press("enter")
         screen = stage.app.current_screen
         for text in (*FORMS, *OWN):
-            fix = fix_action(Fix.of_hint(f"hsmctl {text}"))
+            fix = fix_action(Fix.of_hint(parsed(text)))
             assert fix
             command, arguments = read_line(fix.line, screen.commands, screen)
             assert command, text

@@ -26,6 +26,7 @@ from textual.events import Key, MouseScrollDown
 from hsmctl.access.passwords import Passwords
 from hsmctl.app.forms import form
 from hsmctl.aws.metrics import Sample
+from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.lab_client.values import LabFault
@@ -136,7 +137,7 @@ def test_other_arguments_are_refused_and_not_ignored(text):
 def test_hints_name_commands_that_exist():
     assert set(UI_NAMES.values()) <= {command.name for _, command in commands_by_screen()}
     assert all(form(path.split()) for path in UI_NAMES if path not in ("cluster init", "lab fault"))
-    assert ui_hint("hsmctl sync hold release c").endswith("(here :release)")
+    assert ui_hint(Command("sync hold release", cluster="c")).endswith("(here :release)")
 
 
 def test_a_plot_keeps_peaks_and_shows_no_missing_value_as_zero():

@@ -11,6 +11,7 @@ from hsmctl.screens.views.registry import commands_by_screen
 from hsmctl.screens.widgets.wait_window import WaitWindow
 from support.screens.operation_world import BEGUN, with_operation
 from support.screens.stage import Stage, staged
+from support.suggested_commands import parsed
 from support.world import CLUSTER, HSMS, World
 
 from hsmctl.base.fix import Fix
@@ -74,7 +75,7 @@ async def test_no_fix(tmp_path: Path) -> None:
             stage.app.go("cluster", stage.app.session.fleet.cluster(CLUSTER))
             await stage.settle()
             screen = stage.app.current_screen
-            await open_fix(screen, screen.runner, fix_action(Fix(command=f"hsmctl {line}")))
+            await open_fix(screen, screen.runner, fix_action(Fix(command=parsed(line))))
             await stage.sees(shown, "esc cancel")
             await _close(stage)
             assert _state(world) == before, line

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 from hsmctl.screens.state.plan_offer import PlanOffer
-from hsmctl.screens.views.plan_fixes import suggested_command
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
 from hsmctl.screens.widgets.plan_text import cost_lines
 from support.screens.stage import opened, staged
@@ -133,20 +132,6 @@ async def test_a_plan_is_checked_again_with_a_key(tmp_path: Path) -> None:
         connection.use(ClusterHolds).release(CLUSTER, "they agree")
         await stage.pilot.press("r")
         await stage.sees("Checked again: all checks passed", "to confirm")
-
-
-@pytest.mark.parametrize(
-    ("hint", "command"),
-    [
-        ("hsmctl sync hold release c --reason TEXT", "hsmctl sync hold release c"),
-        ("add --now REASON, or first: hsmctl key disable 'a b'", "hsmctl key disable 'a b'"),
-        ("add an HSM first (hsmctl hsm add c), or --allow-outage REASON", "hsmctl hsm add c"),
-        ("change it on one of the clusters; hsmctl never overwrites a key", ""),
-        ("fix what hsmctl sync check reports", ""),
-    ],
-)
-def test_only_a_command_that_is_offered_is_a_fix(hint, command) -> None:
-    assert suggested_command(hint) == command
 
 
 async def test_a_plan_is_not_applied_after_the_ten_minutes_have_ended(tmp_path: Path) -> None:

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 
 import click
 
 from hsmctl.access.client_setup import OTHER_CLUSTER, CertificatePaths, ClientSetups
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.base.settings_hints import ADD_CLIENT
-from hsmctl.base.text_format import counted, shell_word, some
+from hsmctl.base.text_format import counted, some
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
@@ -120,8 +121,6 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
         else:
             checked |= {Subject(Topic.CLIENT, name), Subject(Topic.ADDRESSES, name)}
             rows += map(_row, outcome.value)
-    if cluster:
-        rows = [_naming_cluster(row, target.cluster_id) for row in rows]
     sorted_rows = tuple(sorted(rows, key=lambda row: names.index(row.host)))
     document = ClientCheck(
         cluster_id=target.cluster_id,
@@ -280,7 +279,7 @@ def _selected(session: Session, name: str | None) -> Cluster:
 
 def _check_selection(verb_name: str, hosts: Sequence[str], *, all_hosts: bool) -> None:
     if bool(hosts) == all_hosts:
-        raise UsageError(f"client {verb_name}", "give either host names or --all", "hsmctl client list")
+        raise UsageError(f"client {verb_name}", "give either host names or --all", Command("client list", cluster=None))
 
 
 def _plan_for_hosts(
@@ -342,16 +341,6 @@ def _row(finding: ClientFinding) -> FindingRow:
     )
 
 
-def _naming_cluster(row: FindingRow, cluster_id: str) -> FindingRow:
-    """The row with the cluster in the commands of its fix; among several clusters they do not guess."""
-    if row.fix is None or "--cluster" in row.fix:
-        return row
-    fix = row.fix.replace("hsmctl net probe --", f"hsmctl net probe {cluster_id} --")
-    for command in _covered_by_fix(row.host):
-        fix = fix.replace(command, f"{command} --cluster {cluster_id}")
-    return replace(row, fix=fix)
-
-
 def _unreadable_row(name: str, failed: Failed) -> FindingRow:
     """A host that could not be read. It never counts as correctly configured."""
     says = str(failed.error)
@@ -383,10 +372,9 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
         yield from table(columns, rows, wide=page.wide, width=page.width)
     yield from dict.fromkeys(f"fix: {row.fix}" for row in rows if row.fix)
     yield from dict.fromkeys(
-        f"to fix all of these: hsmctl client fix {shell_word(row.host)}{option}"
+        "to fix all of these: " + Command("client fix", row.host, cluster=document.cluster_id)
         for row in rows
-        for option in ("", f" --cluster {document.cluster_id}")
-        if any(row.fix == f"{command}{option}" for command in _covered_by_fix(row.host))
+        if _is_covered_by_fix(row.fix)
     )
     tested_hosts = {row.host for row in document.findings if row.what in ("connection", "reached", OTHER_CLUSTER)}
     untested_hosts = dict.fromkeys(row.host for row in document.findings if row.host not in tested_hosts)
@@ -397,9 +385,9 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
         yield document.sync_check
 
 
-def _covered_by_fix(host: str) -> tuple[str, ...]:
-    """The commands that `client fix` replaces."""
-    return f"hsmctl client configure {shell_word(host)}", f"hsmctl client install-ca {shell_word(host)}"
+def _is_covered_by_fix(fix: str | None) -> bool:
+    """Whether `client fix` does what this fix does."""
+    return isinstance(fix, Command) and fix.verb in ("client configure", "client install-ca") and not fix.options
 
 
 def _summary(document: ClientCheck) -> str:
@@ -468,5 +456,4 @@ CHECK: View[ClientCheck] = View(
     names=_host_names,
     items=lambda document: document.findings,
     check=_verdict,
-    advises=True,
 )

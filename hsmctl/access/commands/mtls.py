@@ -10,6 +10,7 @@ import click
 
 from hsmctl.access.commands.quorum import client_option
 from hsmctl.access.mtls import MutualTls
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.evidence import Grade
 from hsmctl.base.marks import Mark
@@ -159,7 +160,9 @@ def _sources(session: Session, cluster_id: str) -> Precondition:
         problem="hosts other than the registered clients may reach the HSMs",
         holds=False,
         grade=Grade.INFERRED,
-        fix="list the sources (hsmctl net exposure) and register them as clients, or add --allow-sources REASON",
+        fix="list the sources ("
+        + Command("net exposure", cluster=SAME_CLUSTER)
+        + ") and register them as clients, or add --allow-sources REASON",
         waiver="--allow-sources",
     )
     try:
@@ -201,7 +204,9 @@ def _certificate_cell(row: ShowsRow) -> str:
 
 def _lines(document: MtlsStatus, page: Page) -> Iterator[str]:
     if not document.anchors:
-        yield "No trust anchor is registered. To set up mTLS: hsmctl mtls register FILE"
+        yield "No trust anchor is registered. To set up mTLS: " + Command(
+            "mtls register", Blank("FILE"), cluster=SAME_CLUSTER
+        )
     anchor_columns: tuple[Column[AnchorRow], ...] = (
         Column(title="", cell=_anchor_glyph),
         Column(title="ANCHOR", cell=lambda row: row.reference),
@@ -225,5 +230,4 @@ STATUS: View[MtlsStatus] = View(
     lines=_lines,
     names=lambda document: [row.reference for row in document.anchors],
     items=lambda document: document.anchors,
-    advises=True,
 )

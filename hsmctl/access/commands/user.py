@@ -10,7 +10,7 @@ import click
 from hsmctl.access.commands.quorum import KEY, client_option
 from hsmctl.access.passwords import SINK_HELP
 from hsmctl.access.user import UserAccounts, Users
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.cli.admin_options import AdminOptions, through
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME
@@ -269,7 +269,7 @@ def _lines(user_list: UserList, page: Page) -> Iterator[str]:
             continue
         first_trouble = Trouble(row.troubles[0])
         if first_trouble is not Trouble.UNKNOWN:
-            yield f"fix: hsmctl {first_trouble.repair} {shell_word(row.name)}"
+            yield "fix: " + Command(first_trouble.repair, row.name, cluster=SAME_CLUSTER)
 
 
 LIST: View[UserList] = View(

@@ -10,6 +10,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError, reason
 from hsmctl.base.pem import read_certificates
 from hsmctl.host.rules.mtls import MAX_ANCHOR_BYTES
@@ -59,7 +60,11 @@ class ClientCertificates:
         """
         parsed_certificate = _parse(certificate, "client certificate")
         if not any(_is_issued_by(parsed_certificate, anchor) for anchor in anchors):
-            raise Conflict("client certificate", "it was not issued by a registered trust anchor", "hsmctl mtls status")
+            raise Conflict(
+                "client certificate",
+                "it was not issued by a registered trust anchor",
+                Command("mtls status", cluster=SAME_CLUSTER),
+            )
         if parsed_certificate.not_valid_after_utc < until:
             raise Conflict(
                 "client certificate",

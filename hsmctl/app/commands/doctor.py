@@ -19,6 +19,7 @@ import click
 from hsmctl import __version__
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.mfa_codes import MFA_CODES
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.extras import install_command, packages, system_install_command
 from hsmctl.base.findings import FindingLevel
@@ -133,7 +134,13 @@ def _tested(session: Session, name: str | None) -> tuple[Cluster | None, Mapping
             session.out.say(f"warning: {warning}")
     usable = [each for each in clusters if each.active_hsms and each.state is ClusterState.ACTIVE]
     if not usable:
-        return None, {"all": Tested(FindingLevel.UNKNOWN, "not tested: no ACTIVE cluster has an HSM", "hsmctl status")}
+        return None, {
+            "all": Tested(
+                FindingLevel.UNKNOWN,
+                "not tested: no ACTIVE cluster has an HSM",
+                Command("status", cluster=SAME_CLUSTER),
+            )
+        }
     if len(usable) > 1:
         session.out.say(f"Testing {usable[0].cluster_id}, 1 of {len(usable)} clusters (choose another with --cluster)")
     seconds = float(str(session.typed.get("timeout", _USUAL_SECONDS))) - session.age() - _SECONDS_TO_PRINT

@@ -10,6 +10,7 @@ import click
 
 from hsmctl.app.left_behind import LeftBehind, left_behind_lines
 from hsmctl.app.plans import leaves_behind, playbook_of
+from hsmctl.base.command import Command
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, clipped, instant
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
@@ -230,7 +231,7 @@ def _show_lines(shown: OperationShown, page: Page) -> Iterator[str]:
         yield from left_behind_lines(shown.left_behind)
     if _state(row) == OperationState.OPEN:
         yield ""
-        yield f"resume it with: hsmctl operation resume {row.operation_id}"
+        yield "resume it with: " + Command("operation resume", row.operation_id, cluster=None)
 
 
 def _step_lines(shown: OperationShown) -> Iterator[str]:
@@ -261,5 +262,4 @@ SHOW: View[OperationShown] = View(
     lines=_show_lines,
     names=lambda shown: [shown.operation.operation_id],
     items=lambda shown: shown.steps,
-    advises=True,
 )

@@ -9,6 +9,7 @@ from datetime import datetime
 import click
 
 from hsmctl.app.team import Team, TeamStatus
+from hsmctl.base.command import Command
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, instant
 from hsmctl.cli.session import Session
@@ -84,7 +85,7 @@ def _show(session: Session) -> int:
     status, error = session.connection.use(Team).status()
     if error is None:
         return session.show(STATUS, status)
-    return session.show(STATUS, status, warnings=(f"{error}; {error.hint}",), code=error.exit_code)
+    return session.show(STATUS, status, warnings=(f"{error}; " + error.hint,), code=error.exit_code)
 
 
 def machine_lines(machines: Sequence[MachineChain], page: Page) -> list[str]:
@@ -133,7 +134,7 @@ UNLOCKED: View[TeamLock] = View(
     document=TeamLock,
     lines=lambda lock, _: [
         f"{lock.target}: broke the lock of {lock.owner} on {lock.machine}",
-        "resume or abandon its operation: hsmctl operation list",
+        "resume or abandon its operation: " + Command("operation list", cluster=None),
     ],
     names=lambda lock: [lock.target],
 )
@@ -143,7 +144,8 @@ OFFLINE: View[OfflinePermit] = View(
     lines=lambda permit, _: [
         f"{Mark.ATTENTION.glyph} Until {instant(permit.offline_until)}, this machine can make changes without "
         "shared locks",
-        "  Locks and new holds of other machines are not checked meanwhile. To end this: hsmctl team online",
+        "  Locks and new holds of other machines are not checked meanwhile. To end this: "
+        + Command("team online", cluster=None),
     ],
     names=lambda _: [],
 )

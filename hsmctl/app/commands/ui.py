@@ -16,6 +16,7 @@ from typing import Any, TextIO
 import click
 
 from hsmctl.aws.mfa_codes import MFA_CODES
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Denied, ExitCode, UsageError
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.private_files import private_folder
@@ -117,7 +118,9 @@ def noun(
         picture = partial(screens.screenshot, session, ui, line, size=size, keys=split_names(keys), **shown)
         return _draw(session, file, picture)
     if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout)):
-        raise UsageError("ui", "it needs a terminal", "hsmctl status shows problems without one")
+        raise UsageError(
+            "ui", "it needs a terminal", Command("status", cluster=SAME_CLUSTER) + " shows problems without one"
+        )
     start_missing_lab(session)
     with _log(folders(session.environ).state_folder) as stream:
         session.log_to(stream)

@@ -50,7 +50,7 @@ def _one_check(checks: Sequence[Precondition]) -> Precondition:
     statement = f"{first.group} ({counted(len(checks), 'key')})"
     fix = first.fix
     if any(check.fix != fix for check in checks):
-        fix = f"for {first.key_label}: {fix}"
+        fix = f"for {first.key_label}: " + fix
     labels = _first_labels([check.key_label for check in checks])
     return replace(first, what=statement, problem=statement, unknown=False, why=labels, fix=fix)
 

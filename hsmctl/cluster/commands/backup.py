@@ -298,7 +298,7 @@ def check_backups(session: Session, cluster: str | None, max_age: float) -> int:
         if backup_age.freshness in STALE:
             code = ExitCode.NO
         if drill := backup_age.failed_drill:
-            warnings.append(f"{drill} ({next_drill(drill, backup_age.newest)})")
+            warnings.append(f"{drill} (" + next_drill(drill, backup_age.newest) + ")")
     rows = tuple(map(freshness_row, backup_ages))
     view = CHECK
     if not rows:

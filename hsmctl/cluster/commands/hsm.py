@@ -7,7 +7,7 @@ from dataclasses import replace
 import click
 
 from hsmctl.aws.cluster import Cluster, HsmState
-from hsmctl.base.command import Command
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.fix import Fix
 from hsmctl.change.rules.plan import Plan, Precondition
@@ -188,5 +188,9 @@ noun = Noun("hsm", "List, add, remove and replace HSMs.", list_hsms, add_hsms, r
 
 
 LIST = list_view(
-    "hsm.list@1", HsmRow, HSM_COLUMNS, lambda row: row.hsm_id, nothing="no HSMs. To add one: hsmctl hsm add"
+    "hsm.list@1",
+    HsmRow,
+    HSM_COLUMNS,
+    lambda row: row.hsm_id,
+    nothing="no HSMs. To add one: " + Command("hsm add", cluster=SAME_CLUSTER),
 )

@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPrivateKeyTypes, CertificatePublicKeyTypes
 from cryptography.x509.oid import NameOID
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.secret import Secret
 
@@ -92,10 +93,16 @@ def requested(csr: str) -> x509.CertificateSigningRequest:
     try:
         request = x509.load_pem_x509_csr(csr.encode())
     except ValueError as error:
-        raise Conflict("invalid certificate signing request", "it is not PEM", "hsmctl cluster init csr") from error
+        raise Conflict(
+            "invalid certificate signing request", "it is not PEM", Command("cluster init csr", cluster=SAME_CLUSTER)
+        ) from error
     if not request.is_signature_valid:
         why = "its own signature does not verify: it was changed, or its sender does not have the key"
-        raise Conflict("certificate signing request refused", why, "fetch it again: hsmctl cluster init csr")
+        raise Conflict(
+            "certificate signing request refused",
+            why,
+            "fetch it again: " + Command("cluster init csr", cluster=SAME_CLUSTER),
+        )
     return request
 
 

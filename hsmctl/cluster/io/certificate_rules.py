@@ -14,6 +14,7 @@ from hashlib import sha256
 from itertools import pairwise
 from typing import TYPE_CHECKING, Self
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.connection import Connection
 
@@ -252,4 +253,4 @@ def _name(certificate: x509.Certificate) -> str:
 
 
 def _refused(why: str) -> Conflict:
-    return Conflict("certificate refused", why, "hsmctl cluster init status")
+    return Conflict("certificate refused", why, Command("cluster init status", cluster=SAME_CLUSTER))

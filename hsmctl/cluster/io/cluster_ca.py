@@ -11,6 +11,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.hashes import SHA256
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, NoCustomerCa, OtherCa, reason
 from hsmctl.base.pem import read_certificates
 from hsmctl.base.settings_hints import SET_CUSTOMER_CA
@@ -40,7 +41,9 @@ class CustomerCas:
         Raises:
             Conflict: it is not a certificate, or not the cluster's CA.
         """
-        return issuing_ca(certificate, cluster, "hsmctl client install-ca HOST").not_valid_after_utc
+        return issuing_ca(
+            certificate, cluster, Command("client install-ca", Blank("HOST"), cluster=SAME_CLUSTER)
+        ).not_valid_after_utc
 
     def own(self, path: str = "") -> str:
         """The customer CA from a file on this machine, or from the context, in PEM.

@@ -11,6 +11,7 @@ from enum import StrEnum
 from typing import Any
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
+from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
@@ -70,11 +71,11 @@ def can_be_deleted(
 ) -> Precondition:
     """The backup can be deleted: it is not the newest READY one, and the cluster's keys are also in HSMs."""
     objection = ""
-    fix = "delete an older backup instead: hsmctl backup list"
+    fix = "delete an older backup instead: " + Command("backup list", cluster=SAME_CLUSTER)
     newest = newest_ready(backups, backup.cluster_id)
     if cluster is None or cluster.state is ClusterState.DELETED:
         objection = f"{backup.cluster_id} is deleted: its keys exist only in backups"
-        fix = f"hsmctl does not delete it; only to destroy the keys: {aws_deletion(backup.backup_id, region)}"
+        fix = "hsmctl does not delete it; only to destroy the keys: " + aws_deletion(backup.backup_id, region)
     elif not existing_hsms(cluster):
         objection = f"{cluster.cluster_id} has no HSMs: its keys exist only in backups"
         fix = "keep its backups until it has an HSM again, or is deleted"
@@ -106,7 +107,7 @@ def copy_can_be_deleted(
         objection = f"it is the newest READY backup of {cluster_id} in {region}"
     elif not without_failed(successors, drills):
         objection = f"every newer backup of {cluster_id} in {region} failed a restore drill"
-    fix = f"first copy a newer backup to {region}; only to give up this copy: {aws_deletion(copy.backup_id, region)}"
+    fix = f"first copy a newer backup to {region}; only to give up this copy: " + aws_deletion(copy.backup_id, region)
     return _deletion_check(copy, objection, f"{region} keeps a READY backup of {cluster_id} that is no older", fix)
 
 
@@ -124,7 +125,7 @@ def _deletion_check(backup: Backup, objection: str, why_safe: str, fix: str) -> 
 
 def aws_deletion(backup_id: str, region: str) -> str:
     """The AWS CLI's command that deletes a backup, which hsmctl leaves to the operator if no HSM has the keys."""
-    return f"aws cloudhsmv2 delete-backup --backup-id {backup_id} --region {region}"
+    return AwsCommand(f"cloudhsmv2 delete-backup --backup-id {backup_id}", region=region)
 
 
 def checked(cluster: Cluster, backups: Sequence[Backup], now: datetime, max_age: timedelta) -> BackupAge:
@@ -158,9 +159,9 @@ def is_ready(backup: Backup) -> Precondition:
     why = f"it is {backup.state.upper()}"
     if backup.state is BackupState.READY:
         why = f"a backup of {backup.cluster_id}"
-    fix = "hsmctl backup list"
+    fix = Command("backup list", cluster=SAME_CLUSTER)
     if backup.state is BackupState.PENDING_DELETION:
-        fix = f"hsmctl backup restore {backup.backup_id}"
+        fix = Command("backup restore", backup.backup_id, cluster=None)
     return Precondition(
         what=f"{backup.backup_id} is READY",
         problem=f"{backup.backup_id} is not READY",

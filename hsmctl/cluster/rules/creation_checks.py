@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from hsmctl.base.command import AwsCommand
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.plan import Precondition
@@ -76,7 +77,7 @@ def subnet_checks(
             [subnet_id for subnet_id in wanted if subnet_id not in existing_ids],
             what="the subnets exist",
             problem="unknown subnets",
-            fix="aws ec2 describe-subnets",
+            fix=AwsCommand("ec2 describe-subnets"),
         ),
         _holds_without(
             different_vpcs,

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationFailed
@@ -212,11 +213,11 @@ def check_created(cluster: Cluster, awaited: Collection[str] = ()) -> None:
     for hsm in cluster.hsms:
         if _has_failed(hsm, awaited):
             other_zone = next((zone for zone in sorted(cluster.subnets) if zone != hsm.zone), hsm.zone)
-            add_command = f"hsmctl hsm add {cluster.cluster_id} --zone {other_zone}"
+            add_command = Command("hsm add", cluster=cluster.cluster_id, options={"--zone": other_zone})
             raise OperationFailed(
                 f"{hsm.hsm_id} in {hsm.zone} is {hsm.state}",
                 hsm.message or "AWS gave no reason",
-                f"hsmctl hsm remove {hsm.hsm_id} --cluster {cluster.cluster_id}, then {add_command}",
+                Command("hsm remove", hsm.hsm_id, cluster=cluster.cluster_id) + ", then " + add_command,
             )
 
 
@@ -236,7 +237,9 @@ def find_hsm(cluster: Cluster, name: str) -> Hsm:
         if name in (hsm.hsm_id, hsm.address, hsm.eni_id):
             return hsm
     hsm_ids = ", ".join(hsm.hsm_id for hsm in existing_hsms(cluster)) or "none"
-    raise Conflict(f"{cluster.cluster_id} has no HSM {name}", f"its HSMs: {hsm_ids}", "hsmctl hsm list")
+    raise Conflict(
+        f"{cluster.cluster_id} has no HSM {name}", f"its HSMs: {hsm_ids}", Command("hsm list", cluster=SAME_CLUSTER)
+    )
 
 
 def _delete_step(deletion: HsmDeletion, preconditions: tuple[Precondition, ...]) -> Step:

@@ -13,6 +13,7 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.inputs import Inputs
@@ -73,23 +74,25 @@ def initialization_status(cluster: Cluster, initialization: Initialization, csr_
     """The current step of a cluster's initialization; `csr_sha256` is of its current CSR, or empty."""
     name = cluster.cluster_id
     if cluster.state is ClusterState.ACTIVE and not cluster.hsms:
-        return InitializationStatus(InitializationStep.ACTIVE, f"hsmctl hsm add {name}")
+        return InitializationStatus(InitializationStep.ACTIVE, Command("hsm add", cluster=name))
     if cluster.state is ClusterState.ACTIVE:
         return InitializationStatus(InitializationStep.ACTIVE, "none, the cluster is ready to use")
     if cluster.state is ClusterState.INITIALIZED:
         critical = "not activated: anyone who can connect to the HSM can set the first admin's password"
-        return InitializationStatus(InitializationStep.INITIALIZED, f"hsmctl cluster activate {name}", critical)
+        return InitializationStatus(InitializationStep.INITIALIZED, Command("cluster activate", cluster=name), critical)
     if cluster.state is ClusterState.INITIALIZE_IN_PROGRESS:
-        return InitializationStatus(InitializationStep.SUBMITTED, f"hsmctl cluster wait {name} --for initialized")
+        return InitializationStatus(
+            InitializationStep.SUBMITTED, Command("cluster wait", cluster=name, options={"--for": "initialized"})
+        )
     if cluster.state is not ClusterState.UNINITIALIZED:
-        return InitializationStatus(InitializationStep.OTHER, f"hsmctl cluster show {name}")
+        return InitializationStatus(InitializationStep.OTHER, Command("cluster show", cluster=name))
     if not cluster.hsms:
-        return InitializationStatus(InitializationStep.NO_HSM, f"hsmctl hsm add {name}")
+        return InitializationStatus(InitializationStep.NO_HSM, Command("hsm add", cluster=name))
     if failed_ids := [hsm.hsm_id for hsm in cluster.hsms if hsm.creation_failed]:
-        commands = f"hsmctl hsm remove {failed_ids[0]} --cluster {name}, then hsmctl hsm add {name}"
+        commands = Command("hsm remove", failed_ids[0], cluster=name) + ", then " + Command("hsm add", cluster=name)
         return InitializationStatus(InitializationStep.NO_CSR, commands)
     if not csr_sha256:
-        return InitializationStatus(InitializationStep.NO_CSR, f"hsmctl hsm wait {name}")
+        return InitializationStatus(InitializationStep.NO_CSR, Command("hsm wait", cluster=name))
     return _with_csr(name, initialization, csr_sha256)
 
 
@@ -101,15 +104,18 @@ def _with_csr(name: str, initialization: Initialization, csr_sha256: str) -> Ini
             )
             return InitializationStatus(
                 InitializationStep.CHANGED,
-                f"find out which (CloudTrail), then hsmctl cluster init csr {name} --restart",
+                "find out which (CloudTrail), then "
+                + Command("cluster init csr", cluster=name, options={"--restart": True}),
                 critical,
             )
-        return InitializationStatus(InitializationStep.SIGNED, f"hsmctl cluster init submit {name}")
+        return InitializationStatus(InitializationStep.SIGNED, Command("cluster init submit", cluster=name))
     if initialization.verified_sha256 == csr_sha256:
-        return InitializationStatus(InitializationStep.VERIFIED, f"hsmctl cluster init sign {name}")
+        return InitializationStatus(InitializationStep.VERIFIED, Command("cluster init sign", cluster=name))
     if initialization.csr_sha256 not in ("", csr_sha256):
-        return InitializationStatus(InitializationStep.CHANGED, f"hsmctl cluster init csr {name} --restart")
-    return InitializationStatus(InitializationStep.CSR, f"hsmctl cluster init verify {name}")
+        return InitializationStatus(
+            InitializationStep.CHANGED, Command("cluster init csr", cluster=name, options={"--restart": True})
+        )
+    return InitializationStatus(InitializationStep.CSR, Command("cluster init verify", cluster=name))
 
 
 def check_unchanged(cluster_id: str, stored_sha256: str, current_sha256: str, event: str) -> None:
@@ -119,13 +125,16 @@ def check_unchanged(cluster_id: str, stored_sha256: str, current_sha256: str, ev
         Conflict: the CSR has changed, or there is none yet.
     """
     if not current_sha256:
-        raise Conflict(f"{cluster_id} has no CSR", "its first HSM is not ACTIVE", f"hsmctl hsm wait {cluster_id}")
+        raise Conflict(
+            f"{cluster_id} has no CSR", "its first HSM is not ACTIVE", Command("hsm wait", cluster=cluster_id)
+        )
     if stored_sha256 and stored_sha256 != current_sha256:
         raise Conflict(
             f"the CSR of {cluster_id} has changed since it was {event}",
             f"it was {stored_sha256[:16]}… and is {current_sha256[:16]}…: "
             "the first HSM was replaced, or the CSR was tampered with",
-            f"find out which (CloudTrail), then hsmctl cluster init csr {cluster_id} --restart",
+            "find out which (CloudTrail), then "
+            + Command("cluster init csr", cluster=cluster_id, options={"--restart": True}),
         )
 
 
@@ -137,12 +146,16 @@ def check_may_submit(cluster: Cluster, initialization: Initialization, csr_sha25
     """
     name = cluster.cluster_id
     if cluster.state in _SUBMITTED_STATES or cluster.state is ClusterState.ACTIVE:
-        raise Conflict(f"{name} is {cluster.state}", "it is already initialized", f"hsmctl cluster init status {name}")
+        raise Conflict(
+            f"{name} is {cluster.state}", "it is already initialized", Command("cluster init status", cluster=name)
+        )
     if not initialization.signed_sha256:
-        raise Conflict(f"{name} has no signed certificate", "its CSR is not signed", f"hsmctl cluster init sign {name}")
+        raise Conflict(
+            f"{name} has no signed certificate", "its CSR is not signed", Command("cluster init sign", cluster=name)
+        )
     check_unchanged(name, initialization.signed_csr_sha256, csr_sha256, "signed")
     if initialization.verified_sha256 != csr_sha256:
-        raise Conflict(f"the hardware of {name} is not verified", "", f"hsmctl cluster init verify {name}")
+        raise Conflict(f"the hardware of {name} is not verified", "", Command("cluster init verify", cluster=name))
 
 
 def check_same_ca(initialization: Initialization, planned_sha256: str | None) -> None:
@@ -155,7 +168,9 @@ def check_same_ca(initialization: Initialization, planned_sha256: str | None) ->
         name = initialization.cluster_id
         why = f"since this operation was planned, {initialization.signed_by} has signed its CSR"
         raise OperationFailed(
-            f"{name} would be initialized with a different CA", why, f"to accept it: hsmctl cluster init submit {name}"
+            f"{name} would be initialized with a different CA",
+            why,
+            "to accept it: " + Command("cluster init submit", cluster=name),
         )
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.operation import Operation
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -62,13 +63,13 @@ def address_advice(cluster: Cluster, client: ClientState) -> str:
     configurations = [component.configuration for component in client.components]
     entries = [configuration.of(cluster.cluster_id) for configuration in configurations if configuration]
     address_sets = [set(entry.addresses) for entry in entries if entry]
-    configure = f"hsmctl client configure {host} --cluster {cluster.cluster_id}"
+    configure = Command("client configure", host, cluster=cluster.cluster_id)
     if any(addresses.isdisjoint(hsm_addresses) for addresses in address_sets):
-        return f"needs new addresses: {configure}"
+        return "needs new addresses: " + configure
     if None in configurations:
-        return f"not checked, a configuration cannot be read: hsmctl client check {host}"
+        return "not checked, a configuration cannot be read: " + Command("client check", host, cluster=SAME_CLUSTER)
     if any(addresses - hsm_addresses for addresses in address_sets):
-        return f"has one valid address, but also stale ones: {configure}"
+        return "has one valid address, but also stale ones: " + configure
     return "its addresses are valid" if address_sets else ""
 
 

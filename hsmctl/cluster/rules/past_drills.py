@@ -9,6 +9,7 @@ from datetime import datetime
 from typing import Any
 
 from hsmctl.aws.cluster import Backup
+from hsmctl.base.command import Command
 
 RECORD = "backup-drill"
 """The kind of a drill's record in the journal."""
@@ -79,8 +80,8 @@ def unresolved_failure(cluster_id: str, drills: Sequence[PastDrill]) -> PastDril
 
 def next_drill(failed: PastDrill, newest: Backup | None) -> str:
     """The command that resolves a failure; `newest` is the cluster's newest READY backup."""
-    command = f"hsmctl backup drill {failed.cluster_id}"
+    command = Command("backup drill", cluster=failed.cluster_id)
     is_newer = newest and newest.created and newest.created > failed.backup_at
     if is_newer:
         return command
-    return f"after the next backup: {command}"
+    return "after the next backup: " + command

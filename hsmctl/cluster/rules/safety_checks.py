@@ -15,6 +15,7 @@ from itertools import product
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, HsmState
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Samples
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.evidence import Failed, Grade, Outcome
 from hsmctl.base.setting_repairs import customer_ca_hint
 from hsmctl.base.text_format import counted
@@ -80,7 +81,7 @@ def settled(cluster: Cluster) -> Precondition:
         problem="an HSM is being added or removed",
         holds=not changing_hsms,
         why=", ".join(f"{hsm.hsm_id} is {hsm.state}" for hsm in changing_hsms),
-        fix=f"hsmctl hsm wait {cluster.cluster_id}",
+        fix=Command("hsm wait", cluster=cluster.cluster_id),
     )
 
 
@@ -91,7 +92,7 @@ def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
         what="the cluster is not on hold",
         problem="the cluster is on hold",
         holds=False,
-        fix=f"hsmctl sync hold release {cluster_id} --reason TEXT",
+        fix=Command("sync hold release", cluster=cluster_id, options={"--reason": Blank("TEXT")}),
     )
     if isinstance(hold, Failed):
         offline = isinstance(hold.error, HoldsUnread) and hold.error.offline
@@ -116,7 +117,9 @@ def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[Ke
     )
     if isinstance(stores, Failed):
         unread = unreadable(base, stores)
-        return replace(unread, fix="allow kms:DescribeCustomKeyStores in IAM: hsmctl iam policy scaler")
+        return replace(
+            unread, fix="allow kms:DescribeCustomKeyStores in IAM: " + Command("iam policy", "scaler", cluster=None)
+        )
     linked_stores = [store for store in stores.value if store.cluster_id == cluster.cluster_id]
     stores_text = ", ".join(f"{store.name} is linked and {store.state}" for store in linked_stores)
     removes_only_inactive = bool(leaving.hsm_ids) and not leaving.takes_active(cluster)
@@ -141,7 +144,7 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
         holds=count >= 2 or not takes_active,
         inputs=leaving.inputs,
         why=f"currently {len(cluster.active_hsms)}",
-        fix=f"add an HSM first (hsmctl hsm add {cluster.cluster_id}), or --allow-outage REASON",
+        fix="add an HSM first (" + Command("hsm add", cluster=cluster.cluster_id) + "), or --allow-outage REASON",
         waiver="--allow-outage",
     )
 
@@ -160,7 +163,9 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
         holds=zones_after >= min(2, zones_before) or zones_after == 0,
         inputs=leaving.inputs,
         why=f"currently {zones_before}",
-        fix=f"add an HSM in another AZ first (hsmctl hsm add {cluster.cluster_id}), or --allow-single-az REASON",
+        fix="add an HSM in another AZ first ("
+        + Command("hsm add", cluster=cluster.cluster_id)
+        + "), or --allow-single-az REASON",
         waiver="--allow-single-az",
     )
 
@@ -172,7 +177,9 @@ def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: dat
         what=f"there is a READY backup from the last {MOST_FRESH.total_seconds() / 3600:.0f} h",
         problem=f"there is no READY backup from the last {MOST_FRESH.total_seconds() / 3600:.0f} h",
         holds=False,
-        fix=f"wait for the next daily backup (hsmctl backup list {cluster.cluster_id}), or --allow-old-backup REASON",
+        fix="wait for the next daily backup ("
+        + Command("backup list", cluster=cluster.cluster_id)
+        + "), or --allow-old-backup REASON",
         waiver="--allow-old-backup",
     )
     if isinstance(backups, Failed):
@@ -215,7 +222,7 @@ def ca_located(location: Outcome[str]) -> Precondition:
         grade=Grade.PROVED,
     )
     if isinstance(location, Failed):
-        base = replace(base, fix=f"clients of a restored cluster need it, so {customer_ca_hint(location.error)}")
+        base = replace(base, fix="clients of a restored cluster need it, so " + customer_ca_hint(location.error))
         return unreadable(base, location)
     return replace(base, holds=True, why=location.value)
 
@@ -292,7 +299,9 @@ def equal_counts(
         problem="the HSMs hold different numbers of token keys",
         holds=False,
         grade=Grade.INFERRED,
-        fix="wait until CloudHSM has copied the keys (hsmctl sync check), or --allow-unequal REASON",
+        fix="wait until CloudHSM has copied the keys ("
+        + Command("sync check", cluster=SAME_CLUSTER)
+        + "), or --allow-unequal REASON",
         waiver="--allow-unequal",
     )
     if len(active_ids) < 2:
@@ -356,7 +365,7 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
         holds=False,
         grade=Grade.INFERRED,
         inputs=leaving.inputs,
-        fix="remove another HSM first: hsmctl hsm list",
+        fix="remove another HSM first: " + Command("hsm list", cluster=SAME_CLUSTER),
     )
     ids_with_keys = {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
     # If only DEGRADED HSMs remain, the cluster goes on with their keys and is not restored from a backup.
@@ -382,8 +391,9 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
             uncounted_ids.add(hsm_id)
     if fuller_hsms:
         fix = (
-            f"remove another HSM, follow the steps of hsmctl sync check {cluster.cluster_id}, "
-            f"or {LAST_COPY_WAIVER} REASON if you accept losing keys"
+            "remove another HSM, follow the steps of "
+            + Command("sync check", cluster=cluster.cluster_id)
+            + f", or {LAST_COPY_WAIVER} REASON if you accept losing keys"
         )
         return replace(base, why="; ".join(fuller_hsms), fix=fix, waiver=LAST_COPY_WAIVER)
     if uncounted_ids:

@@ -10,6 +10,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 
@@ -52,7 +53,11 @@ def balanced_counts(cluster: Cluster, total: int, preferred: Collection[str] = (
     """
     counts = hsm_counts(cluster)
     if not counts:
-        raise Conflict(f"{cluster.cluster_id} has no subnets", "an HSM needs a subnet", "hsmctl cluster show")
+        raise Conflict(
+            f"{cluster.cluster_id} has no subnets",
+            "an HSM needs a subnet",
+            Command("cluster show", cluster=SAME_CLUSTER),
+        )
     per_zone, remainder = divmod(total, len(counts))
     active_counts = Counter(hsm.zone for hsm in cluster.active_hsms)
     fullest = sorted(counts, key=lambda zone: (-counts[zone], -active_counts[zone], zone not in preferred, zone))

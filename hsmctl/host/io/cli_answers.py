@@ -19,6 +19,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import DeviceError, HsmctlError, Unreachable
 from hsmctl.host.rules.cli_messages import as_error
 from hsmctl.host.rules.mtls import Anchor
@@ -143,12 +144,12 @@ def _without_envelope(what: str, stdout: str, stderr: str) -> HsmctlError:
     if early_error:
         return as_error(what, early_error[1].strip().strip('"'))
     if not lines:
-        return Unreachable(what, "it printed nothing", "hsmctl client check")
+        return Unreachable(what, "it printed nothing", Command("client check", cluster=SAME_CLUSTER))
     error = as_error(what, " ".join(lines[:5]))
     # Without JSON the command has not reached an HSM, so it cannot be an error of the device.
     if not isinstance(error, DeviceError):
         return error
-    return Unreachable(what, error.why, "hsmctl client check")
+    return Unreachable(what, error.why, Command("client check", cluster=SAME_CLUSTER))
 
 
 _logger = logging.getLogger(__name__)

@@ -17,6 +17,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinRefused, Unreachable, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings_entries import ClientEntry
@@ -147,7 +148,11 @@ class CliConsole:
             Conflict: the cluster is activated already.
         """
         if all(user.role != UNACTIVATED for user in self.users()):
-            raise Conflict(f"{self._cluster_id} is already activated", "its admin has a password", "hsmctl user list")
+            raise Conflict(
+                f"{self._cluster_id} is already activated",
+                "its admin has a password",
+                Command("user list", cluster=SAME_CLUSTER),
+            )
         with self._conversation() as conversation:
             conversation.ask("cluster activate", {PASSWORD: password})
 
@@ -234,7 +239,11 @@ class CliConsole:
                 raise
             except HsmctlError as error:
                 why = f"{error.why}; attempts left: unknown"
-                raise PinRefused(f"user {login.user}", why, "check whether it is locked: hsmctl user list") from error
+                raise PinRefused(
+                    f"user {login.user}",
+                    why,
+                    "check whether it is locked: " + Command("user list", cluster=SAME_CLUSTER),
+                ) from error
 
     def _run(self, words: str) -> CliAnswer:
         """Run a command without a login."""

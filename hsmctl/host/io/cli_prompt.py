@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Mapping
 
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings_hints import toml_hint
@@ -72,7 +73,9 @@ class CliDialog:
         while question := _question(printed):
             questions_asked += 1
             if questions_asked > _MOST_QUESTIONS:
-                raise Unreachable(what, f"it repeated the prompt: {question}", "hsmctl client check")
+                raise Unreachable(
+                    what, f"it repeated the prompt: {question}", Command("client check", cluster=SAME_CLUSTER)
+                )
             printed = self._reply(what, question, replies or {}, deadline)
         if _ends_with_prompt(printed):
             printed = printed.removesuffix(_last_line(printed))
@@ -128,7 +131,9 @@ class CliDialog:
             answer(what, text)  # raises the error that the program printed
         if what == _START and text.strip():
             raise Unreachable(
-                "cloudhsm-cli did not start", printable(" ".join(text.split())[-300:]), "hsmctl client check"
+                "cloudhsm-cli did not start",
+                printable(" ".join(text.split())[-300:]),
+                Command("client check", cluster=SAME_CLUSTER),
             )
         raise Unreachable(
             what,

@@ -11,6 +11,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.secret import Secret
@@ -62,7 +63,9 @@ class CliSession:
             self._conversation.ask("key list --max-items 1")
         except HsmctlError as error:
             if "must be logged in" in error.why:
-                raise Denied("login", "the password differs on at least one HSM", "hsmctl user list") from error
+                raise Denied(
+                    "login", "the password differs on at least one HSM", Command("user list", cluster=SAME_CLUSTER)
+                ) from error
 
     def create_user(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
         """Create the user on every connected HSM that lacks it."""

@@ -16,6 +16,7 @@ from datetime import UTC, datetime
 from pathlib import PurePosixPath
 
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.settings_entries import ClientEntry
@@ -145,7 +146,11 @@ class HostClients:
         with self._clients.connected(host) as (_, files, entry):
             text = files.read(path)
             if cluster_id not in (cluster.cluster_id for cluster in parse_configuration(path, text).clusters):
-                raise Conflict(f"{host}: {path}", f"{cluster_id} is not configured in it", "hsmctl client check")
+                raise Conflict(
+                    f"{host}: {path}",
+                    f"{cluster_id} is not configured in it",
+                    Command("client check", cluster=SAME_CLUSTER),
+                )
             edited = _with_addresses(text, cluster_id, addresses)
             run = files.run(_as_root(entry, _REWRITE), f"{path}\n{edited}\n".encode())
             if run.status:

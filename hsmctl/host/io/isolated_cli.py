@@ -12,6 +12,7 @@ from pathlib import Path
 
 from hsmctl.agent import one_hsm
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.settings_hints import ALLOW_SUDO
 from hsmctl.host.io import cli_answers as read
@@ -57,7 +58,9 @@ class IsolatedCli:
             terminal, dialog = self._start(address, deadline, stack)
             serials = tuple(hsm.serial for hsm in read.hsms(dialog.ask("cluster hsm-info")))
             if address and one_hsm.CONNECTED.encode() not in terminal.first_output:
-                raise Unreachable("cloudhsm-cli", f"it did not connect to {address}", "hsmctl net probe")
+                raise Unreachable(
+                    "cloudhsm-cli", f"it did not connect to {address}", Command("net probe", cluster=SAME_CLUSTER)
+                )
             terminal.deadline = deadline
             session = CliSession(dialog, self._client.files, "")
             yield ReadingSession(serials, dialog, session, lambda login: self._log_in(session, login, name))

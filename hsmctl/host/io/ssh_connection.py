@@ -21,6 +21,7 @@ from dataclasses import dataclass, field
 import paramiko
 from paramiko.ssh_exception import IncompatiblePeer
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError, Unreachable, UsageError, reason
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.text_format import shell_word
@@ -276,7 +277,9 @@ def _handshake(transport: SshTransport, settings: SshSettings, deadline: float) 
         raise UsageError(
             f"{settings.alias} is a Windows host",
             why,
-            "run hsmctl net probe --local on another host of the same subnet",
+            "run "
+            + Command("net probe", cluster=SAME_CLUSTER, options={"--local": True})
+            + " on another host of the same subnet",
         )
 
 

@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Protocol
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Unreachable
 
 COLUMNS = 1000
@@ -110,5 +111,5 @@ def timed_out() -> Unreachable:
     return Unreachable(
         "no answer from cloudhsm-cli",
         "timed out",
-        "check that the host reaches the HSMs: hsmctl net probe",
+        "check that the host reaches the HSMs: " + Command("net probe", cluster=SAME_CLUSTER),
     )

@@ -9,8 +9,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, Unreachable
-from hsmctl.base.text_format import shell_word
 from hsmctl.host.io.host_files import HostFiles
 from hsmctl.host.rules.client_check import ClientConfiguration
 
@@ -46,7 +46,7 @@ def check_trusted_ca(host: str, pem: str, cluster: Cluster) -> None:
         raise Unreachable(
             f"cannot read {cluster.cluster_id} through {host}",
             "its CA certificate is not the cluster's, so the file is wrong or the host serves another cluster",
-            f"hsmctl client check {shell_word(host)} --cluster {cluster.cluster_id}",
+            Command("client check", host, cluster=cluster.cluster_id),
         )
 
 

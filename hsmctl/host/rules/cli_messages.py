@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Partial, Unreachable, UsageError
 from hsmctl.base.text_format import printable
 
@@ -43,7 +44,9 @@ SDK_LOG_MESSAGES = (
         "does not meet the availability requirements",
         Conflict,
         "the key availability check failed: the key was found on fewer than two HSMs",
-        "run hsmctl sync check; token keys need two HSMs, and three so that one can fail",
+        "run "
+        + Command("sync check", cluster=SAME_CLUSTER)
+        + "; token keys need two HSMs, and three so that one can fail",
         "manage-key-sync",
         MessageSource.LOG,
     ),
@@ -67,7 +70,7 @@ SDK_LOG_MESSAGES = (
         "Maximum keep-alive attempts have been reached",
         Unreachable,
         "a connection was lost (idle time-out of a firewall, frozen Lambda); the client reconnects",
-        "if it continues: hsmctl net explain",
+        "if it continues: " + Command("net explain", cluster=SAME_CLUSTER),
         "ki-all",
         MessageSource.LOG,
     ),
@@ -75,7 +78,7 @@ SDK_LOG_MESSAGES = (
         "Tls disconnected",
         Unreachable,
         "a connection was dropped; the client reconnects",
-        "if it continues: hsmctl net explain",
+        "if it continues: " + Command("net explain", cluster=SAME_CLUSTER),
         "ki-all",
         MessageSource.LOG,
     ),
@@ -129,21 +132,23 @@ _CLI_MESSAGES = (
         "Too few quorum approvals",
         Denied,
         "the token has too few signatures",
-        "have more approvers sign the same file: hsmctl quorum sign FILE",
+        "have more approvers sign the same file: "
+        + Command("quorum sign", Blank("FILE"), cluster=None, options={"--user": Blank("NAME"), "--key": Blank("KEY")}),
         "measured",
     ),
     KnownMessage(
         "Invalid username-signature pair",
         Denied,
         "a signature does not match that user's registered key, or the token was already used",
-        "request a new token and sign it with the registered keys: hsmctl quorum status",
+        "request a new token and sign it with the registered keys: " + Command("quorum status", cluster=SAME_CLUSTER),
         "measured",
     ),
     KnownMessage(
         "No token signatures provided",
         Denied,
         "nobody has signed the token",
-        "have the approvers sign first: hsmctl quorum sign FILE",
+        "have the approvers sign first: "
+        + Command("quorum sign", Blank("FILE"), cluster=None, options={"--user": Blank("NAME"), "--key": Blank("KEY")}),
         "measured",
     ),
     KnownMessage(
@@ -164,7 +169,8 @@ _CLI_MESSAGES = (
         "Quorum approval is required",
         Denied,
         "the operation needs approvals by other admins",
-        "run it again with --bundle FILE; approvers sign with: hsmctl quorum sign FILE",
+        "run it again with --bundle FILE; approvers sign with: "
+        + Command("quorum sign", Blank("FILE"), cluster=None, options={"--user": Blank("NAME"), "--key": Blank("KEY")}),
         "quorum-auth-chsm-cli-admin",
     ),
     KnownMessage(
@@ -192,7 +198,7 @@ _CLI_MESSAGES = (
         "not synchronized throughout the cluster",
         Conflict,
         "an HSM lacks the key, or its attributes differ between HSMs",
-        "hsmctl sync check",
+        Command("sync check", cluster=SAME_CLUSTER),
         "troubleshooting-keep-keys-in-sync",
     ),
     KnownMessage(
@@ -206,7 +212,7 @@ _CLI_MESSAGES = (
         "user is inconsistent across the cluster",
         Conflict,
         "the user is missing or different on some HSMs",
-        "hsmctl user repair NAME",
+        Command("user repair", Blank("NAME"), cluster=SAME_CLUSTER),
         "troubleshooting-keep-hsm-users-in-sync",
     ),
     KnownMessage(
@@ -220,7 +226,7 @@ _CLI_MESSAGES = (
         "user does not exist",
         Conflict,
         "at least one HSM has no user with this name and role",
-        "hsmctl user list",
+        Command("user list", cluster=SAME_CLUSTER),
         "measured",
     ),
     KnownMessage(
@@ -234,21 +240,21 @@ _CLI_MESSAGES = (
         "Trust anchor already exists",
         Conflict,
         "every HSM already has this trust anchor",
-        "hsmctl mtls status",
+        Command("mtls status", cluster=SAME_CLUSTER),
         "cloudhsm_cli-cluster-mtls-register-trust-anchor",
     ),
     KnownMessage(
         ALREADY_IN_HSM,
         Conflict,
         "some HSMs already had the trust anchor; it is now on the others too",
-        "check the coverage: hsmctl mtls status",
+        "check the coverage: " + Command("mtls status", cluster=SAME_CLUSTER),
         "measured",
     ),
     KnownMessage(
         "Maximum number of certificates registered",
         Conflict,
         "a cluster can have two trust anchors",
-        "remove one first: hsmctl mtls status lists them",
+        "remove one first: " + Command("mtls status", cluster=SAME_CLUSTER) + " lists them",
         "cloudhsm_cli-cluster-mtls-register-trust-anchor",
     ),
     KnownMessage(
@@ -262,7 +268,7 @@ _CLI_MESSAGES = (
         "Current connection must be mtls",
         Denied,
         "enforcement can be set only over a connection with a client certificate",
-        "configure a client certificate on this host first: hsmctl mtls status",
+        "configure a client certificate on this host first: " + Command("mtls status", cluster=SAME_CLUSTER),
         "cloudhsm_cli-cluster-mtls-set-enforcement",
     ),
     KnownMessage(
@@ -276,28 +282,31 @@ _CLI_MESSAGES = (
         "Failed to initialize hsm1 context",
         Unreachable,
         "the client cannot reach any HSM: its addresses are outdated, or a security group or route blocks it",
-        "hsmctl client check, then hsmctl net probe",
+        Command("client check", cluster=SAME_CLUSTER) + ", then " + Command("net probe", cluster=SAME_CLUSTER),
         "measured",
     ),
     KnownMessage(
         "HSM is disconnected",
         Unreachable,
         "the HSM does not answer, or mTLS is enforced and this client has no certificate",
-        "hsmctl net probe, then hsmctl client check",
+        Command("net probe", cluster=SAME_CLUSTER) + ", then " + Command("client check", cluster=SAME_CLUSTER),
         "measured",
     ),
     KnownMessage(
         "Could not read configuration-referenced file",
         UsageError,
         "the configuration names a file that is missing or not readable",
-        "hsmctl client check names the file; hsmctl client fix HOST installs a missing customer CA",
+        Command("client check", cluster=SAME_CLUSTER)
+        + " names the file; "
+        + Command("client fix", Blank("HOST"), cluster=SAME_CLUSTER)
+        + " installs a missing customer CA",
         "measured",
     ),
     KnownMessage(
         "%%HSM_IP_ADDRESS%%",
         UsageError,
         "this component has no HSM address yet",
-        "hsmctl client configure HOST",
+        Command("client configure", Blank("HOST"), cluster=SAME_CLUSTER),
         "measured",
     ),
     KnownMessage(

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Hsm
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, change_commands
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings_hints import ALLOW_SUDO
 from hsmctl.base.text_format import shell_word
@@ -184,7 +185,7 @@ def _check_component(
     if component.version:
         level, says = judge_release(component.version, expected.hsm_type, component.name)
         yield "version", level, says, "update the CloudHSM client on that host"
-    configure = f"hsmctl client configure {shell_word(state.host)}"
+    configure: str = Command("client configure", state.host, cluster=SAME_CLUSTER)
     if not component.own_tool:
         configure = f"no configure tool manages {component.path}; edit it by hand"
     if component.configuration is None:
@@ -198,11 +199,11 @@ def _check_component(
     addresses = expected_addresses(expected.hsms, entry.addresses)
     if entry.tunnel:
         says = f"{entry.tunnel} is the host itself, as with a tunnel, so hsmctl cannot tell which cluster answers"
-        yield TUNNEL, FindingLevel.WARN, says, f"only to connect without the tunnel: {configure}"
+        yield TUNNEL, FindingLevel.WARN, says, "only to connect without the tunnel: " + configure
     else:
         yield "addresses", *_check_addresses(entry, addresses, expected.foreign), configure
         yield from _check_ports(entry, configure)
-    yield "CA", *_check_ca(entry, now, expected.trusted), f"hsmctl client install-ca {shell_word(state.host)}"
+    yield "CA", *_check_ca(entry, now, expected.trusted), Command("client install-ca", state.host, cluster=SAME_CLUSTER)
     yield _availability_check(entry)
     yield "retry mode", _warn_unless(retry == "standard"), retry, "--default-retry-mode standard"
     yield _check_file_mode(component)
@@ -219,7 +220,12 @@ def _check_client_certificate(
     if missing_files:
         fix = configure
         if component.own_tool:
-            fix = f"put the files there, or set other paths: {configure} --client-cert PATH --client-key PATH"
+            fix = "put the files there, or set other paths: " + change_commands(
+                configure,
+                lambda command: command.changed(
+                    options={"--client-cert": Blank("PATH"), "--client-key": Blank("PATH")}
+                ),
+            )
         yield "client certificate", FindingLevel.BAD, f"no such file: {', '.join(missing_files)}", fix
     elif unreadable_files and component.name == "cli":
         fix = "cloudhsm-cli runs as the login, without sudo: let that user read the file and enter its folder"

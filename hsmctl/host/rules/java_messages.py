@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+
 
 class JavaMessage(NamedTuple):
     """A known error."""
@@ -48,22 +50,27 @@ JAVA_MESSAGES = (
     JavaMessage(
         ("Provider connection was lost", "Communication with the device was lost"),
         "the provider lost its connection to the HSMs; it has also been reported for programs that did not log in",
-        "check that HSM_USER and HSM_PASSWORD are set, then: hsmctl net probe",
+        "check that HSM_USER and HSM_PASSWORD are set, then: " + Command("net probe", cluster=SAME_CLUSTER),
     ),
     JavaMessage(
         ("should return only one key for the provided alias",),
         "several keys have this label, and the provider's key store takes the label as the alias",
-        "find them with hsmctl key list, and give all but one another label: hsmctl key rename",
+        "find them with "
+        + Command("key list", cluster=SAME_CLUSTER)
+        + ", and give all but one another label: "
+        + Command("key rename", Blank("KEY"), Blank("LABEL"), cluster=SAME_CLUSTER),
     ),
     JavaMessage(
         ("Could not find the given key label",),
         "the user sees no key with this label; a key without the attribute TOKEN vanishes when its program ends",
-        "hsmctl key list, as the same user; set KeyAttribute.TOKEN when the program creates a key",
+        Command("key list", cluster=SAME_CLUSTER)
+        + ", as the same user; set KeyAttribute.TOKEN when the program creates a key",
     ),
     JavaMessage(
         ("InternalException: Key does not meet the availability requirements",),
         "the provider sees the key on fewer than two HSMs: it reaches only one, or the key is not synchronized yet",
-        "hsmctl client check; in code, KEY_AVAILABILITY_CHECK set to true switches the check off",
+        Command("client check", cluster=SAME_CLUSTER)
+        + "; in code, KEY_AVAILABILITY_CHECK set to true switches the check off",
     ),
     JavaMessage(
         ("max number of sessions in session pool",),
@@ -96,7 +103,7 @@ JAVA_MESSAGES = (
     JavaMessage(
         ("ProviderInitializationException",),
         "the provider could not start; it has its own configuration, cloudhsm-jce.cfg",
-        "hsmctl client check",
+        Command("client check", cluster=SAME_CLUSTER),
         "java-lib-javadocs_5",
     ),
     JavaMessage(

@@ -12,6 +12,7 @@ from ipaddress import ip_address
 from math import ceil
 
 from hsmctl.aws.cluster import Cluster, HsmState
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
 
 PORTS = range(2223, 2226)
@@ -100,7 +101,9 @@ class ProbeTarget:
             UsageError: the address is not an IP address, or the port is not an HSM port.
         """
         if not _is_address(self.address):
-            raise UsageError(self.hsm_id, f"{self.address!r} is not an IP address", "hsmctl hsm list")
+            raise UsageError(
+                self.hsm_id, f"{self.address!r} is not an IP address", Command("hsm list", cluster=SAME_CLUSTER)
+            )
         if self.port not in PORTS:
             raise UsageError(
                 f"port {self.port}",

@@ -16,6 +16,7 @@ from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 from typing import Any
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.findings import FindingLevel
@@ -230,7 +231,11 @@ def check_enough_left(users: Sequence[HsmUser], values: QuorumValues, without: s
     """
     if disputed(values) and without in approvers(users):
         why = f"the quorum value for {', '.join(disputed(values))} differs between HSMs"
-        raise Conflict("this change removes an approver", why, "hsmctl quorum set SERVICE NUMBER")
+        raise Conflict(
+            "this change removes an approver",
+            why,
+            Command("quorum set", Blank("SERVICE"), Blank("NUMBER"), cluster=SAME_CLUSTER),
+        )
     needed = largest(values)
     if not needed:
         return
@@ -240,7 +245,8 @@ def check_enough_left(users: Sequence[HsmUser], values: QuorumValues, without: s
         raise Conflict(
             f"this change leaves {len(remaining)} approvers",
             f"the largest quorum value is {needed}, so {needed + 1} must remain: {', '.join(remaining) or 'none'}",
-            "register another admin first: hsmctl quorum register NAME",
+            "register another admin first: "
+            + Command("quorum register", Blank("NAME"), cluster=SAME_CLUSTER, options={"--key": Blank("KEY")}),
         )
 
 
@@ -266,5 +272,5 @@ def check_value(users: Sequence[HsmUser], values: QuorumValues, service: QuorumT
             f"a quorum of {value}",
             f"it needs {needed + 1} registered approvers (one spare); there are {len(approver_names)}: "
             f"{', '.join(approver_names) or 'none'}",
-            "hsmctl quorum register NAME",
+            Command("quorum register", Blank("NAME"), cluster=SAME_CLUSTER, options={"--key": Blank("KEY")}),
         )

@@ -10,8 +10,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, HsmState, usual_address
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, ExitCode
-from hsmctl.base.text_format import shell_word, some
+from hsmctl.base.text_format import some
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, ConfiguredCluster
 
 
@@ -75,14 +76,14 @@ def not_served(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotSer
     unused_hosts = [name for name, verdict in hosts if not verdict.other_clusters and not verdict.has_tunnel]
     if not hsm_addresses(cluster):
         reasons.insert(0, "it has no HSM")
-        hint = f"hsmctl hsm add {cluster_id}"
+        hint: str = Command("hsm add", cluster=cluster_id)
     elif unused_hosts:
-        hint = f"hsmctl client configure {shell_word(unused_hosts[0])} --cluster {cluster_id}"
+        hint = Command("client configure", unused_hosts[0], cluster=cluster_id)
     elif any(verdict.has_tunnel for _, verdict in hosts):
         hint = "add a client host that connects to the HSMs' own addresses: hsmctl help client-hosts"
     else:
-        switch = f"hsmctl client configure {shell_word(names[0])} --cluster {cluster_id}"
-        hint = f"use another client host, or switch this one and its applications to the cluster: {switch}"
+        switch = Command("client configure", names[0], cluster=cluster_id)
+        hint = "use another client host, or switch this one and its applications to the cluster: " + switch
     return NotServed(f"cannot read {cluster_id} through {some(names)}", "; ".join(reasons), hint)
 
 

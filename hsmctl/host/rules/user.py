@@ -11,9 +11,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import shell_word
 
 FULL = "full"
 INCONSISTENT = "inconsistent"
@@ -185,7 +185,7 @@ def check_password(password: str) -> None:
         )
 
 
-def check_may_touch(name: str, *, key_store: str | None, fix: str = "hsmctl kms store list") -> None:
+def check_may_touch(name: str, *, key_store: str | None, fix: str = Command("kms store list", cluster=None)) -> None:
     """Refuse changes of users that AWS manages.
 
     `key_store` is the KMS key store that uses the cluster; None if there is none, empty if unknown. A disconnected key
@@ -214,13 +214,15 @@ def check_may_log_in(user: HsmUser, role: Role) -> None:
     if user.locked != "false":
         word = "locked" if user.locked == "true" else f"locked: {user.locked}"
         raise Denied(
-            f"user {user.name}", f"{word}; attempts left: unknown", f"hsmctl user unlock {shell_word(user.name)}"
+            f"user {user.name}",
+            f"{word}; attempts left: unknown",
+            Command("user unlock", user.name, cluster=SAME_CLUSTER),
         )
     if user.coverage != FULL or user.role == INCONSISTENT:
         why = "it is inconsistent across HSMs, so a login may fail on some; attempts left: unknown"
-        raise Denied(f"user {user.name}", why, f"hsmctl user repair {shell_word(user.name)}")
+        raise Denied(f"user {user.name}", why, Command("user repair", user.name, cluster=SAME_CLUSTER))
     if user.role != role:
         raise Conflict(f"user {user.name}", f"its role is {user.role}, not {role}", _LIST)
 
 
-_LIST = "hsmctl user list"
+_LIST = Command("user list", cluster=SAME_CLUSTER)

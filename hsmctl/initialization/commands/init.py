@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 
 from hsmctl.aws.cluster import Cluster, is_id
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import write_output
@@ -161,10 +162,14 @@ def _on_token(session: Session, options: Mapping[str, str]) -> dict[str, str]:
         Conflict: the context has no such token.
     """
     if "ca_key" not in options or "ca_key_out" in options or "signed_cert" in options:
-        raise UsageError("no CA key given", f"--ca-token {options['ca_token']} needs --ca-key", "hsmctl key list")
+        raise UsageError(
+            "no CA key given",
+            f"--ca-token {options['ca_token']} needs --ca-key",
+            Command("key list", cluster=SAME_CLUSTER),
+        )
     if "ca_passphrase_file" in options:
         why = "the PIN comes from the token's entry in the context"
-        raise UsageError("--ca-passphrase-file", why, "hsmctl config show")
+        raise UsageError("--ca-passphrase-file", why, Command("config show", cluster=None))
     KeyName.parse(options["ca_key"])
     token_names = [entry.name for entry in session.connection.context.tokens]
     token = token_or_cluster(session, options["ca_token"])
@@ -172,7 +177,7 @@ def _on_token(session: Session, options: Mapping[str, str]) -> dict[str, str]:
         session.connection.token(token)
     elif token not in token_names:
         why = f"tokens of the context: {', '.join(token_names) or 'none'}; the name of a cluster works too"
-        raise Conflict(f"no token {options['ca_token']}", why, "hsmctl config show")
+        raise Conflict(f"no token {options['ca_token']}", why, Command("config show", cluster=None))
     choice = {"ca": "token", "token": token, "key": options["ca_key"]}
     if "ca_cert" in options:
         choice["certificate"] = options["ca_cert"]

@@ -9,6 +9,7 @@ from functools import partial
 import click
 
 from hsmctl.access.passwords import SINK_HELP
+from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, shell_word
@@ -131,7 +132,11 @@ def up(
     The single steps are `cluster create`, `hsm add`, `cluster init` and `cluster activate`.
     """
     if not name.strip() or not name.isprintable() or len(name) > 255:
-        raise UsageError("the cluster's name", "it must have 1 to 255 printable characters", "hsmctl cluster up orders")
+        raise UsageError(
+            "the cluster's name",
+            "it must have 1 to 255 printable characters",
+            Command("cluster up", "orders", cluster=None),
+        )
     csr_out = ""
     if authority.get("ca") == "offline":
         csr_out = absolute(str(texts["csr_out"] or f"{name}.csr"))

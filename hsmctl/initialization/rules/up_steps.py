@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
@@ -141,7 +142,9 @@ def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
     """
     if cluster.state not in (*_INACTIVE, ClusterState.ACTIVE, ClusterState.UPDATE_IN_PROGRESS):
         why = cluster.message or "it cannot be completed in this state"
-        raise Conflict(f"{cluster.cluster_id} is {cluster.state}", why, f"hsmctl cluster show {cluster.cluster_id}")
+        raise Conflict(
+            f"{cluster.cluster_id} is {cluster.state}", why, Command("cluster show", cluster=cluster.cluster_id)
+        )
     check_created(cluster)
     hsm_steps = _new_hsm_steps(cluster, target)
     if existing_hsms(cluster):

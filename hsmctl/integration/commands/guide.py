@@ -8,6 +8,7 @@ from textwrap import wrap
 
 import click
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.findings import Finding
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_limit import time_limited
@@ -63,7 +64,9 @@ def _lines(shown: GuideShown, page: Page) -> Iterator[str]:
         yield from (f"     {line}" for line in step.lines)
     if shown.findings:
         yield from ("", "checked:", *finding_lines(shown.findings, page))
-        yield "Not checked: the host that runs the product; to see whether it reaches the HSMs, run hsmctl net explain"
+        yield "Not checked: the host that runs the product; to see whether it reaches the HSMs, run " + Command(
+            "net explain", cluster=SAME_CLUSTER
+        )
 
 
 GUIDE: View[GuideShown] = View(

@@ -9,6 +9,7 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from hsmctl.base.command import Blank
 from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import Finding
 from hsmctl.integration.rules.finding import bad, ok, warn
@@ -44,7 +45,10 @@ def chain_finding(one: Integration, key: ServiceKey, sent: str, now: datetime) -
     chain = _chain(sent + key.root, now)
     what = "chain"
     its = f"the chain of {key.label}"
-    fix = f"{one.command('apply')} --cert FILE, with the certificate and those of all its issuers"
+    fix = (
+        one.command("apply").changed(options={"--cert": Blank("FILE")})
+        + ", with the certificate and those of all its issuers"
+    )
     if fault := chain.fault(now):
         return bad(what, f"{its} is not valid: {fault}", fix)
     if not chain.missing:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+
 _WINDOWS = r"C:\Program Files\Amazon\CloudHSM"
 _PROVIDER = "CloudHSM Key Storage Provider"
 
@@ -76,7 +78,10 @@ def _adcs(values: GuideValues) -> Iterator[GuideStep]:
     yield from _windows(values, service=True)
     yield GuideStep("Add the role Active Directory Certificate Services, with the service Certification Authority.")
     yield GuideStep("Configure it with a new private key and this cryptographic provider:", (f"RSA#{_PROVIDER}",))
-    yield GuideStep("Before it issues a certificate, check that every HSM has its key:", ("hsmctl sync check",))
+    yield GuideStep(
+        "Before it issues a certificate, check that every HSM has its key:",
+        (Command("sync check", cluster=SAME_CLUSTER),),
+    )
 
 
 def _signtool(values: GuideValues) -> Iterator[GuideStep]:
@@ -92,7 +97,7 @@ def _vault(values: GuideValues) -> Iterator[GuideStep]:
     key, hmac = vault_labels(values.key)
     seal = {
         "lib": "/opt/cloudhsm/lib/libcloudhsm_pkcs11.so",
-        "token_label": values.token_label or "LABEL, as hsmctl token list shows it",
+        "token_label": values.token_label or "LABEL, as " + Command("token list", cluster=SAME_CLUSTER) + " shows it",
         "key_label": key,
         "hmac_key_label": hmac,
         "mechanism": "0x1085",
@@ -101,7 +106,10 @@ def _vault(values: GuideValues) -> Iterator[GuideStep]:
     }
     yield GuideStep(
         "On every node of Vault Enterprise with HSM support, install cloudhsm-pkcs11, and configure it:",
-        ("hsmctl client configure HOST", "hsmctl client install-ca HOST"),
+        (
+            Command("client configure", Blank("HOST"), cluster=SAME_CLUSTER),
+            Command("client install-ca", Blank("HOST"), cluster=SAME_CLUSTER),
+        ),
     )
     yield GuideStep(
         "Add the seal. CloudHSM needs read/write sessions, and AES-CBC because it makes its own IV for AES-GCM:",
@@ -127,7 +135,7 @@ def _sqlserver(_: GuideValues) -> Iterator[GuideStep]:
     )
     yield GuideStep(
         "Or use the EKM provider of Vault Enterprise, and seal Vault with the cluster:",
-        ("hsmctl integration guide vault",),
+        (Command("integration guide", "vault", cluster=SAME_CLUSTER),),
     )
 
 

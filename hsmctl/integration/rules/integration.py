@@ -12,9 +12,9 @@ from dataclasses import asdict, dataclass, field, fields
 from enum import StrEnum
 from typing import Any
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict
-from hsmctl.base.text_format import shell_word
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 FOLDER = "/etc/hsmctl/integrations"
@@ -141,9 +141,9 @@ class Integration:
         """The integration's folder on the host, or a file in it."""
         return f"{FOLDER}/{self.name}/{file}".rstrip("/")
 
-    def command(self, verb: str) -> str:
+    def command(self, verb: str) -> Command:
         """A command of hsmctl for this integration."""
-        return f"hsmctl integration {verb} {self.name} --host {shell_word(self.host)}"
+        return Command(f"integration {verb}", self.name, cluster=None, options={"--host": self.host})
 
     @property
     def on_cloudhsm(self) -> bool:
@@ -182,7 +182,11 @@ def parse_record(text: str, where: str = "the plan") -> Integration:
             raise Conflict(f"cannot read {where}", "it was written by a newer hsmctl", "update hsmctl")
         return _integration(raw)
     except (KeyError, TypeError, ValueError) as error:
-        hint = "restore the file; or delete it and run hsmctl integration apply with all options"
+        hint = (
+            "restore the file; or delete it and run "
+            + Command("integration apply", Blank("NAME"), cluster=SAME_CLUSTER)
+            + " with all options"
+        )
         raise Conflict(
             f"cannot read {where}", f"it is not an integration record: {reading_fault(error)}", hint
         ) from error

@@ -7,9 +7,10 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import Finding
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import counted
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.integration.rules.finding import bad, ok, unknown, unread, warn
 from hsmctl.integration.rules.integration import Integration, ServiceKey
@@ -36,11 +37,11 @@ class ServiceCertificate:
 def cluster_finding(cluster: Cluster) -> Finding:
     """Whether services can rely on the cluster."""
     if cluster.state is not ClusterState.ACTIVE:
-        return warn("cluster", f"{cluster.cluster_id} is {cluster.state}", "hsmctl status")
+        return warn("cluster", f"{cluster.cluster_id} is {cluster.state}", Command("status", cluster=SAME_CLUSTER))
     zones = len({hsm.zone for hsm in cluster.active_hsms})
     says = f"{counted(len(cluster.active_hsms), 'ACTIVE HSM')} in {counted(zones, 'Availability Zone')}"
     if zones < 2:
-        return warn("cluster", f"{says}: one failure stops the service", "hsmctl hsm add")
+        return warn("cluster", f"{says}: one failure stops the service", Command("hsm add", cluster=SAME_CLUSTER))
     return ok("cluster", says)
 
 
@@ -53,9 +54,9 @@ def presence_finding(identity: Identity, readings: Sequence[Reading]) -> Finding
     """Whether every replica lists the key with the same fingerprint."""
     read = {each.replica.name: listed_keys([each]).get(identity) for each in readings if isinstance(each.outcome, Ok)}
     if missing := sorted(name for name, key in read.items() if key is None):
-        return bad("key", f"{identity} is missing on {', '.join(missing)}", "hsmctl sync check")
+        return bad("key", f"{identity} is missing on {', '.join(missing)}", Command("sync check", cluster=SAME_CLUSTER))
     if len({key.material for key in read.values() if key and key.material}) > 1:
-        return bad("key", f"{identity} has different values on the HSMs", "hsmctl sync check")
+        return bad("key", f"{identity} has different values on the HSMs", Command("sync check", cluster=SAME_CLUSTER))
     for reading in readings:
         if isinstance(reading.outcome, Failed):
             return unread("key", reading.outcome.error)
@@ -67,11 +68,15 @@ def coverage_finding(identity: Identity, reported: Sequence[ReportedKey], connec
     coverage = {key.coverage for key in reported}
     hsms = connected_hsms(connected, active)
     if "inconsistent" in coverage:
-        return bad("coverage", f"{identity} is not on every HSM", "hsmctl sync check")
+        return bad("coverage", f"{identity} is not on every HSM", Command("sync check", cluster=SAME_CLUSTER))
     if coverage != {"full"}:
-        return unknown("coverage", f"cloudhsm-cli does not report where {identity} is", "hsmctl sync check")
+        return unknown(
+            "coverage", f"cloudhsm-cli does not report where {identity} is", Command("sync check", cluster=SAME_CLUSTER)
+        )
     if connected < active:
-        return unknown("coverage", f"{identity}: cloudhsm-cli is connected to {hsms}", "hsmctl net probe")
+        return unknown(
+            "coverage", f"{identity}: cloudhsm-cli is connected to {hsms}", Command("net probe", cluster=SAME_CLUSTER)
+        )
     return ok("coverage", f"{identity} is on {hsms}")
 
 
@@ -79,10 +84,16 @@ def signing_finding(key: Key) -> Finding:
     """Whether a private key can sign, and has only ever been in the HSM."""
     name = key.identity
     what = "key attributes"
-    fix = "create another key with hsmctl key generate, and apply it with --key"
+    fix = (
+        "create another key with "
+        + Command("key generate", Blank("TYPE"), cluster=SAME_CLUSTER, options={"--label": Blank("LABEL")})
+        + ", and apply it with --key"
+    )
     if "sign" not in key.attributes | key.unknown:
         return bad(
-            what, f"{name} has no permission to sign", f"hsmctl key set {shell_word(uri_to_type(name))} sign=true"
+            what,
+            f"{name} has no permission to sign",
+            Command("key set", uri_to_type(name), "sign=true", cluster=SAME_CLUSTER),
         )
     if "extractable" in key.attributes:
         return warn(what, f"{name} can be exported with the PIN stored on the host", fix)
@@ -96,7 +107,7 @@ def certificate_finding(
 ) -> Finding:
     """Whether a certificate belongs to the key on the HSM, is valid now, and has the names of the site."""
     what = "certificate"
-    fix = f"{integration.command('apply')} with --ca-key KEY, or with --csr-out and then --cert"
+    fix = integration.command("apply") + " with --ca-key KEY, or with --csr-out and then --cert"
     its = f"the certificate of {key.label}"
     until = f"{certificate.not_after:%Y-%m-%d}"
     if certificate.public_key != public_key:
@@ -120,7 +131,7 @@ def handshake_finding(integration: Integration, key: ServiceKey, served: Sequenc
         return ok("handshake", f"port {integration.port} serves the certificate of {key.label} and signs with the key")
     others = ", ".join(dict.fromkeys(f"{each.subject} until {each.not_after:%Y-%m-%d}" for each in served))
     says = f"port {integration.port} does not serve the certificate of {key.label}, but {others}"
-    return bad("handshake", says, f"{integration.command('apply')}; no other site may have the same port and name")
+    return bad("handshake", says, integration.command("apply") + "; no other site may have the same port and name")
 
 
 def key_file_findings(

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_format import brief, printable
 from hsmctl.integration.rules.integration import CERTIFIED, NAME, OPENSSL_SERVERS, SERVERS, HsmLibrary, Product
@@ -31,7 +32,7 @@ _FORMS = {
     "--server-name": (rf"(\*\.)?{_DNS_NAME}", "a DNS name in ASCII, such as www.example.com"),
     "--user": (_WORD, "the name of an account on the host"),
     "--unit": (_WORD, "the name of a systemd service"),
-    "--crypto-user": (r"[A-Za-z0-9_]{1,31}", "a name from: hsmctl user list"),
+    "--crypto-user": (r"[A-Za-z0-9_]{1,31}", "a name from: " + Command("user list", cluster=SAME_CLUSTER)),
     "--module": _PATH,
     "--home": _PATH,
 }

@@ -216,9 +216,10 @@ class OtherSites:
         lines = (*self.listeners, *self.listens)
         used = [each for each in lines if each.ports != EVERY_PORT]
         free = next(port for port in count(8443) if port not in taken and not any(each.on(port) for each in used))
-        again = f"run {self.one.command('apply')}" if self.installed else "repeat the command with"
-        listen = shell_word(f"{address}{free}")
-        return f"{again} --listen {listen}"
+        listen = f"{address}{free}"
+        if self.installed:
+            return "run " + self.one.command("apply").changed(options={"--listen": listen})
+        return f"repeat the command with --listen {shell_word(listen)}"
 
     def _moving(self, other: Listener) -> str:
         """How the other site gets the keys, while the site of hsmctl stays out of its way."""

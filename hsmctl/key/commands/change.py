@@ -10,10 +10,10 @@ from pathlib import Path
 import click
 
 from hsmctl.aws.cluster import called, is_id
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
@@ -361,7 +361,11 @@ def rotate_key(
     """
     if (label is None) == (rename_old is None):
         why = "give --label or --rename-old, but not both"
-        raise UsageError("cannot name the new key", why, f"hsmctl key rotate {shell_word(key)} --label NEW")
+        raise UsageError(
+            "cannot name the new key",
+            why,
+            Command("key rotate", key, cluster=SAME_CLUSTER, options={"--label": Blank("NEW")}),
+        )
     if rename_old is not None and disable_old:
         why = "with --rename-old, running programs still use the old key"
         raise UsageError("--disable-old", why, "omit it, and disable the old key when they have restarted")
@@ -471,7 +475,9 @@ def _choose_keys(
     """Choose the keys by names or by filter; `pair` adds the other halves."""
     if bool(names) == bool(terms.strip()):
         raise UsageError(
-            "cannot choose keys", "give key names or --filter, but not both", "such as: hsmctl key delete old-kek"
+            "cannot choose keys",
+            "give key names or --filter, but not both",
+            "such as: " + Command("key delete", "old-kek", cluster=SAME_CLUSTER),
         )
     key_names = [choice.key_name(name) for name in names]
     warnings: list[str] = []
@@ -649,7 +655,8 @@ def _copy_end(session: Session, name: str, cluster: str | None, crypto_user: str
         raise Conflict(
             f"unknown token {name}",
             f"the context has {token_names}",
-            "hsmctl token list; for an HSM or a cluster, give its id; for a cloned cluster, add --replicate",
+            Command("token list", cluster=SAME_CLUSTER)
+            + "; for an HSM or a cluster, give its id; for a cloned cluster, add --replicate",
         )
     if is_id(name):
         owner = connection.account.only(name)

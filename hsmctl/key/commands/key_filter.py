@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.row_filter import Filter, searchable
 from hsmctl.base.text_format import counted, shell_word, some
@@ -128,7 +129,7 @@ class KeyFilter:
         replica = replica or self._choice.single_token()[0]
         if not replica.cluster_id:
             why = f"only the keys of a cluster have owners, sharing and a quorum, and {replica.name} names no cluster"
-            raise UsageError(f"cannot filter by {names[0]}", why, "hsmctl token list")
+            raise UsageError(f"cannot filter by {names[0]}", why, Command("token list", cluster=SAME_CLUSTER))
         try:
             reports = self._choice.session.connection.use(ClusterKeys).reports(replica, keys, self._choice.seconds)
         except HsmctlError as error:

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 import click
 
+from hsmctl.base.command import change_commands
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.findings import Severity
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import brief, counted, counted_of, shell_word, user_names
+from hsmctl.base.text_format import brief, counted, counted_of, user_names
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import wrapped
@@ -116,7 +116,7 @@ def _lint_row(finding: Violation, on: str) -> LintRow:
     rule = finding.rule
     fix = finding.fix
     if on:
-        fix = re.sub(r"hsmctl key \w+", lambda command: f"{command[0]} --on {shell_word(on)}", fix)
+        fix = change_commands(fix, lambda command: command.changed(options={"--on": on}))
     return LintRow(
         rule=rule.rule_id,
         severity=rule.severity,

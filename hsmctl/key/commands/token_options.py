@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import functools
-import re
-import shlex
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -12,6 +10,7 @@ from dataclasses import dataclass, field, replace
 import click
 
 from hsmctl.aws.cluster import is_id
+from hsmctl.base.command import SAME_CLUSTER, Command, fill_blank
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
@@ -25,10 +24,6 @@ from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 from hsmctl.token.rules.replica import Replica
 
-_ADVISED_COMMAND = re.compile(
-    r"\bhsmctl (?P<verb>key (?!copy)(?:cert |data-key )?[a-z]+|token (?:show|doctor))(?P<key> KEY\b)?"
-)
-"""A command in a hint that takes these options, and the placeholder for its key."""
 _CLUSTER_LABEL = b"hsm1"
 """The label that CloudHSM's library gives the token of any cluster."""
 break_glass_option = click.option(
@@ -84,11 +79,12 @@ class TokenChoice:
 
     @contextmanager
     def hints_completed(self) -> Iterator[None]:
-        """Make the commands that an error advises run in the same context, on the same token and with the same key."""
+        """Name the key in the commands that an error advises."""
         try:
             yield
         except HsmctlError as error:
-            error.hint = _ADVISED_COMMAND.sub(self._completed, error.hint)
+            if len(self.names) == 1:
+                error.hint = fill_blank(error.hint, "KEY", self.names[0].text)
             raise
 
     @contextmanager
@@ -113,15 +109,6 @@ class TokenChoice:
         """Note which of several tokens has answered."""
         if self.used:
             self.used.append(replica)
-
-    def _completed(self, command: re.Match[str]) -> str:
-        words = command["verb"].split()
-        if command["key"]:
-            words.append(self.names[0].text if len(self.names) == 1 else "KEY")
-        for option, value in (("--cluster", self.cluster), ("--on", self.name), ("--crypto-user", self.user)):
-            if value and option not in command.string:
-                words += [option, value]
-        return shlex.join(("hsmctl", *words))
 
     def of(self, uri: Uri) -> TokenChoice:
         """The choice with the token that a URI names, if it names one.
@@ -267,7 +254,7 @@ def token_name(context: Context, text: str) -> str:
         raise UsageError(
             f"cannot find a token by {text}",
             "the URI has no token attribute",
-            "pkcs11:token=LABEL, or a name from: hsmctl token list",
+            "pkcs11:token=LABEL, or a name from: " + Command("token list", cluster=SAME_CLUSTER),
         )
     entries = _entries(context, uri)
     if len({entry.cluster or entry.name for entry in entries}) > 1:
@@ -280,7 +267,7 @@ def token_name(context: Context, text: str) -> str:
     if is_id(label) or (context.conveniences.hsms_are_tokens and uri.token is not None):
         return label  # the labels of a lab's HSMs are their ids
     labels = ", ".join(entry.label or entry.name for entry in context.tokens) or "none"
-    raise Conflict(f"unknown token {uri}", f"the context has {labels}", "hsmctl token list")
+    raise Conflict(f"unknown token {uri}", f"the context has {labels}", Command("token list", cluster=SAME_CLUSTER))
 
 
 def _entries(context: Context, uri: Uri) -> list[TokenEntry]:

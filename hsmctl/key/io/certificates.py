@@ -14,6 +14,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.cluster.io.ca_signing import issued, requested
 from hsmctl.cluster.io.certificate_rules import check_anchor
@@ -106,7 +107,9 @@ def certificate_facts(der: bytes) -> CertificateFacts:
         subject = certificate.subject.rfc4514_string()
         issuer = certificate.issuer.rfc4514_string()
     except (KeyError, TypeError, ValueError, x509.InvalidVersion) as error:
-        raise UsageError("cannot read the certificate", str(error), "hsmctl key cert list") from error
+        raise UsageError(
+            "cannot read the certificate", str(error), Command("key cert list", cluster=SAME_CLUSTER)
+        ) from error
     return CertificateFacts(
         subject=subject,
         issuer=issuer,

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.private_files import private_folder
 
@@ -27,7 +28,7 @@ def claim(folder: Path, key_id: bytes) -> Iterator[bool]:
         except BlockingIOError:
             claimed = False
         except OSError as error:
-            raise Conflict(f"{path} cannot be locked", str(error.strerror), "hsmctl doctor") from error
+            raise Conflict(f"{path} cannot be locked", str(error.strerror), Command("doctor", cluster=None)) from error
         else:
             claimed = True
             stack.callback(path.unlink, missing_ok=True)

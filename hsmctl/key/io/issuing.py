@@ -11,6 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.key.io.certificates import (
     alternative_names,
@@ -138,7 +139,8 @@ def _read_request(data: bytes) -> x509.CertificateSigningRequest:
         raise wrong_content(
             "cannot read a single certificate signing request",
             parts,
-            "create one: hsmctl key csr REQUESTING_KEY --subject NAME",
+            "create one: "
+            + Command("key csr", Blank("REQUESTING_KEY"), cluster=SAME_CLUSTER, options={"--subject": Blank("NAME")}),
         )
     try:
         return x509.load_der_x509_csr(requests[0].data)
@@ -184,7 +186,14 @@ def _check_issuer(issuer: x509.Certificate, order: CertificateOrder, now: dateti
     constraints = extension(issuer, x509.BasicConstraints)
     usage = extension(issuer, x509.KeyUsage)
     if constraints is None or not constraints.ca or (usage and not usage.key_cert_sign):
-        raise Conflict(what, "it is not a CA certificate", "for a root CA: hsmctl key selfsign KEY --subject NAME --ca")
+        raise Conflict(
+            what,
+            "it is not a CA certificate",
+            "for a root CA: "
+            + Command(
+                "key selfsign", Blank("KEY"), cluster=SAME_CLUSTER, options={"--subject": Blank("NAME"), "--ca": True}
+            ),
+        )
     if not issuer.not_valid_before_utc <= now < issuer.not_valid_after_utc:
         why = f"it is valid from {issuer.not_valid_before_utc:%Y-%m-%d} to {issuer.not_valid_after_utc:%Y-%m-%d}"
         raise Conflict(what, why, "give a valid one with --ca-cert FILE")

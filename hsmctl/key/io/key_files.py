@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa, x25519
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature, encode_dss_signature
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import PemBlock
 from hsmctl.base.secret import Secret
@@ -95,7 +96,10 @@ class KeyFormats:
         certificates = [parse_certificate(part.data) for part in parts if part.content is Content.CERTIFICATE]
         if not certificates:
             raise wrong_content(
-                "cannot read a certificate", parts, "give a certificate; for a key: hsmctl key import FILE --label NAME"
+                "cannot read a certificate",
+                parts,
+                "give a certificate; for a key: "
+                + Command("key import", Blank("FILE"), cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}),
             )
         return certificates
 
@@ -237,7 +241,9 @@ def _way_to_import(contents: list[str]) -> str:
     if Content.REQUEST in contents:
         return "import the certificate that a CA issues for it"
     if Content.CERTIFICATE in contents and Content.PRIVATE not in contents:
-        return "store the certificate of one key: hsmctl key cert import FILE --key KEY"
+        return "store the certificate of one key: " + Command(
+            "key cert import", Blank("FILE"), cluster=SAME_CLUSTER, options={"--key": Blank("KEY")}
+        )
     if len(contents) > 1:
         return "save each key in its own file"
     return "check the file and --kind"

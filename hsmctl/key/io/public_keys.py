@@ -10,6 +10,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa,
 from cryptography.hazmat.primitives.asymmetric.utils import Prehashed, encode_dss_signature
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.token.rules.algorithms import Signing
 from hsmctl.token.rules.key import CURVES, Key
@@ -102,7 +103,10 @@ def pss_only_error() -> UsageError:
     """The error for a key that may only make PSS signatures."""
     why = "tokens cannot keep its restriction to PSS signatures"
     return UsageError(
-        "cannot import this RSA-PSS key", why, "create a key without it: hsmctl key generate RSA --label NAME"
+        "cannot import this RSA-PSS key",
+        why,
+        "create a key without it: "
+        + Command("key generate", "RSA", cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}),
     )
 
 

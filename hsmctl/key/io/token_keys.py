@@ -10,6 +10,7 @@ from typing import Any, NoReturn
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.key.io.public_keys import HASH_CLASSES, load_public_key, signed_by
 from hsmctl.token.rules.key_data import Sign
@@ -46,7 +47,9 @@ class _SignOnlyKey:
         signature = self._sign_on_token(data, algorithm, hash_name)
         if not signed_by(self._public, data, signature, hash_name):
             why = "the public key or certificate with the private key's id belongs to another key"
-            raise Conflict("the signature is not valid", why, "compare the ids: hsmctl key list")
+            raise Conflict(
+                "the signature is not valid", why, "compare the ids: " + Command("key list", cluster=SAME_CLUSTER)
+            )
         return signature
 
     def public_key(self) -> Any:  # noqa: ANN401 - as above

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.key.rules.lint_rules import Broken, Doubt
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_purpose import possible_uses
@@ -111,9 +112,11 @@ def _is_weak(key: Key) -> RuleCheckResult:
     if least_bits is None:
         if kind in _ALWAYS_APPROVED:
             return None
-        return Doubt(f"hsmctl does not know the key type {kind}", "hsmctl key show KEY")
+        return Doubt(
+            f"hsmctl does not know the key type {kind}", Command("key show", Blank("KEY"), cluster=SAME_CLUSTER)
+        )
     if key.bits is None:
-        return Doubt("the token does not report its length", "hsmctl key show KEY")
+        return Doubt("the token does not report its length", Command("key show", Blank("KEY"), cluster=SAME_CLUSTER))
     if key.bits < least_bits:
         return Broken(f"has {key.bits} bits; a {kind} key needs {least_bits}")
     return None
@@ -121,7 +124,7 @@ def _is_weak(key: Key) -> RuleCheckResult:
 
 def _on_curve(key: Key) -> RuleCheckResult:
     if not key.curve:
-        return Doubt("its curve is unknown", "hsmctl key show KEY")
+        return Doubt("its curve is unknown", Command("key show", Blank("KEY"), cluster=SAME_CLUSTER))
     if key.curve in _APPROVED_CURVES:
         return None
     return Broken(f"uses the curve {key.curve}")
@@ -132,10 +135,17 @@ def _combines_uses(key: Key) -> RuleCheckResult:
         second_uses = dict.fromkeys(second for _, second in pairs)
         kind = "RSA" if key.key_type == "RSA" else "AES"
         purpose = "kek" if [*second_uses] == ["unwrap"] else "data"
-        generate = f"hsmctl key generate {kind} --for {purpose} --label NEW, for a second key"
-        settings = " ".join(f"{use}=false" for use in second_uses)
+        generate = (
+            Command("key generate", kind, cluster=SAME_CLUSTER, options={"--for": purpose, "--label": Blank("NEW")})
+            + ", for a second key"
+        )
+        settings = [f"{use}=false" for use in second_uses]
         use, surplus_use = pairs[0]
-        return Broken(f"may {use} and {surplus_use}", f"{generate}; hsmctl key set KEY {settings}", surplus_use)
+        return Broken(
+            f"may {use} and {surplus_use}",
+            generate + "; " + Command("key set", Blank("KEY"), *settings, cluster=SAME_CLUSTER),
+            surplus_use,
+        )
     possible = possible_uses(key.key_type, key.identity.object_class)
     suspected_uses = key.attributes | key.unknown & {*possible}
     return _unreported(key, *sorted({name for pair in _CONFLICTS if {*pair} <= suspected_uses for name in pair}))

@@ -7,9 +7,9 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings_hints import toml_hint
-from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_inputs, kind_of
 from hsmctl.key.rules.rights import restrictions_of
@@ -23,8 +23,12 @@ from hsmctl.token.rules.replica import Inventory, Reading, Replica
 from hsmctl.token.rules.transport_name import is_software
 
 _TYPES = {name: number for number, name in KEY_TYPES.items()}
-_CREATE_NEW = "create a new key on the target: hsmctl key generate TYPE --label NAME --on TARGET"
-_BY_HAND = "wrap it with a key that an admin has marked as trusted: hsmctl key wrap KEY --by TRUSTED_KEY --out FILE"
+_CREATE_NEW = "create a new key on the target: " + Command(
+    "key generate", Blank("TYPE"), cluster=None, options={"--label": Blank("NAME"), "--on": Blank("TARGET")}
+)
+_BY_HAND = "wrap it with a key that an admin has marked as trusted: " + Command(
+    "key wrap", Blank("KEY"), cluster=SAME_CLUSTER, options={"--by": Blank("TRUSTED_KEY"), "--out": Blank("FILE")}
+)
 _MECHANISM_WORDS = {
     "EC": ("ECDSA", "ECDH", "EC_KEY_PAIR_GEN"),
     "EDWARDS": ("EDDSA", "EDWARDS"),
@@ -113,7 +117,8 @@ def check_direction(
             problem="HSM keys cannot be copied to a software token or a lab",
             holds=not (from_hsm and to_software),
             why=f"{target.replica.name} is {target_kind}" if to_software else "",
-            fix="copy to another HSM; for test keys: hsmctl key generate TYPE --label NAME",
+            fix="copy to another HSM; for test keys: "
+            + Command("key generate", Blank("TYPE"), cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}),
         ),
         Precondition(
             what=f"the context identifies {target.replica.name}",
@@ -194,7 +199,8 @@ def check_mechanisms(chosen: Sequence[Key], end: CopyEnd, facts: TokenFacts, use
             problem=f"{end.replica.name} cannot {use} keys",
             holds=False,
             why=f"it does not support {' or '.join(missing)}",
-            fix=f"create a new key on the target; see also: hsmctl token show {shell_word(end.replica.name)}",
+            fix="create a new key on the target; see also: "
+            + Command("token show", cluster=None, options={"--on": end.replica.name}),
         )
 
 
@@ -224,7 +230,7 @@ def check_copyable(chosen: Sequence[Key], keys: Sequence[Key]) -> Iterator[Preco
             yield _not_copyable(key, why, "use the token's own tool")
         elif identity_counts[key.identity] > 1:
             why = "another object has the same class, id and label"
-            fix = f"hsmctl key rename {shell_word(uri(key))} NEW"
+            fix = Command("key rename", uri(key), Blank("NEW"), cluster=SAME_CLUSTER)
             yield _not_copyable(key, why, fix)
 
 

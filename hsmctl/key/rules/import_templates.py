@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.token.rules.key import KeyKind, ObjectClass
@@ -77,7 +78,8 @@ def import_template(imported: Imported, wanted: ImportOptions) -> dict[str, bool
             raise UsageError(
                 "--for, --attr, --extractable",
                 "they do not apply to certificates",
-                "omit them, or join it to its key: hsmctl key cert import FILE --key KEY",
+                "omit them, or join it to its key: "
+                + Command("key cert import", Blank("FILE"), cluster=SAME_CLUSTER, options={"--key": Blank("KEY")}),
             )
         return {**imported.template, "label": wanted.label, "id": wanted.key_id}
     key_type = imported.template["key_type"]

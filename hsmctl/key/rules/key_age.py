@@ -13,6 +13,7 @@ from datetime import datetime, timedelta
 from fnmatch import fnmatchcase
 from typing import Any
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.key.rules.attribute_checks import SECRET_CLASSES, RuleCheck, RuleCheckResult
 from hsmctl.key.rules.key_conditions import KeyAge
@@ -25,13 +26,18 @@ _OTHER_PERIOD = timedelta(days=2 * 365)
 """Maximum cryptoperiods (NIST SP 800-57 part 1, 5.3.6): private signature keys, and all other keys."""
 _UNKNOWN = Doubt(
     "the key's age is unknown (tokens store no creation date, and this machine has no record)",
-    "to get a key of known age: hsmctl key rotate KEY --label NEW",
+    "to get a key of known age: "
+    + Command("key rotate", Blank("KEY"), cluster=SAME_CLUSTER, options={"--label": Blank("NEW")}),
 )
 _TOO_SHORT = Doubt(
     "the key's age is unknown (first seen less than one cryptoperiod ago)",
-    "to get a key of known age: hsmctl key rotate KEY --label NEW",
+    "to get a key of known age: "
+    + Command("key rotate", Blank("KEY"), cluster=SAME_CLUSTER, options={"--label": Blank("NEW")}),
 )
-_SHARED = Doubt("several keys have the same class, id and label", "hsmctl key rename KEY NEW")
+_SHARED = Doubt(
+    "several keys have the same class, id and label",
+    Command("key rename", Blank("KEY"), Blank("NEW"), cluster=SAME_CLUSTER),
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,6 +13,7 @@ from fnmatch import fnmatchcase
 from functools import partial
 from typing import NamedTuple
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.row_filter import Condition
 from hsmctl.host.rules.quorum import approvals
@@ -127,7 +128,7 @@ def _test_for(name: str, value: str) -> Callable[[KeyFacts], bool | None]:
     if name == "shared" and value and value not in _BOOLEANS:
         return partial(_is_shared_with, value)
     if name in ("owner", "shared") and not value:
-        raise UsageError(term, "it names no user", "hsmctl user list")
+        raise UsageError(term, "it names no user", Command("user list", cluster=SAME_CLUSTER))
     if value not in _BOOLEANS:
         raise UsageError(term, "the value must be true or false", f"such as: --filter {name}:true")
     flags: dict[str, Callable[[KeyFacts], bool | None]] = {

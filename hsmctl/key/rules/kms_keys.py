@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.key.rules.change_steps import key_inputs
 from hsmctl.token.rules.key import Key, is_kms_label, text
@@ -16,7 +17,13 @@ def check_no_backing_key(keys: Iterable[Key]) -> None:
     for key in keys:
         if key.key_type == "AES" and "extractable" not in key.attributes and is_kms_label(text(key.identity.label)):
             why = "it is the key material of a KMS key, which would stop working"
-            raise Conflict(f"{key.identity} belongs to KMS", why, "hsmctl kms key disable, or hsmctl kms key delete")
+            raise Conflict(
+                f"{key.identity} belongs to KMS",
+                why,
+                Command("kms key disable", Blank("KEY"), cluster=None)
+                + ", or "
+                + Command("kms key delete", Blank("KEY"), cluster=None),
+            )
 
 
 def import_warnings(records: Iterable[Mapping[str, object]], keys: Sequence[Key]) -> tuple[str, ...]:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from fnmatch import fnmatchcase
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.findings import Severity
 from hsmctl.key.rules.attribute_checks import RULE_CHECKS, RuleCheck, label_check
 from hsmctl.key.rules.key_age import KeyOrigins, Period, age_check
@@ -21,7 +22,7 @@ from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
 
 _EXTRACTION_RULES = ("KY-01", "KY-03")
 _Outcome = tuple[Rule, Key, Broken | Doubt]
-_NOT_ASKED = Doubt("the rule was not selected", "hsmctl key lint")
+_NOT_ASKED = Doubt("the rule was not selected", Command("key lint", cluster=SAME_CLUSTER))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,10 +5,10 @@
 
 from __future__ import annotations
 
-import shlex
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, fill_blank
 from hsmctl.base.findings import Severity
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.pkcs11_uri import uri_to_type
@@ -50,9 +50,7 @@ class Violation:
     @property
     def fix(self) -> str:
         """The next step, as a command for this key."""
-        return (self.step or self.rule.fix).replace(
-            "KEY", shlex.quote(uri_to_type(self.key.identity, self.fingerprint))
-        )
+        return fill_blank(self.step or self.rule.fix, "KEY", uri_to_type(self.key.identity, self.fingerprint))
 
 
 class Doubt(NamedTuple):
@@ -80,7 +78,8 @@ RULES = {
             severity=Severity.HIGH,
             says="private and secret keys should not be extractable",
             why="anyone who can use a wrapping key can export it from the HSM",
-            fix="hsmctl key set KEY extractable=false; or --allow LABEL, if it must be extractable",
+            fix=Command("key set", Blank("KEY"), "extractable=false", cluster=SAME_CLUSTER)
+            + "; or --allow LABEL, if it must be extractable",
             basis="NIST SP 800-57 part 1, 6.2.1.3; PCI DSS 3.6.1.2",
         ),
         Rule(
@@ -88,7 +87,8 @@ RULES = {
             severity=Severity.MEDIUM,
             says="CA keys should be generated on the HSM and never be extractable",
             why="a copy may exist outside the HSM and could sign as the CA",
-            fix="hsmctl key generate EC --for ca --label NEW, in a new key ceremony",
+            fix=Command("key generate", "EC", cluster=SAME_CLUSTER, options={"--for": "ca", "--label": Blank("NEW")})
+            + ", in a new key ceremony",
             basis="PCI DSS 3.6.1; CA/B baseline requirements 6.2",
         ),
         Rule(
@@ -96,7 +96,8 @@ RULES = {
             severity=Severity.HIGH,
             says="extractable keys should be wrappable only by trusted keys",
             why="anyone who knows the wrapping key's value can read the key",
-            fix="hsmctl key set KEY wrap_with_trusted=true, which cannot be undone",
+            fix=Command("key set", Blank("KEY"), "wrap_with_trusted=true", cluster=SAME_CLUSTER)
+            + ", which cannot be undone",
             basis="PKCS#11 wrap attacks; NIST SP 800-57 part 1, 6.2",
         ),
         Rule(
@@ -104,7 +105,8 @@ RULES = {
             severity=Severity.HIGH,
             says="trusted wrapping keys should not be extractable",
             why="a copy of it can unwrap everything that it wrapped",
-            fix="wrap its keys again with a trusted, non-extractable key; hsmctl key disable KEY",
+            fix="wrap its keys again with a trusted, non-extractable key; "
+            + Command("key disable", Blank("KEY"), cluster=SAME_CLUSTER),
             basis="dual control",
         ),
         Rule(
@@ -112,7 +114,11 @@ RULES = {
             severity=Severity.HIGH,
             says="keys should have a NIST-approved type and length",
             why="it may be too weak, or fail an audit",
-            fix="hsmctl key generate EC --size P-384 --label NEW, or another approved type; hsmctl key disable KEY",
+            fix=Command(
+                "key generate", "EC", cluster=SAME_CLUSTER, options={"--size": "P-384", "--label": Blank("NEW")}
+            )
+            + ", or another approved type; "
+            + Command("key disable", Blank("KEY"), cluster=SAME_CLUSTER),
             basis="NIST SP 800-57 part 1, tables 2 and 4; SP 800-131A; SP 800-186",
         ),
         Rule(
@@ -120,7 +126,9 @@ RULES = {
             severity=Severity.MEDIUM,
             says="each key should have a single purpose",
             why="one operation can expose what the other protects",
-            fix="hsmctl key generate AES --for data --label NEW, for a second key; hsmctl key set KEY decrypt=false",
+            fix=Command("key generate", "AES", cluster=SAME_CLUSTER, options={"--for": "data", "--label": Blank("NEW")})
+            + ", for a second key; "
+            + Command("key set", Blank("KEY"), "decrypt=false", cluster=SAME_CLUSTER),
             basis="NIST SP 800-57 part 1, 5.2",
         ),
         Rule(
@@ -128,7 +136,7 @@ RULES = {
             severity=Severity.MEDIUM,
             says="keys should be rotated within their cryptoperiod",
             why="the longer a key is used, the more data its compromise exposes",
-            fix="hsmctl key rotate KEY --label NEW",
+            fix=Command("key rotate", Blank("KEY"), cluster=SAME_CLUSTER, options={"--label": Blank("NEW")}),
             basis="NIST SP 800-57 part 1, 5.3.6; PCI DSS 3.7.4",
         ),
         Rule(
@@ -136,7 +144,7 @@ RULES = {
             severity=Severity.LOW,
             says="every key should have a label that is unique in its class",
             why="it is unclear which key a program uses",
-            fix="hsmctl key rename KEY NEW",
+            fix=Command("key rename", Blank("KEY"), Blank("NEW"), cluster=SAME_CLUSTER),
             basis="NIST SP 800-53 CM-8",
         ),
         Rule(
@@ -152,7 +160,7 @@ RULES = {
             severity=Severity.MEDIUM,
             says="no temporary hsmctl transport keys should remain",
             why="it can still wrap other keys",
-            fix="the next hsmctl key copy or key import on this token deletes it",
+            fix="the next key copy or key import on this token deletes it",
             basis="hsmctl deletes transport keys after each copy",
         ),
     )

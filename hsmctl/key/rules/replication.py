@@ -9,7 +9,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, ClusterState, next_command
-from hsmctl.base.text_format import brief, printable, shell_word
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.text_format import brief, printable
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.user import FULL, INCONSISTENT, HsmUser, Role
@@ -102,13 +103,13 @@ def obstacles(keys: Sequence[ReportedKey], source: ClusterContent, clone: Cluste
         copy = clone.keys.get(key.reference)
         if key.differing or {key.coverage, *key.shared.values()} != {FULL}:
             why = f"it differs between the HSMs of {source.cluster_id}"
-            fix = f"hsmctl sync check {source.cluster_id}"
+            fix: str = Command("sync check", cluster=source.cluster_id)
         elif copy and (differing := differences(key, copy)):
             why = f"{clone.cluster_id} has it with different {', '.join(differing)}"
             fix = "change it on one of the clusters; hsmctl never overwrites a key"
         elif not copy and _name(key) in names_only_on_clone:
             why = f"{clone.cluster_id} has another key with its class, id and label"
-            fix = f"hsmctl key rename {shell_word(key.label)} NEW --cluster {source.cluster_id}"
+            fix = Command("key rename", key.label, Blank("NEW"), cluster=source.cluster_id)
         else:
             continue
         failures[key.reference] = Precondition(
@@ -147,7 +148,7 @@ def check_reached(content: ClusterContent) -> Precondition:
     ready = cluster.state is ClusterState.ACTIVE
     if ready:
         why = connected_hsms(content.connected, active)
-        fix = f"hsmctl client check {shell_word(content.host)}"
+        fix: str = Command("client check", content.host, cluster=SAME_CLUSTER)
     else:
         why = f"it is {cluster.state}"
         fix = next_command(cluster)
@@ -176,18 +177,19 @@ def check_users(needed: Sequence[str], source: ClusterContent, clone: ClusterCon
             problem=f"{name} is not a crypto user on every HSM of {holder.cluster_id}",
             holds=False,
             why=why,
-            fix=f"hsmctl {_in_region(holder, source)}user list {holder.cluster_id}",
+            fix=Command("user list", cluster=holder.cluster_id, options=_in_region(holder, source)),
         )
     missing = [name for name in needed if name not in clone.users]
     older = clone.cluster.hsm_type == _FIRST_TYPE != source.cluster.hsm_type
     if missing and (older or clone.user_approvals != 0):
-        create = f"hsmctl {_in_region(clone, source)}user create {shell_word(missing[0])} --cluster {clone.cluster_id}"
+        options = {"--role": "crypto-user", **_in_region(clone, source)}
+        create = Command("user create", missing[0], cluster=clone.cluster_id, options=options)
         if older:
             why = f"it is {_FIRST_TYPE}"
             fix = create
         else:
             why = "user changes there require quorum approval, which user replicate does not support"
-            fix = f"{create} --bundle approve.json"
+            fix = create.changed(options={"--bundle": "approve.json"})
         yield Precondition(
             what=f"users can be replicated to {clone.cluster_id}",
             problem=f"cannot replicate users to {clone.cluster_id}",
@@ -201,10 +203,10 @@ def _is_inconsistent(user: HsmUser) -> bool:
     return INCONSISTENT in (user.locked, user.mfa, user.quorum)
 
 
-def _in_region(content: ClusterContent, source: ClusterContent) -> str:
+def _in_region(content: ClusterContent, source: ClusterContent) -> dict[str, str]:
     if content.cluster.region == source.cluster.region:
-        return ""
-    return f"--region {content.cluster.region} "
+        return {}
+    return {"--region": content.cluster.region}
 
 
 def check_admin(name: str, content: ClusterContent) -> Precondition:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from hsmctl.base.text_format import counted, printable, shell_word
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.text_format import counted, printable
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.host.rules.quorum import approvals
@@ -43,7 +44,7 @@ def unmet_for_rotation(old: ReportedKey) -> Iterator[Precondition]:
             holds=False,
             unknown=True,
             why="the HSMs disagree about its quorum values",
-            fix="hsmctl sync check --via login",
+            fix=Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"}),
         )
     else:
         yield from _unmet_for_quorum(old, name)
@@ -53,7 +54,7 @@ def unmet_for_rotation(old: ReportedKey) -> Iterator[Precondition]:
             problem=f"it is unclear who should get the key that replaces {name}",
             holds=False,
             why=f"only some HSMs share it with {', '.join(partly_shared)}",
-            fix="hsmctl sync check --via login",
+            fix=Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"}),
         )
 
 
@@ -61,12 +62,13 @@ def still_same_users(planned: Precondition, old: ReportedKey, new: ReportedKey) 
     """Every user of the old key has the new one: the old key can have been shared since the plan was made."""
     with_new_key = {*new.owners, *(user for user, coverage in new.shared.items() if coverage == FULL)}
     left_out = sorted({*old.owners, *old.shared} - with_new_key)
-    options = " ".join(f"--with {shell_word(user)}" for user in left_out)
     return replace(
         planned,
         holds=not left_out,
         why=f"it is not shared with {', '.join(left_out)}" if left_out else "",
-        fix=f"abandon the operation, run hsmctl key share {new.reference} {options}, then disable the old key",
+        fix="abandon the operation, run "
+        + Command("key share", new.reference, cluster=SAME_CLUSTER, options={"--with": tuple(left_out)})
+        + ", then disable the old key",
     )
 
 
@@ -80,5 +82,7 @@ def _unmet_for_quorum(old: ReportedKey, name: str) -> Iterator[Precondition]:
             problem=f"a new key cannot have the quorum of {name}",
             holds=False,
             why=f"use {values[0]}, manage {values[1]}, {counted(users, 'user')}; each must be 2 to that number",
-            fix="create the new key with hsmctl key generate, and add --share-with USER and --use-quorum N",
+            fix="create the new key with "
+            + Command("key generate", Blank("TYPE"), cluster=SAME_CLUSTER, options={"--label": Blank("LABEL")})
+            + ", and add --share-with USER and --use-quorum N",
         )

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.evidence import Grade
-from hsmctl.base.text_format import counted, printable, shell_word
+from hsmctl.base.text_format import counted, printable
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.host.rules.quorum import approvals
@@ -16,7 +17,7 @@ from hsmctl.token.rules.key import Identity, ObjectClass
 
 MOST_USERS = 7
 """How many users a key can be shared with, beside its owner."""
-_REGISTER = "hsmctl quorum register USER --key FILE"
+_REGISTER = Command("quorum register", Blank("USER"), cluster=SAME_CLUSTER, options={"--key": Blank("FILE")})
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -80,10 +81,10 @@ def user_check(user: HsmUser, owner: str, *, shared: bool) -> Precondition:
             why = "it is the user of this context"
         else:
             why = f"its role is {user.role}"
-        return _failed(what, problem, why, "hsmctl user list")
+        return _failed(what, problem, why, Command("user list", cluster=SAME_CLUSTER))
     if shared and user.coverage != FULL:
         return _failed(
-            what, problem, "it is missing on at least one HSM", f"hsmctl user repair {shell_word(user.name)}"
+            what, problem, "it is missing on at least one HSM", Command("user repair", user.name, cluster=SAME_CLUSTER)
         )
     return Precondition(what=what, holds=True, grade=Grade.REPORTED)
 
@@ -125,7 +126,7 @@ def _key_checks(
             f"every HSM has {name}",
             f"{name} is not on every HSM",
             f"its coverage is {key.coverage}",
-            "hsmctl sync check --via login",
+            Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"}),
             "not on every HSM",
         )
     if key.manage_quorum is None:
@@ -133,7 +134,7 @@ def _key_checks(
             f"the quorum of {name} is known",
             f"the quorum of {name} is unknown",
             "the HSMs disagree",
-            "hsmctl sync check --via login",
+            Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"}),
             "the HSMs disagree about the quorum",
         )
     elif not all(is_as_wanted(key, user, shared=wanted.shared) for user in wanted.users):
@@ -153,7 +154,7 @@ def _quorum_checks(
             f"{name} keeps enough approvers",
             f"{name} would have too few approvers",
             why,
-            f"first share it with another approver: {_REGISTER}",
+            "first share it with another approver: " + _REGISTER,
             "too few approvers would remain",
         )
     yield from approval_checks(key, users, wanted.bundle)
@@ -175,7 +176,10 @@ def approval_checks(key: ReportedKey, users: Sequence[HsmUser], bundle: str) -> 
         problem=f"{name} needs {needed} approvals, but no bundle file was given",
         holds=bool(bundle),
         why=bundle or f"its manage quorum is {needed}",
-        fix="add --bundle FILE; approvers sign with: hsmctl quorum sign FILE --user USER --key PRIVATE_KEY",
+        fix="add --bundle FILE; approvers sign with: "
+        + Command(
+            "quorum sign", Blank("FILE"), cluster=None, options={"--user": Blank("USER"), "--key": Blank("PRIVATE_KEY")}
+        ),
         group="changes need approvals",
         key_label=name,
     )

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from fnmatch import fnmatchcase
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.rules.attribute_checks import SECRET_CLASSES, RuleCheck, RuleCheckResult, is_named_like_ca
 from hsmctl.key.rules.lint_rules import Broken, Doubt
@@ -17,10 +18,19 @@ FEW = 2
 """Default maximum number of other users that a key may be shared with."""
 _APPROVALS = 2
 """The minimum that involves more than one person."""
-_NOT_LISTED = Doubt("cloudhsm-cli does not list it", "hsmctl sync check --via login")
-_SHARED = Doubt("cloudhsm-cli lists several keys with the same class, id and label", "hsmctl key rename KEY NEW")
+_NOT_LISTED = Doubt(
+    "cloudhsm-cli does not list it", Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"})
+)
+_SHARED = Doubt(
+    "cloudhsm-cli lists several keys with the same class, id and label",
+    Command("key rename", Blank("KEY"), Blank("NEW"), cluster=SAME_CLUSTER),
+)
 _NO_VALUES = Doubt("cloudhsm-cli does not report its quorum values", "update cloudhsm-cli on the client host")
-_QUORUM_STEP = "create a new key with hsmctl key generate, and add --share-with USER --use-quorum 2"
+_QUORUM_STEP = (
+    "create a new key with "
+    + Command("key generate", Blank("TYPE"), cluster=SAME_CLUSTER, options={"--label": Blank("LABEL")})
+    + ", and add --share-with USER --use-quorum 2"
+)
 
 
 def reports_of(keys: Iterable[ReportedKey]) -> Reports:
@@ -69,7 +79,7 @@ def sharing_check(reports: Reports | Doubt, share_limit: int, guarded: Sequence[
 
 
 def _unshare(key: ReportedKey) -> str:
-    return f"hsmctl key unshare {key.reference} --with USER"
+    return Command("key unshare", key.reference, cluster=SAME_CLUSTER, options={"--with": Blank("USER")})
 
 
 def _check_approvals(key: ReportedKey) -> RuleCheckResult:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 import click
 
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore, KeyStoreState
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.plan import Precondition
@@ -204,7 +205,8 @@ LIST: View[tuple[KeyStoreRow, ...]] = View(
     lines=_list_lines,
     names=lambda rows: [row.store_id for row in rows],
     items=lambda rows: rows,
-    nothing="no CloudHSM key stores; to check whether a cluster can back one, run hsmctl kms store preflight",
+    nothing="no CloudHSM key stores; to check whether a cluster can back one, run "
+    + Command("kms store preflight", cluster=SAME_CLUSTER),
 )
 SHOW: View[KeyStoreShown] = View(
     schema="kms.store.show@1", document=KeyStoreShown, lines=_show_lines, names=lambda shown: [shown.store.store_id]

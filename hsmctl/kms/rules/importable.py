@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Precondition
@@ -75,5 +76,8 @@ def can_be_wrapped(key: Key) -> Precondition:
         problem=f"{key.identity} cannot be wrapped",
         holds=not why,
         why=why,
-        fix="this cannot be changed; create a key for KMS: hsmctl key generate AES --label NAME --extractable",
+        fix="this cannot be changed; create a key for KMS: "
+        + Command(
+            "key generate", "AES", cluster=SAME_CLUSTER, options={"--label": Blank("NAME"), "--extractable": True}
+        ),
     )

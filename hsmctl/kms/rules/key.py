@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from enum import StrEnum
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
 
 SYMMETRIC = "SYMMETRIC_DEFAULT"
@@ -100,5 +101,7 @@ def alias_name(text: str) -> str:
     alias = f"alias/{text.removeprefix('alias/')}"
     if not _ALIAS.fullmatch(alias):
         why = "it must have 1 to 250 letters, digits, '/', '_' and '-', and must not begin with aws/"
-        raise UsageError(f"invalid alias '{text}'", why, "for example alias/orders; see hsmctl kms key list")
+        raise UsageError(
+            f"invalid alias '{text}'", why, "for example alias/orders; see " + Command("kms key list", cluster=None)
+        )
     return alias

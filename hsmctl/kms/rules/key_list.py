@@ -8,6 +8,7 @@ from datetime import datetime
 from enum import StrEnum
 
 from hsmctl.aws.key_store import KeyStore
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.kms.rules.key import EXPIRY_WARNING, KmsKey, KmsKeyState
@@ -98,7 +99,9 @@ def store_entry(key: KmsKey, store: KeyStore) -> KmsKeyEntry:
 def imported_entry(key: KmsKey, now: datetime) -> KmsKeyEntry:
     """The entry of a key with imported material."""
     entry = KmsKeyEntry(arn=key.arn, key=key)
-    fix = f"hsmctl kms key import --from KEY --into {key.name} --expires WHEN"
+    fix = Command(
+        "kms key import", cluster=None, options={"--from": Blank("KEY"), "--into": key.name, "--expires": Blank("WHEN")}
+    )
     if key.state == KmsKeyState.PENDING_IMPORT:
         return replace(entry, problem="it has no key material: never imported, expired or deleted", fix=fix)
     if key.expires and not key.deletion and key.expires - now < EXPIRY_WARNING:
@@ -118,7 +121,8 @@ def compared(entry: KmsKeyEntry, references: Mapping[str, str], *, whole: bool) 
         problem=(
             "its backing key is missing from the cluster (no key has its ARN as label), so its data cannot be decrypted"
         ),
-        fix="restore a backup that contains it to a new cluster, then run hsmctl kms store repair --to-cluster ID",
+        fix="restore a backup that contains it to a new cluster, then run "
+        + Command("kms store repair", cluster=None, options={"--to-cluster": Blank("ID")}),
     )
 
 

@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from hsmctl.aws.cluster import Cluster, ClusterState, next_command
 from hsmctl.aws.key_store import KeyStore
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.evidence import Failed, Grade, Outcome
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.plan import Precondition
@@ -22,7 +23,9 @@ T = TypeVar("T")
 MOST_STORES = 10
 _PORTS = (2223, 2224, 2225)
 _WITHOUT_STORES = ("ap-southeast-4", "eu-south-2", "cn-")
-_OTHER_SUBNETS = "restore a backup to a cluster in other subnets: hsmctl cluster create --from-backup ID --subnet ID"
+_OTHER_SUBNETS = "restore a backup to a cluster in other subnets: " + Command(
+    "cluster create", cluster=None, options={"--from-backup": Blank("ID"), "--subnet": Blank("ID")}
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,7 +71,7 @@ def cluster_requirements(facts: StoreFacts, zones: int) -> tuple[Precondition, .
             "a subnet has no free IP address",
             facts.subnets,
             _full,
-            f"free one, or {_OTHER_SUBNETS}",
+            "free one, or " + _OTHER_SUBNETS,
         ),
         _judged(
             "the cluster has private subnets in two AZs",
@@ -97,13 +100,13 @@ def hsms_in_zones(cluster: Cluster, zones: int) -> Precondition:
         what,
         "the cluster has no ACTIVE HSM" if zones == 1 else "KMS needs ACTIVE HSMs in two AZs",
         wrong,
-        f"hsmctl hsm add {cluster.cluster_id}",
+        Command("hsm add", cluster=cluster.cluster_id),
     )
 
 
 def user_suits(facts: StoreFacts) -> Precondition:
     """Whether kmsuser has nothing that a new password would not repair."""
-    fix = f"hsmctl user delete {KMS_USER}; hsmctl creates it again"
+    fix = Command("user delete", KMS_USER, cluster=SAME_CLUSTER) + "; hsmctl creates it again"
     return _judged(
         f"{KMS_USER} has no admin role and no MFA",
         f"KMS cannot use {KMS_USER}",
@@ -122,7 +125,11 @@ def user_can_log_in(facts: StoreFacts, fix: str) -> Precondition:
     found = facts.users.value
     wrong = found.user.problems if found.user else "it does not exist"
     if not wrong and found.connected < active:
-        return _unknown(what, f"the client host is connected to {found.connected} of {active} HSMs", "hsmctl net probe")
+        return _unknown(
+            what,
+            f"the client host is connected to {found.connected} of {active} HSMs",
+            Command("net probe", cluster=SAME_CLUSTER),
+        )
     return _requirement(what, f"{KMS_USER} cannot log in on every HSM", wrong, fix)
 
 
@@ -139,13 +146,13 @@ def account_requirements(
             "KMS supports CloudHSM key stores in this region",
             "CloudHSM key stores are not available",
             region,
-            "hsmctl kms choose",
+            Command("kms choose", cluster=None),
         ),
         _requirement(
             f"the region has fewer than {MOST_STORES} key stores",
             "the region has reached its limit of key stores",
             many,
-            "hsmctl kms store list",
+            Command("kms store list", cluster=None),
         ),
         _requirement(
             "no key store uses this cluster or a clone of it",
@@ -210,7 +217,7 @@ def _allows(rules: Sequence[Permission], group: SecurityGroup, port: int) -> boo
 
 def _no_mtls(users: Outcome[KmsUserFacts]) -> Precondition:
     what = "mTLS is not enforced"
-    fix = "hsmctl mtls status"
+    fix = Command("mtls status", cluster=SAME_CLUSTER)
     if isinstance(users, Failed):
         return _unknown(what, str(users.error), users.error.hint)
     if users.value.may_enforce_mtls:

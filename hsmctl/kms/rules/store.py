@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import counted
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 
@@ -54,9 +55,9 @@ def cause(code: str) -> str:
     return code
 
 
-def store_command(verb: str, store: KeyStore) -> str:
+def store_command(verb: str, store: KeyStore) -> Command:
     """A command for this key store."""
-    return f"hsmctl kms store {verb} {shell_word(store.name)}"
+    return Command(f"kms store {verb}", store.name, cluster=None)
 
 
 def next_command(store: KeyStore) -> str:
@@ -94,7 +95,10 @@ def choose_store(stores: Sequence[KeyStore], name: str | None) -> KeyStore:
     if found:
         raise Conflict(counted(len(found), "key store"), ", ".join(each.name for each in found), "give the name of one")
     why = f"this region has {', '.join(store.name for store in stores) or 'none'}"
-    raise Conflict(f"no key store {name or ''}".strip(), why, f"hsmctl kms store {'list' if stores else 'create NAME'}")
+    fix = Command("kms store list", cluster=None)
+    if not stores:
+        fix = Command("kms store create", Blank("NAME"), cluster=SAME_CLUSTER)
+    raise Conflict(f"no key store {name or ''}".strip(), why, fix)
 
 
 def check_store_name(name: str) -> None:

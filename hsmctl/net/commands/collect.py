@@ -10,6 +10,7 @@ from pathlib import Path
 
 import click
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import FileKind, write_output
@@ -104,7 +105,16 @@ def collect(
     ends, _ = options.endpoints_of(session, target_cluster, question)
     if exposure and not ends.clients:
         why = "a snapshot names one, and none is given or registered"
-        raise UsageError("no client to collect data for", why, "hsmctl net collect --exposure --client ID|IP|CIDR")
+        raise UsageError(
+            "no client to collect data for",
+            why,
+            Command(
+                "net collect",
+                cluster=SAME_CLUSTER,
+                options={"--exposure": True, "--client": Blank("ID|IP|CIDR")},
+                repeats=True,
+            ),
+        )
     if exposure:
         collector = session.connection.use(NetCollector)
         collection = collector.collect_exposure(ends, port=question.first_port, hsm_id=hsm)

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.text_format import counted, some
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
@@ -103,7 +104,9 @@ def _lines(document: NetExplained, page: Page) -> Iterator[str]:
         clients = list(dict.fromkeys(row.called for row in document.pairs))
         hsms = counted(len({row.hsm for row in document.pairs}), "HSM")
         sentence = f"The AWS configuration lets {some(clients)} reach {hsms}"
-        yield f"{NetVerdict(document.verdict).mark.glyph} {sentence}. To test it: hsmctl net probe"
+        yield f"{NetVerdict(document.verdict).mark.glyph} {sentence}. To test it: " + Command(
+            "net probe", cluster=SAME_CLUSTER
+        )
         yield from remarks(document.pairs, page.width)
         return
     yield f"{NetVerdict(document.verdict).mark.glyph} {document.says}"
@@ -185,7 +188,6 @@ EXPLAIN: View[NetExplained] = View(
     names=lambda document: dict.fromkeys(map(_name, _not_reachable(document.pairs))),
     items=lambda document: document.pairs,
     check=_check,
-    advises=True,
 )
 
 verbs = (explain,)

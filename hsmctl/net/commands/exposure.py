@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from hsmctl.base.command import AwsCommand
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
@@ -204,7 +205,7 @@ def _source_row(access: AccessFound) -> SourceRow:
         hsms=tuple(dict.fromkeys(hsm for hsm, _ in access.reaches)),
         ports=tuple(dict.fromkeys(port for _, port in access.reaches)),
         let_in_by=group_ids,
-        fix=f"aws ec2 describe-security-group-rules --filters Name=group-id,Values={','.join(group_ids)}",
+        fix=AwsCommand(f"ec2 describe-security-group-rules --filters Name=group-id,Values={','.join(group_ids)}"),
         why=uncertainty,
     )
 

@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 import click
 
 from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings_entries import ClientEntry
@@ -159,10 +160,16 @@ def read_json(file: Path) -> object:
     try:
         document: object = json_document(read_text(file, LARGEST_DOCUMENT))
     except OSError as error:
-        raise UsageError(str(file), error.strerror or str(error), "hsmctl net collect -o FILE") from error
+        raise UsageError(
+            str(file),
+            error.strerror or str(error),
+            Command("net collect", cluster=SAME_CLUSTER, options={"-o": Blank("FILE")}),
+        ) from error
     except ValueError as error:
         why = f"not a snapshot: the file is not JSON: {error}"
-        raise UsageError(str(file), why, "hsmctl net collect -o FILE") from error
+        raise UsageError(
+            str(file), why, Command("net collect", cluster=SAME_CLUSTER, options={"-o": Blank("FILE")})
+        ) from error
     return document
 
 

@@ -10,6 +10,7 @@ import click
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.alarm import stopped_after
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.marks import Mark
@@ -125,7 +126,7 @@ def _lines(document: NetProbed, page: Page) -> Iterator[str]:
     for line in _sentences(explained_rows):
         yield from wrapped("", line.split(" "), page.width, indent=2)
     if any(row.codes for row in explained_rows):
-        yield "next: hsmctl net explain shows the cause and the fix"
+        yield "next: " + Command("net explain", cluster=SAME_CLUSTER) + " shows the cause and the fix"
     for error, hint in errors:
         yield f"{Mark.UNREADABLE.glyph} {error}"
         yield from (f"  {line}" for line in (hint or "").splitlines())
@@ -234,7 +235,6 @@ PROBE: View[NetProbed] = View(
     names=_unreachable_names,
     items=lambda document: document.pairs,
     check=_check,
-    advises=True,
 )
 
 
@@ -300,7 +300,7 @@ def probe(
         clients = _clients(session, typed_clients, probed_cluster.cluster_id, local=local)
     targets = probe_targets(probed_cluster, question.ports or ())
     if not targets:
-        raise Conflict("nothing to probe", "no HSM has an address", "hsmctl hsm list")
+        raise Conflict("nothing to probe", "no HSM has an address", Command("hsm list", cluster=SAME_CLUSTER))
     seconds_left = max(min(deadline, 1.0), deadline - session.age())
     rows = _probe_all(
         session,

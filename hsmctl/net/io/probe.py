@@ -17,6 +17,7 @@ from cryptography import x509
 
 from hsmctl.base.bytestream import ByteStream
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Unreachable, UsageError, reason
 from hsmctl.base.pem import read_certificates
 from hsmctl.connection import Connection
@@ -215,4 +216,6 @@ def _certificates(file: Path) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(read_certificates(file).encode())
     except (OSError, ValueError) as error:
-        raise UsageError(f"no customer CA certificate in {file}", reason(error), "hsmctl config show") from error
+        raise UsageError(
+            f"no customer CA certificate in {file}", reason(error), Command("config show", cluster=None)
+        ) from error

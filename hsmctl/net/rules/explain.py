@@ -24,6 +24,7 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from hsmctl.aws.cluster import Hsm
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.acl import PortRange, ephemeral_ports
 from hsmctl.net.rules.alternatives import either
 from hsmctl.net.rules.cidr import Cidr, TooFragmentedError, split_range
@@ -462,4 +463,4 @@ def _packet_size(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]
             return
 
 
-_PROBE = "hsmctl net probe"
+_PROBE = Command("net probe", cluster=SAME_CLUSTER)

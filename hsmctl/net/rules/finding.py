@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import NamedTuple
 
+from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Blank, Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Level, Scale
@@ -182,7 +183,7 @@ class Direction(StrEnum):
 class FixStep(NamedTuple):
     """One AWS CLI command of a fix, before `runnable_fixes` fits it to the others."""
 
-    command: str
+    command: AwsCommand
     creates: tuple[str, ...] = ()
     """Names what can exist only once, if different commands could create it."""
     numbered_in: tuple[str, bool] = ("", False)
@@ -195,9 +196,9 @@ class FixStep(NamedTuple):
         """Equal for steps of which only one can be run."""
         return self.creates or self
 
-    def with_number(self, number: int) -> str:
+    def with_number(self, number: int) -> AwsCommand:
         """The command with this rule number."""
-        return f"{self.command} --rule-number {number}"
+        return AwsCommand(f"{self.command.call} --rule-number {number}")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -363,7 +364,7 @@ def make_finding(
     if isinstance(fix, list):
         steps = tuple(fix)
         fix = _first_command(steps[0])
-    elif fix.startswith("aws ") and not fix.endswith(" help"):
+    elif isinstance(fix, AwsCommand):
         steps = (FixStep(fix),)
     return NetFinding(
         code=code,
@@ -390,9 +391,9 @@ def verdict_of(findings: Iterable[NetFinding]) -> NetVerdict:
     return _VERDICTS.get(worst, NetVerdict.REACHABLE)
 
 
-def aws_command(*words: str) -> str:
+def aws_command(*words: str) -> AwsCommand:
     """An AWS CLI command, quoted for a shell: ids in a snapshot file may contain any text."""
-    return shlex.join(("aws", *words))
+    return AwsCommand(shlex.join(words))
 
 
 def merge_parts(name: str, parts: Mapping[Cidr, PairResult]) -> PairResult:
@@ -416,7 +417,7 @@ def too_fragmented(name: str) -> NetFinding:
         Direction.BOTH,
         f"{name} is split by too many routes and rules to check: use smaller ranges.",
         evidence=(name,),
-        fix="hsmctl net explain --client CIDR",
+        fix=Command("net explain", cluster=SAME_CLUSTER, options={"--client": Blank("CIDR")}),
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.net.rules.acl import ports_to_open
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.endpoint import Endpoint
@@ -28,7 +29,7 @@ def admit_client(hsm: Endpoint, client: Endpoint, port: int, *, by_group: bool) 
         return GroupFix(_command("ingress", group_id, port, _group(client.own_group)))
     if not client.prefixes[0].bits:
         remark = " Anyone who reaches an HSM can zeroize it, so admit a narrower range."
-        return GroupFix("hsmctl net explain --client CIDR", remark)
+        return GroupFix(Command("net explain", cluster=SAME_CLUSTER, options={"--client": Blank("CIDR")}), remark)
     command = _command("ingress", group_id, port, _ranges(client.prefixes))
     if client.shared_with:
         return GroupFix(command, f" The fix also admits {client.shared_with}.")

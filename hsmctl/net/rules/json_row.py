@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import repeat
 from typing import NamedTuple, TypeVar
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.net.rules.cidr import Address, Cidr
 
@@ -136,12 +137,20 @@ def row_of(value: object, place: str) -> Row:
 
 def incomplete(place: str, why: str) -> IncompleteRow:
     """The error for a row without a member that is needed."""
-    return IncompleteRow(f"incomplete snapshot at {place}", why, "hsmctl net collect -o FILE")
+    return IncompleteRow(
+        f"incomplete snapshot at {place}",
+        why,
+        Command("net collect", cluster=SAME_CLUSTER, options={"-o": Blank("FILE")}),
+    )
 
 
 def malformed(place: str, why: str) -> UsageError:
     """The error for a value that no describe_* answer contains."""
-    return UsageError(f"malformed snapshot at {place}", why, "hsmctl net collect -o FILE")
+    return UsageError(
+        f"malformed snapshot at {place}",
+        why,
+        Command("net collect", cluster=SAME_CLUSTER, options={"-o": Blank("FILE")}),
+    )
 
 
 def _text_of(value: object, place: str) -> str:

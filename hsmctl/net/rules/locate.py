@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from hsmctl.aws.cluster import Hsm, HsmState
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.cidr import Address
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, NetSeverity, aws_command, make_finding
@@ -198,7 +198,7 @@ def _check_state(hsm: Hsm) -> tuple[NetFinding, ...]:
         Direction.BOTH,
         f"HSM {hsm.hsm_id} is {state}.",
         evidence=(hsm.hsm_id,),
-        fix="hsmctl hsm list",
+        fix=Command("hsm list", cluster=SAME_CLUSTER),
     )
     may_answer = hsm.state is HsmState.DEGRADED and bool(hsm.eni_id)
     if may_answer:
@@ -222,7 +222,7 @@ def _no_ipv6(hsm: Hsm) -> NetFinding:
         Direction.BOTH,
         f"HSM {hsm.hsm_id} has no IPv6 address: the cluster is not dual-stack.",
         evidence=(hsm.hsm_id, hsm.eni_id),
-        fix="hsmctl net explain --family 4",
+        fix=Command("net explain", cluster=SAME_CLUSTER, options={"--family": "4"}, repeats=True),
     )
 
 
@@ -268,7 +268,7 @@ def _no_address(name: str, family: int, identifier: str) -> NetFinding:
         Direction.BOTH,
         f"client {name} has no IPv{family} address.",
         evidence=(identifier,),
-        fix=f"hsmctl net explain --family {other_family}",
+        fix=Command("net explain", cluster=SAME_CLUSTER, options={"--family": str(other_family)}, repeats=True),
     )
 
 
@@ -289,7 +289,7 @@ def _several_interfaces(name: str, checked: Interface, interfaces: list[Interfac
         Direction.FORWARD,
         f"instance {name} has {len(interfaces)} interfaces; only {checked.id} is checked, not {', '.join(other_ids)}.",
         evidence=(name, checked.id, *other_ids),
-        fix=f"hsmctl net explain --client {shell_word(other_ids[0])}",
+        fix=Command("net explain", cluster=SAME_CLUSTER, options={"--client": other_ids[0]}),
     )
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.cidr import Address
 from hsmctl.net.rules.endpoint import Endpoint, Subnet
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, make_finding
@@ -71,7 +72,7 @@ def source_rewritten(gateway: NatGateway, sender: Endpoint) -> NetFinding:
         Direction.FORWARD,
         f"behind {gateway.id}, packets of {sender.name} come from {addresses}, like those of every host that uses it.",
         evidence=(gateway.id,),
-        fix="hsmctl net exposure",
+        fix=Command("net exposure", cluster=SAME_CLUSTER),
     )
 
 
@@ -83,5 +84,5 @@ def unknown_regional_source(gateway: NatGateway, target: str) -> NetFinding:
         f"the regional NAT gateway {gateway.id} sends the packets on to {target} ({gateway.table_id}). Their source"
         " address is unknown from there, so the rest of the path was not checked.",
         evidence=(gateway.id, gateway.table_id, target),
-        fix="hsmctl net probe",
+        fix=Command("net probe", cluster=SAME_CLUSTER),
     )

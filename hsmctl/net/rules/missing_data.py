@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, make_finding
 
 ACTIONS: Mapping[str, str] = {
@@ -44,7 +45,7 @@ def not_read(section: str, what: str, direction: Direction) -> NetFinding:
         direction,
         f"{what} was not checked.",
         evidence=(what.split()[-1],),
-        fix="hsmctl net collect -o FILE",
+        fix=Command("net collect", cluster=SAME_CLUSTER, options={"-o": Blank("FILE")}),
     )
     return replace(finding, action=action)
 
@@ -56,5 +57,5 @@ def of_other_account(what: str, identifier: str, direction: Direction) -> NetFin
         direction,
         f"{what} {identifier} belongs to another account or region and is not in the snapshot.",
         evidence=(identifier,),
-        fix="hsmctl net collect -o FILE",
+        fix=Command("net collect", cluster=SAME_CLUSTER, options={"-o": Blank("FILE")}),
     )

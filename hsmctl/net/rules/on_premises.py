@@ -222,7 +222,7 @@ def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: End
 def no_candidate_path(snapshot: Snapshot, vpc_id: str, other_network: str) -> NetFinding:
     """Finding: nothing connects the two networks."""
     sentence = f"{vpc_id} and {other_network} are not connected by peering, transit gateway, VPN or Direct Connect."
-    fix: str | list[FixStep] = aws_command("ec2", "create-vpn-connection", "help")
+    fix: str | list[FixStep] = "aws ec2 create-vpn-connection help"
     if other_network.startswith("vpc-"):
         fix = [request_peering(_as_side(snapshot, vpc_id), _as_side(snapshot, other_network))]
         sentence += NEXT_STEPS
@@ -306,7 +306,7 @@ def _no_link(snapshot: Snapshot, vgw_id: str) -> NetFinding:
         Direction.BOTH,
         f"{vgw_id} has no VPN connection, virtual interface or Direct Connect gateway association.",
         evidence=(vgw_id,),
-        fix=aws_command("ec2", "create-vpn-connection", "help"),
+        fix="aws ec2 create-vpn-connection help",
     )
 
 

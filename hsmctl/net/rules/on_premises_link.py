@@ -21,7 +21,6 @@ from hsmctl.net.rules.finding import (
     HopKind,
     NetFinding,
     NetVerdict,
-    aws_command,
     make_finding,
     verdict_of,
 )
@@ -125,5 +124,5 @@ def _no_interface(association: Association, kind: str, interfaces: Sequence[Virt
         Direction.BOTH,
         f"{association.gateway_id} has no {kind} virtual interface{others}, and {association.associated_id} needs one.",
         evidence=(association.gateway_id, association.associated_id, *(interface.id for interface in interfaces)),
-        fix=aws_command("directconnect", f"create-{kind}-virtual-interface", "help"),
+        fix=f"aws directconnect create-{kind}-virtual-interface help",
     )

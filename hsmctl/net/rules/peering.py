@@ -87,7 +87,7 @@ def check_state(peering: Peering, direction: Direction) -> NetFinding | None:
             direction,
             f"{peering.id} failed: {overlaps[0][0]} and {overlaps[0][1]} overlap, so these VPCs cannot be peered.",
             evidence=(peering.id, *(side.vpc_id for side in peering.sides)),
-            fix=aws_command("ec2", "create-transit-gateway-vpc-attachment", "help"),
+            fix="aws ec2 create-transit-gateway-vpc-attachment help",
         )
     requester, accepter = peering.sides
     sentence = f"{peering.id} is {peering.status}."
@@ -126,7 +126,7 @@ def check_far_end(peering: Peering, near_vpc: str, destination: Endpoint, direct
             f"{peering.id} ends in {far_vpc}: it does not connect {near_vpc} with {destination.name},"
             " which is outside AWS.",
             evidence=(peering.id, far_vpc),
-            fix=aws_command("ec2", "create-transit-gateway-vpc-attachment", "help"),
+            fix="aws ec2 create-transit-gateway-vpc-attachment help",
         )
     if far_vpc != destination.vpc_id:
         return make_finding(

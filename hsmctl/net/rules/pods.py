@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.endpoint import Endpoint, Interface
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, make_finding
 from hsmctl.net.rules.snapshot import Snapshot
@@ -47,7 +48,7 @@ def source_translated(pod: Endpoint, node: Endpoint | None) -> NetFinding:
         f"{pod.address} belongs to a pod: the HSM sees {address} of its node, which all pods there share,"
         f" unless {_SETTING} is true. AWS does not show that setting.",
         evidence=(pod.interface.id if pod.interface else pod.name,),
-        fix="hsmctl net probe",
+        fix=Command("net probe", cluster=SAME_CLUSTER),
     )
 
 

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult
 from hsmctl.net.rules.finding import NetVerdict
 
@@ -117,7 +118,9 @@ _PROBE_ONLY = {
     _Outcome.INTERMITTENT: NetVerdict.DEGRADED,
 }
 
-_ANALYSIS_WRONG = "The configuration predicts a blocked path; please report this with the output of hsmctl net collect"
+_ANALYSIS_WRONG = "The configuration predicts a blocked path; please report this with the output of " + Command(
+    "net collect", cluster=SAME_CLUSTER, options={"--out": Blank("FILE")}
+)
 _INTERCEPTED = "It may be another service or a proxy; compare the certificate's fingerprint"
 _PACKETS_LOST = "The HSM hangs or large packets are dropped; check the HSM, the path MTU and ICMP filtering"
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Command
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.endpoint import Endpoint, Subnet
 from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
@@ -87,7 +88,7 @@ def shadowed(table: RouteTable, choice: RouteChoice, direction: Direction) -> It
 def local_route_captures(vpc_id: str, cidr: Cidr | None, destination: Endpoint, direction: Direction) -> NetFinding:
     """The local route matches all addresses of the VPC's own range, even if another network has them too."""
     where = f"{cidr or 'a range'} of {vpc_id}"
-    fix = aws_command("ec2", "create-nat-gateway", "help")
+    fix = "aws ec2 create-nat-gateway help"
     evidence = [vpc_id]
     if cidr is not None:
         evidence.append(str(cidr))
@@ -132,7 +133,7 @@ def source_dest_check(interface_id: str, direction: Direction) -> NetFinding:
 def middlebox(identifier: str, kind: TargetKind, direction: Direction) -> NetFinding:
     """No AWS API shows what an appliance or a firewall does with a packet."""
     sentence = f"the path runs through {identifier} ({kind}), whose rules are not visible."
-    fix = "hsmctl net probe"
+    fix = Command("net probe", cluster=SAME_CLUSTER)
     return make_finding(FindingCode.RT_MIDDLEBOX, direction, sentence, evidence=(identifier,), fix=fix)
 
 
@@ -154,7 +155,7 @@ def core_network(identifier: str, direction: Direction) -> NetFinding:
         direction,
         f"the path runs through core network {identifier}, which hsmctl does not check.",
         evidence=(identifier,),
-        fix="hsmctl net probe",
+        fix=Command("net probe", cluster=SAME_CLUSTER),
     )
 
 
@@ -169,7 +170,7 @@ def encryption_enforced(vpc_id: str, through: str, direction: Direction) -> NetF
     )
 
 
-def _route_command(verb: str, table_id: str, destination: tuple[str, str], target: tuple[str, ...] = ()) -> str:
+def _route_command(verb: str, table_id: str, destination: tuple[str, str], target: tuple[str, ...] = ()) -> AwsCommand:
     return aws_command("ec2", verb, "--route-table-id", table_id, *destination, *target)
 
 

@@ -6,10 +6,10 @@ same rule number of a network ACL.
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
+from hsmctl.base.command import AwsCommand, joined
 from hsmctl.net.rules.finding import FixStep, NetFinding, PairResult, aws_command
 from hsmctl.net.rules.resource_places import Place, places_of
 from hsmctl.net.rules.snapshot import Snapshot
@@ -41,10 +41,12 @@ def _completed(finding: NetFinding, commands: _Commands, place: Place, own_accou
     if written is None:
         acl_id, _ = finding.steps[0].numbered_in
         sentence += " No rule number is free before the rule that denies: give that rule a higher number first."
-        fix = _in_region(aws_command("ec2", "describe-network-acls", "--network-acl-ids", acl_id), place.region)
+        calls = [aws_command("ec2", "describe-network-acls", "--network-acl-ids", acl_id)]
     else:
-        fix, place = written
-    if finding.decides and own_account and place.account != own_account:
+        calls, place = written
+    other_account = place.account if own_account and place.account != own_account else ""
+    fix = joined(" && ", (AwsCommand(call.call, region=place.region, other_account=other_account) for call in calls))
+    if finding.decides and other_account:
         sentence += f" Run the fix in account {place.account}."
     return replace(finding, sentence=sentence, fix=fix, account=place.account, region=place.region)
 
@@ -55,37 +57,31 @@ class _Commands:
     def __init__(self, first_steps: Iterable[FixStep]) -> None:
         self._covered = {step.identity for step in first_steps}
         """Steps that are, or will be, in some fix."""
-        self._fixes: dict[object, tuple[str, Place] | None] = {}
+        self._fixes: dict[object, tuple[list[AwsCommand], Place] | None] = {}
         self._taken_numbers: set[tuple[tuple[str, bool], int]] = set()
 
-    def fix_of(self, steps: Sequence[FixStep], place: Place) -> tuple[str, Place] | None:
-        """The command line and its place, the same for all fixes that begin alike; None if no rule number is left."""
+    def fix_of(self, steps: Sequence[FixStep], place: Place) -> tuple[list[AwsCommand], Place] | None:
+        """The commands and their place, the same for all fixes that begin alike; None if no rule number is left."""
         identity = steps[0].identity
         if identity not in self._fixes:
             self._fixes[identity] = self._write(steps, place)
         return self._fixes[identity]
 
-    def _write(self, steps: Sequence[FixStep], place: Place) -> tuple[str, Place] | None:
+    def _write(self, steps: Sequence[FixStep], place: Place) -> tuple[list[AwsCommand], Place] | None:
         first_command = self._numbered(steps[0])
         if not first_command:
             return None
         further_steps = [step for step in steps[1:] if step.identity not in self._covered]
         self._covered.update(step.identity for step in further_steps)
         commands = filter(None, (first_command, *map(self._numbered, further_steps)))
-        return " && ".join(_in_region(command, place.region) for command in commands), place
+        return list(commands), place
 
-    def _numbered(self, step: FixStep) -> str:
-        """The command, with a rule number if it needs one; "" if none is left."""
+    def _numbered(self, step: FixStep) -> AwsCommand | None:
+        """The command, with a rule number if it needs one; None if none is left."""
         if step.free_numbers is None:
             return step.command
         for number in step.free_numbers:
             if (step.numbered_in, number) not in self._taken_numbers:
                 self._taken_numbers.add((step.numbered_in, number))
                 return step.with_number(number)
-        return ""
-
-
-def _in_region(command: str, region: str) -> str:
-    if not region:
-        return command
-    return f"{command} --region {shlex.quote(region)}"
+        return None

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.net.rules.acl import PortRange, ports_to_open
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.endpoint import Endpoint
@@ -177,7 +178,7 @@ def _unknown_groups(opening: Opening, group_ids: tuple[str, ...]) -> NetFinding:
         f"the rules of {', '.join(group_ids)} allow tcp/{opening.port} by security group; whether {far.name} has one"
         " is unknown: no interface with its address is visible.",
         evidence=(*group_ids, str(far.address)),
-        fix="hsmctl net explain --client ENI",
+        fix=Command("net explain", cluster=SAME_CLUSTER, options={"--client": Blank("ENI")}),
     )
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from hsmctl.base.command import AwsCommand
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
 from hsmctl.net.rules.missing_data import not_read
@@ -202,6 +203,6 @@ def _search_command(table_id: str, cidr: Cidr) -> str:
     )
 
 
-def _modify_command(attachment: VpcAttachment, *change: str) -> str:
+def _modify_command(attachment: VpcAttachment, *change: str) -> AwsCommand:
     verb = "modify-transit-gateway-vpc-attachment"
     return aws_command("ec2", verb, "--transit-gateway-attachment-id", attachment.id, *change)

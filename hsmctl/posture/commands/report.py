@@ -107,7 +107,7 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | N
     kind = _REPORT if key is None else _SIGNED
     check_outputs((file, kind))
     found = posture_checks(session).check(PostureOptions(ids=clusters, seconds=deadline))
-    data = html_report(found).encode()
+    data = html_report(session.out.runnable(found)).encode()
     if file.suffix.lower() == ".pdf":
         data = pdf(data.decode())
     signature = None if key is None else _signed(session, data, key)

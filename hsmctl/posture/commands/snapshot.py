@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 import click
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.findings import Severity
 from hsmctl.base.json_encoding import indented
@@ -125,7 +126,11 @@ def _stored_baseline(session: Session) -> Path:
     path = _baseline(session)
     if not path.exists():
         why = "this context has no baseline"
-        raise Conflict("nothing to compare with", why, "hsmctl posture snapshot --baseline, or name a file")
+        raise Conflict(
+            "nothing to compare with",
+            why,
+            Command("posture snapshot", cluster=SAME_CLUSTER, options={"--baseline": True}) + ", or name a file",
+        )
     return path
 
 

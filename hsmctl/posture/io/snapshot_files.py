@@ -6,6 +6,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
@@ -23,13 +24,23 @@ def read_snapshot(path: Path) -> PostureSnapshot:
     try:
         document = json_document(read_text(path, LARGEST_DOCUMENT))
         if document["schema"] != f"hsmctl/{SCHEMA}":
-            raise UsageError(str(path), f"it holds {document['schema']}", "hsmctl posture snapshot --out FILE")
+            raise UsageError(
+                str(path),
+                f"it holds {document['schema']}",
+                Command("posture snapshot", cluster=SAME_CLUSTER, options={"--out": Blank("FILE")}),
+            )
         return _parsed(document["data"])
     except OSError as error:
-        raise UsageError(str(path), error.strerror or str(error), "hsmctl posture snapshot --out FILE") from error
+        raise UsageError(
+            str(path),
+            error.strerror or str(error),
+            Command("posture snapshot", cluster=SAME_CLUSTER, options={"--out": Blank("FILE")}),
+        ) from error
     except (ValueError, KeyError, TypeError) as error:
         why = f"not a snapshot of hsmctl: {reading_fault(error)}"
-        raise UsageError(str(path), why, "hsmctl posture snapshot --out FILE") from error
+        raise UsageError(
+            str(path), why, Command("posture snapshot", cluster=SAME_CLUSTER, options={"--out": Blank("FILE")})
+        ) from error
 
 
 def _parsed(data: dict[str, Any]) -> PostureSnapshot:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.findings import Severity
 from hsmctl.base.settings_hints import SET_CUSTOMER_CA
 from hsmctl.posture.rules.rule import rule
@@ -13,7 +14,7 @@ _NETWORK = (
         _CRITICAL,
         "only registered clients should be able to reach the HSMs",
         "anyone who reaches the ports can try to log in, and can zeroize an HSM",
-        "hsmctl net exposure CLUSTER",
+        Command("net exposure", cluster=SAME_CLUSTER),
         "CloudHSM user guide, security groups; NIST SP 800-53 SC-7; PCI DSS 1.3",
     ),
     rule(
@@ -29,7 +30,7 @@ _NETWORK = (
         _HIGH,
         "the cluster's security group should keep the rules that AWS created",
         "KMS and clients in this group cannot reach the HSMs",
-        "hsmctl net explain CLUSTER",
+        Command("net explain", cluster=SAME_CLUSTER),
         "CloudHSM user guide, security groups",
     ),
     rule(
@@ -37,7 +38,7 @@ _NETWORK = (
         _LOW,
         "the cluster's security group should open no other ports and have no stale rules",
         "its rules also apply to every client in the group",
-        "hsmctl net exposure CLUSTER",
+        Command("net exposure", cluster=SAME_CLUSTER),
         "NIST SP 800-53 CM-7",
     ),
     rule(
@@ -71,7 +72,7 @@ _CRYPTOGRAPHY = (
         _HIGH,
         "cluster certificates should be valid for more than 30 days",
         "clients refuse the connection; a cluster's own certificates cannot be replaced",
-        "hsmctl cluster show CLUSTER -o wide",
+        Command("cluster show", cluster=SAME_CLUSTER, options={"-o": "wide"}),
         "NIST SP 800-53 SC-12, SC-17",
     ),
     rule(
@@ -79,7 +80,7 @@ _CRYPTOGRAPHY = (
         _CRITICAL,
         "the HSM type should be supported by AWS, with no migration pending",
         "AWS ends support for old types and migrates them automatically",
-        "hsmctl cluster modify CLUSTER --type hsm2m.medium",
+        Command("cluster modify", cluster=SAME_CLUSTER, options={"--type": "hsm2m.medium"}),
         "CloudHSM user guide, deprecations; NIST SP 800-53 SA-22",
     ),
     rule(
@@ -103,7 +104,7 @@ _CRYPTOGRAPHY = (
         _MEDIUM,
         "client certificates (mTLS) should be required",
         "a stolen password is enough to use keys from any host that reaches the HSMs",
-        "hsmctl mtls status CLUSTER",
+        Command("mtls status", cluster=SAME_CLUSTER),
         "CloudHSM user guide, mutual TLS; NIST SP 800-53 IA-3",
     ),
 )
@@ -113,7 +114,7 @@ _USERS = (
         _HIGH,
         "there should be at least two admins",
         "if the only admin is locked or lost, nobody can manage users, and AWS cannot help",
-        "hsmctl user create NAME --role admin --cluster CLUSTER",
+        Command("user create", Blank("NAME"), cluster=SAME_CLUSTER, options={"--role": "admin"}),
         "CloudHSM user guide, best practices for HSM users",
     ),
     rule(
@@ -153,7 +154,7 @@ _USERS = (
         _LOW,
         "duties should be divided among several crypto users",
         "one password gives access to all keys",
-        "hsmctl user create NAME --role crypto-user --cluster CLUSTER",
+        Command("user create", Blank("NAME"), cluster=SAME_CLUSTER, options={"--role": "crypto-user"}),
         "CloudHSM user guide, best practices for HSM users",
     ),
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.findings import Severity
 from hsmctl.posture.rules.rule import rule
 
@@ -76,7 +77,7 @@ ACCOUNT_RULES = (
         _HIGH,
         "the last 24 hours of audit logs should have no gaps, no zeroize and fewer than 5 failed logins",
         "each can be the sign of an attack",
-        "hsmctl timeline CLUSTER",
+        Command("timeline", cluster=SAME_CLUSTER),
         "CloudHSM user guide, audit logs; NIST SP 800-53 AU-6, AU-9",
     ),
     rule(

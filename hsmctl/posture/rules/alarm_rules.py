@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.text_format import some
 from hsmctl.posture.rules.aws_commands import arn, aws, json_word, policy_word
@@ -118,7 +119,7 @@ def _told(name: str, recipients: Sequence[Recipient]) -> Observation:
         if to.owner:
             return not_applicable(f"{name} notifies {to.arn}, whose subscribers are visible only to account {to.owner}")
         if to.unread:
-            return unknown(f"{name} notifies {to.arn}: {to.unread}", fix="hsmctl iam policy auditor")
+            return unknown(f"{name} notifies {to.arn}: {to.unread}", fix=Command("iam policy", "auditor", cluster=None))
         return kept(f"{name} notifies {to.arn}")
 
     return _best(map(judged, recipients), broken(f"{name} notifies nobody"))
@@ -190,7 +191,10 @@ def _of_watch(watch: EventWatch, trails: Sequence[Trail], facts: AccountFacts) -
         if unread.owner == facts.account:
             return unknown(says)
         return not_applicable(says)
-    return broken(f"{name} gets no events: no trail records {facts.region}", fix="hsmctl posture check --rule LG-01")
+    return broken(
+        f"{name} gets no events: no trail records {facts.region}",
+        fix=Command("posture check", cluster=SAME_CLUSTER, options={"--rule": "LG-01"}),
+    )
 
 
 def _new_rule(facts: AccountFacts) -> str:

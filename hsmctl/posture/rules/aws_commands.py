@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 
+from hsmctl.base.command import AwsCommand, joined
 from hsmctl.base.text_format import shell_word
 
 
 def aws(region: str, *commands: str) -> str:
     """The commands for a region as one line, which stops at the first that fails."""
-    return " && ".join(f"aws {command} --region {region}" for command in commands)
+    return joined(" && ", (AwsCommand(command, region=region) for command in commands))
 
 
 def arn(service: str, region: str, account: str, resource: str) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
+from hsmctl.base.command import Command
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import counted
 from hsmctl.posture.rules.aws_commands import arn, aws
@@ -58,7 +59,9 @@ def _copy_command(found: BackupCopies, last: Backup | None, facts: ClusterFacts)
     near = (each for each in sorted(found.regions) if each.split("-")[0] == here.split("-")[0])
     region = max(near, key=lambda each: each[:-1] == here[:-1], default="REGION")
     if ready:
-        return f"hsmctl backup copy {ready[0].backup_id} --to {(last and _region(last)) or region}"
+        return Command(
+            "backup copy", ready[0].backup_id, cluster=None, options={"--to": (last and _region(last)) or region}
+        )
     return ""
 
 
@@ -68,7 +71,7 @@ def sharing(found: BackupSharing, facts: ClusterFacts) -> Iterator[Observation]:
 
     def fix(backup: str, account: str) -> str:
         if account.isdigit():
-            return f"hsmctl backup unshare {backup} --with {account}"
+            return Command("backup unshare", backup, cluster=None, options={"--with": account})
         resource = arn("cloudhsm", region, facts.account, f"backup/{backup}")
         return aws(region, f"cloudhsmv2 delete-resource-policy --resource-arn {resource}")
 
@@ -87,7 +90,7 @@ def deleted_early(backups: Sequence[Backup], facts: ClusterFacts) -> Iterator[Ob
         broken(
             f"{each.backup_id} of {each.created:%Y-%m-%d} is pending deletion",
             each.backup_id,
-            f"hsmctl backup restore {each.backup_id}",
+            Command("backup restore", each.backup_id, cluster=None),
         )
         for each in pending_early(backups, facts.cluster, facts.at)
     )
@@ -100,7 +103,7 @@ def retained(backups: Sequence[Backup], facts: ClusterFacts) -> Iterator[Observa
     if forever := [each.backup_id for each in ready if each.never_expires]:
         yield kept(f"{forever[0]} never expires")
     elif ready:
-        yield broken("every backup expires", fix=f"hsmctl backup retain {ready[0].backup_id}")
+        yield broken("every backup expires", fix=Command("backup retain", ready[0].backup_id, cluster=None))
     else:
         yield not_applicable("there are no backups")
 
@@ -147,4 +150,6 @@ def _denied(found: BackupCopies) -> Iterator[Observation]:
 
 
 def _unread(found: BackupCopies) -> Observation:
-    return unknown(f"not all regions could be read: {', '.join(found.unread)}", fix="hsmctl iam policy auditor")
+    return unknown(
+        f"not all regions could be read: {', '.join(found.unread)}", fix=Command("iam policy", "auditor", cluster=None)
+    )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.findings import Severity
 from hsmctl.posture.rules.rule import rule
 
@@ -12,7 +13,7 @@ _AVAILABILITY = (
         _CRITICAL,
         "the cluster and all its HSMs should be healthy",
         "fewer HSMs carry the load, and keys have fewer copies",
-        "hsmctl status CLUSTER",
+        Command("status", cluster=SAME_CLUSTER),
         "CloudHSM user guide, best practices for cluster management",
     ),
     rule(
@@ -20,7 +21,7 @@ _AVAILABILITY = (
         _HIGH,
         "HSMs should be in at least two AZs",
         "if the only AZ fails, no key can be used",
-        "hsmctl hsm add CLUSTER",
+        Command("hsm add", cluster=SAME_CLUSTER),
         "CloudHSM user guide, best practices for cluster management; NIST SP 800-53 CP-6",
     ),
     rule(
@@ -28,7 +29,7 @@ _AVAILABILITY = (
         _CRITICAL,
         "keys, users and policies should be the same on every HSM",
         "requests fail on some HSMs, and a key may exist only once",
-        "hsmctl sync check CLUSTER",
+        Command("sync check", cluster=SAME_CLUSTER),
         "CloudHSM user guide, inconsistent values",
     ),
     rule(
@@ -36,7 +37,7 @@ _AVAILABILITY = (
         _MEDIUM,
         "the cluster should not be close to any limit",
         "new keys, users or connections will be refused",
-        "hsmctl status CLUSTER -o wide",
+        Command("status", cluster=SAME_CLUSTER, options={"-o": "wide"}),
         "CloudHSM user guide, quotas; NIST SP 800-53 CP-2",
     ),
     rule(
@@ -44,7 +45,7 @@ _AVAILABILITY = (
         _CRITICAL,
         "the cluster's KMS key stores should be connected",
         "data that KMS encrypted with them cannot be decrypted",
-        "hsmctl kms store list",
+        Command("kms store list", cluster=None),
         "KMS developer guide, AWS CloudHSM key stores",
     ),
     rule(
@@ -52,7 +53,7 @@ _AVAILABILITY = (
         _HIGH,
         "registered clients should reach every HSM",
         "a client that reaches only some HSMs fails when those do",
-        "hsmctl net explain CLUSTER",
+        Command("net explain", cluster=SAME_CLUSTER),
         "NIST SP 800-53 SC-7, CP-8",
     ),
     rule(
@@ -60,7 +61,7 @@ _AVAILABILITY = (
         _LOW,
         "there should be no unfinished operations or forgotten holds",
         "the cluster is not in its intended state",
-        "hsmctl operation list",
+        Command("operation list", cluster=None),
         "NIST SP 800-53 CM-3",
     ),
     rule(
@@ -76,7 +77,7 @@ _AVAILABILITY = (
         _HIGH,
         "client hosts should have a supported SDK, the right addresses and CA, and safe settings",
         "a client may fail after its next start, or use a key that only one HSM has",
-        "hsmctl client check --cluster CLUSTER",
+        Command("client check", cluster=SAME_CLUSTER),
         "CloudHSM user guide, best practices for application integration; NIST SP 800-53 CM-6, SI-2",
     ),
     rule(
@@ -84,7 +85,7 @@ _AVAILABILITY = (
         _HIGH,
         "a new cluster should be initialized within a day",
         "anyone who may call InitializeCluster can become its owner",
-        "hsmctl cluster init run CLUSTER",
+        Command("cluster init run", cluster=SAME_CLUSTER),
         "NIST SP 800-53 IA-5",
     ),
     rule(
@@ -102,7 +103,7 @@ _BACKUP = (
         _HIGH,
         "there should be a backup from the last 26 hours",
         "keys that are newer than the backup are lost with the cluster",
-        "hsmctl backup list CLUSTER",
+        Command("backup list", cluster=SAME_CLUSTER),
         "CloudHSM user guide, backups; NIST SP 800-53 CP-9",
     ),
     rule(
@@ -110,7 +111,7 @@ _BACKUP = (
         _MEDIUM,
         "backups should be kept for at least 90 days",
         "a loss that is noticed late cannot be undone",
-        "hsmctl cluster modify CLUSTER --retention 90",
+        Command("cluster modify", cluster=SAME_CLUSTER, options={"--retention": "90"}),
         "CloudHSM user guide, backup retention; PCI DSS 3.7",
     ),
     rule(
@@ -118,7 +119,7 @@ _BACKUP = (
         _HIGH,
         "another region should have a copy of a backup from the last 30 days",
         "losing the region means losing all keys",
-        "hsmctl backup list CLUSTER",
+        Command("backup list", cluster=SAME_CLUSTER),
         "CloudHSM user guide, copying backups; NIST SP 800-53 CP-9(3)",
     ),
     rule(

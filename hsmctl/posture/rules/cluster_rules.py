@@ -11,6 +11,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.command import Blank, Command, joined
 from hsmctl.base.errors import OtherCa
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import FindingLevel
@@ -114,7 +115,7 @@ def _keys_compared(report: CoverageReport, facts: ClusterFacts) -> Iterator[Obse
     if evidence.keys is not None:
         yield kept(f"{report.headline}. {report.not_checked}".rstrip(". "))
     elif not _last_check_listed_keys(report, facts):
-        fix = f"hsmctl sync check {evidence.cluster_id}"
+        fix = Command("sync check", cluster=evidence.cluster_id)
         yield unknown("the keys were not compared, and equal counts do not prove that they are the same", "keys", fix)
 
 
@@ -185,8 +186,8 @@ def _more_hsms(cluster: Cluster, left: int) -> str:
     while counts.total() - max(counts.values()) < left:
         zone = min(counts, key=counts.__getitem__)
         counts[zone] += 1
-        commands.append(f"hsmctl hsm add {cluster.cluster_id} --zone {zone}")
-    return " && ".join(commands)
+        commands.append(Command("hsm add", cluster=cluster.cluster_id, options={"--zone": zone}))
+    return joined(" && ", commands)
 
 
 def zone_loss(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
@@ -231,7 +232,11 @@ def tags(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
     """AV-11."""
     names = {name.lower() for name, value in cluster.tags.items() if value}
     missing = (
-        broken(f"no tag {wanted[0]}", wanted[0], f"hsmctl cluster tag {cluster.cluster_id} {wanted[0]}=NAME")
+        broken(
+            f"no tag {wanted[0]}",
+            wanted[0],
+            Command("cluster tag", Blank(f"{wanted[0]}=NAME"), cluster=cluster.cluster_id),
+        )
         for wanted in (("owner", "team"), ("environment", "env", "stage"))
         if names.isdisjoint(wanted)
     )

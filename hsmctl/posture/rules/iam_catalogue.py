@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from hsmctl.base.command import Command
 from hsmctl.base.findings import Severity
 from hsmctl.posture.rules.rule import rule
 
@@ -36,7 +37,8 @@ IAM_RULES = (
         _HIGH,
         "deleting clusters, HSMs or backups should require a condition such as MFA",
         "one stolen session is enough to destroy the keys and their backups",
-        "hsmctl iam policy break-glass prints the policy for a role that people assume with MFA",
+        Command("iam policy", "break-glass", cluster=None)
+        + " prints the policy for a role that people assume with MFA",
         "NIST SP 800-53 AC-3, AC-6; CIS AWS 2.15 (v6.0)",
     ),
     rule(

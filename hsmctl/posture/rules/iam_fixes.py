@@ -9,6 +9,7 @@ import json
 import shlex
 from collections.abc import Mapping, Sequence
 
+from hsmctl.base.command import AwsCommand, joined
 from hsmctl.base.text_format import shell_word
 from hsmctl.posture.rules.iam_access import grants
 from hsmctl.posture.rules.iam_conditions import like
@@ -37,12 +38,12 @@ _GRANTING = (
 
 def user_fix(user: Principal, way: Way, actions: Sequence[str], resources: Sequence[str]) -> str:
     """The commands that deny the actions without MFA, and also the means to undo that."""
-    steps = [_deny(user, f"{actions[0].partition(':')[2]}-needs-mfa", actions, resources)]
+    steps: list[str] = [_deny(user, f"{actions[0].partition(':')[2]}-needs-mfa", actions, resources)]
     names = (name for each in user.about("iam") if each.allows for name in each.by_service.get("iam", ()))
     named = any(like(name, pattern.lower()) for name in names for pattern in _GRANTING)
     if way.means or named or any(grants(user, pattern.replace("*", "User")) for pattern in _GRANTING):
         steps.append(_deny(user, "granting-needs-mfa", _GRANTING, ("*",)))
-    return " && ".join(steps)
+    return joined(" && ", steps)
 
 
 def role_fix(role: Principal, way: Way, reach: Reach) -> str:
@@ -62,7 +63,9 @@ def role_fix(role: Principal, way: Way, reach: Reach) -> str:
         for each in listed(role.trust_policy["Statement"])
     ]
     document = _document({**role.trust_policy, "Statement": statements})
-    return f"aws iam update-assume-role-policy --role-name {shell_word(role.own_name)} --policy-document {document}"
+    return AwsCommand(
+        f"iam update-assume-role-policy --role-name {shell_word(role.own_name)} --policy-document {document}"
+    )
 
 
 def narrowing(principal: Principal, way: Way) -> str:
@@ -74,7 +77,7 @@ def narrowing(principal: Principal, way: Way) -> str:
     where = f"the policy {', '.join(names)}" if names else "the policies"
     limit = "the resources that it needs"
     if not way.means and actions[0].startswith(("cloudhsm:", "ec2:")):
-        limit = "your network (aws:SourceIp), as the option --from of hsmctl iam policy does"
+        limit = "your network (aws:SourceIp), as the option --from of iam policy does"
     return f"in {where} of {principal.name}, remove {', '.join(actions)} or limit it to {limit}"
 
 
@@ -84,16 +87,18 @@ def profile_fix(instance_id: str, profile_arn: str) -> str:
     trust = {"Effect": "Allow", "Principal": {"Service": "ec2.amazonaws.com"}, "Action": "sts:AssumeRole"}
     reads = {"Effect": "Allow", "Action": "cloudhsm:DescribeClusters", "Resource": "*"}
     profile = shell_word(profile_arn.rpartition("/")[2] or name)
-    steps = [
-        f"aws iam create-role --role-name {name} --assume-role-policy-document {_policy(trust)}",
-        f"aws iam put-role-policy --role-name {name} --policy-name find-hsms --policy-document {_policy(reads)}",
-        *(() if profile_arn else (f"aws iam create-instance-profile --instance-profile-name {name}",)),
-        f"aws iam add-role-to-instance-profile --instance-profile-name {profile} --role-name {name}",
+    steps: list[str] = [
+        AwsCommand(f"iam create-role --role-name {name} --assume-role-policy-document {_policy(trust)}"),
+        AwsCommand(
+            f"iam put-role-policy --role-name {name} --policy-name find-hsms --policy-document {_policy(reads)}"
+        ),
+        *(() if profile_arn else (AwsCommand(f"iam create-instance-profile --instance-profile-name {name}"),)),
+        AwsCommand(f"iam add-role-to-instance-profile --instance-profile-name {profile} --role-name {name}"),
     ]
     if not profile_arn:  # EC2 learns of a new profile after some seconds
-        associate = f"aws ec2 associate-iam-instance-profile --instance-id {instance_id}"
-        steps += ["sleep 10", f"{associate} --iam-instance-profile Name={name}"]
-    return " && ".join(steps)
+        associate = f"ec2 associate-iam-instance-profile --instance-id {instance_id}"
+        steps += ["sleep 10", AwsCommand(f"{associate} --iam-instance-profile Name={name}")]
+    return joined(" && ", steps)
 
 
 def _with_mfa(conditions: Mapping[str, Mapping[str, object]]) -> Mapping[str, object]:
@@ -104,8 +109,8 @@ def _with_mfa(conditions: Mapping[str, Mapping[str, object]]) -> Mapping[str, ob
 def _deny(user: Principal, name: str, actions: Sequence[str], resources: Sequence[str]) -> str:
     unless = {"BoolIfExists": {_MFA: "false"}}
     policy = _policy({"Effect": "Deny", "Action": actions, "Resource": resources, "Condition": unless})
-    put = f"aws iam put-user-policy --user-name {shell_word(user.own_name)}"
-    return f"{put} --policy-name {name} --policy-document {policy}"
+    put = f"iam put-user-policy --user-name {shell_word(user.own_name)}"
+    return AwsCommand(f"{put} --policy-name {name} --policy-document {policy}")
 
 
 def _policy(statement: Mapping[str, object]) -> str:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import partial
 
+from hsmctl.base.command import AwsCommand, begins_with_aws
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.posture.rules.facts import AccountFacts
@@ -66,7 +67,7 @@ def console_mfa(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Obser
         broken(
             f"user {user.name} has a console password and no MFA; the next command removes the password",
             f"user/{user.name}",
-            f"aws iam delete-login-profile --user-name {shell_word(user.name)}",
+            AwsCommand(f"iam delete-login-profile --user-name {shell_word(user.name)}"),
         )
         for user in people
         if not user.has_mfa
@@ -228,7 +229,7 @@ class _Rights:
                 foreign.append(replace(not_applicable(says), about=each.name))
             elif (verdict := min(way.verdict, also[each.name].verdict, self.reach.trust.exposed(each))) == YES:
                 fix = self._fix(each, ways, actions, is_program=each.name in programs)
-                warns = each.name in programs and fix.startswith("aws ")
+                warns = each.name in programs and begins_with_aws(fix)
                 note = "; it has no MFA device, so the next command stops any program that does this" if warns else ""
                 found.append(broken(f"{each.name} can {what}: {_how(way)}{note}", each.name, fix))
             elif verdict:

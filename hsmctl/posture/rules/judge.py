@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
+from hsmctl.base.command import for_cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import Severity
 from hsmctl.base.waiver import Waiver
@@ -182,13 +183,15 @@ def _judged(
     waivers: Sequence[Waiver],
     only: Sequence[str],
 ) -> tuple[PostureResult, ...]:
+    cluster_id = scope if isinstance(facts, ClusterFacts) else None
     results = []
     for rule_id, check in checks.items():
         if only and rule_id not in only:
             continue
         rule = EVERY_RULE[rule_id]
         seen = tuple(
-            _with_fix(waived(each, rule_id, scope, waivers, facts.at), rule, scope) for each in _observed(check, facts)
+            _with_fix(waived(each, rule_id, scope, waivers, facts.at), rule, cluster_id)
+            for each in _observed(check, facts)
         )
         order = list(PostureOutcome)
         ranked = tuple(sorted(seen, key=lambda each: order.index(each.outcome)))
@@ -206,8 +209,9 @@ def _observed(check: _Check, facts: ClusterFacts | AccountFacts) -> Iterator[Obs
         yield from seen or (not_applicable("the cluster has no active HSMs"),)
 
 
-def _with_fix(observation: Observation, rule: PostureRule, scope: str) -> Observation:
+def _with_fix(observation: Observation, rule: PostureRule, cluster_id: str | None) -> Observation:
     """A broken rule always names a next command: its own if the observation has none."""
-    if observation.fix or observation.outcome is not PostureOutcome.BROKEN:
-        return observation
-    return replace(observation, fix=rule.fix.replace("CLUSTER", scope))
+    fix = observation.fix
+    if not fix and observation.outcome is PostureOutcome.BROKEN:
+        fix = rule.fix
+    return replace(observation, fix=for_cluster(fix, cluster_id))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.findings import Severity
 from hsmctl.key.rules.lint import LintResult
 from hsmctl.key.rules.lint_rules import RULES, Violation
@@ -20,7 +21,7 @@ KEY_RULES: Mapping[str, PostureRule] = {
         severity=Severity(rule.severity),
         says=rule.says,
         why=rule.why,
-        fix=f"hsmctl key lint --rule {rule.rule_id} --cluster CLUSTER",
+        fix=Command("key lint", cluster=SAME_CLUSTER, options={"--rule": rule.rule_id}),
         basis=rule.basis,
     )
     for rule in RULES.values()

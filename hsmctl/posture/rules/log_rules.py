@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 
+from hsmctl.base.command import AwsCommand, Command
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, gaps
 from hsmctl.posture.rules.aws_commands import aws
@@ -15,8 +16,9 @@ from hsmctl.posture.rules.records import AuditLogGroup
 LEAST_KEPT = 365
 """Days that logs must be kept."""
 SERVICE_ROLE = (
-    "aws iam get-role --role-name AWSServiceRoleForCloudHSM || "
-    "aws iam create-service-linked-role --aws-service-name cloudhsm.amazonaws.com"
+    AwsCommand("iam get-role --role-name AWSServiceRoleForCloudHSM")
+    + " || "
+    + AwsCommand("iam create-service-linked-role --aws-service-name cloudhsm.amazonaws.com")
 )
 """Creates the role with which CloudHSM delivers audit logs, unless it exists."""
 _MAY_BE_LATE = timedelta(minutes=15)
@@ -30,7 +32,7 @@ def audit_streams(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[Observa
     if silent and len(silent) == len(active):
         yield broken("no HSM delivers an audit log", fix=SERVICE_ROLE)
     elif silent:
-        fix = f"hsmctl sync check {facts.cluster.cluster_id}"
+        fix = Command("sync check", cluster=facts.cluster.cluster_id)
         yield from (unknown(f"{name} has no audit log yet; it starts with a login", name, fix) for name in silent)
     elif active:
         yield kept(f"{len(active)} of {len(active)} HSMs have delivered audit logs")

@@ -122,7 +122,7 @@ def _closing(opened: AccessFound, found: NetworkAccess, region: str) -> str:
                 commands += [_change(_AUTHORIZE, group.id, rule.ports, each) for each in clients if each not in named]
                 commands.append(_change(_REVOKE, group.id, rule.ports, name))
     fix = aws(region, *dict.fromkeys(commands))
-    return fix and f"{fix}  # this blocks clients that are not in the context"
+    return fix and fix + "  # this blocks clients that are not in the context"
 
 
 def _change(operation: str, group_id: str, ports: tuple[int, int], source: str) -> str:
@@ -182,7 +182,7 @@ def api_endpoint(vpcs: frozenset[str], facts: ClusterFacts) -> Iterator[Observat
         "--security-group-ids $group --private-dns-enabled",
     )
     cidr = aws(region, f"ec2 describe-vpcs --vpc-ids {vpc} --query 'Vpcs[0].CidrBlock' --output text")
-    fix = f"cidr=$({cidr}) && group=$({aws(region, f'{group} --query GroupId --output text')}) && {rest}"
+    fix = "cidr=$(" + cidr + ") && group=$(" + aws(region, f"{group} --query GroupId --output text") + ") && " + rest
     says = f"this account has no endpoint with private DNS for cloudhsmv2 in {vpc}"
     yield _of_own_subnet(broken(says, vpc, fix), facts)
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any
 
+from hsmctl.base.command import Command
 from hsmctl.base.text_format import shell_word
 from hsmctl.posture.rules.aws_commands import arn, aws, json_word, policy_word
 from hsmctl.posture.rules.facts import AccountFacts
@@ -46,7 +47,7 @@ def _delivery(trail: Trail, facts: AccountFacts) -> Observation:
     if trail.unread and foreign:
         return not_applicable(f"{name} covers {facts.region}; its status cannot be read from this account")
     if trail.unread:
-        return unknown(f"{name}: {trail.unread}", trail.name, "hsmctl iam policy auditor")
+        return unknown(f"{name}: {trail.unread}", trail.name, Command("iam policy", "auditor", cluster=None))
     if not trail.is_logging:
         return broken(f"{name} is not logging", trail.name, fix(f"cloudtrail start-logging --name {word}"))
     if not _records_changes(trail):
@@ -186,7 +187,13 @@ def encrypted(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observat
             {"Principal": _SERVICE, "Action": actions, "Resource": "*", "Condition": {"StringEquals": source}},
         )
         key = aws(trail.home_region, f"kms create-key --policy {policy} --query KeyMetadata.Arn --output text")
-        fix = f"key=$({key}) && {_update(trail, '--kms-key-id $key')}  # readers of the files then need kms:Decrypt"
+        fix = (
+            "key=$("
+            + key
+            + ") && "
+            + _update(trail, "--kms-key-id $key")
+            + "  # readers of the files then need kms:Decrypt"
+        )
         return broken(f"{trail.name} has no KMS key", trail.name, fix)
 
     return _of_recording_trails(trails, facts, judged)

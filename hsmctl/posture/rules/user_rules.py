@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings_hints import ADD_CRYPTO_USER
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import counted
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumTopic, approvers, disputed, largest
 from hsmctl.host.rules.user import ADMIN_NAME, ENABLED, FULL, HsmUser, Role
@@ -34,25 +35,27 @@ def _usable(users: Sequence[HsmUser]) -> list[HsmUser]:
     return [user for user in users if user.locked == "false" and user.coverage == FULL]
 
 
-def _as_admin(command: str, report: CoverageReport, about: str, topic: QuorumTopic = QuorumTopic.USER) -> str:
+def _as_admin(command: Command, report: CoverageReport, about: str, topic: QuorumTopic = QuorumTopic.USER) -> str:
     """The command with the options that it needs if the admin has MFA, or if the change needs approvals."""
     evidence = report.evidence
-    words = [command, f"--cluster {evidence.cluster_id}"]
+    options: dict[str, str] = {}
     if any(user.name == ADMIN_NAME and user.mfa for user in evidence.users or ()):
-        words.append("--admin-key MFA_KEY")
+        options["--admin-key"] = Blank("MFA_KEY")
     if ((evidence.values or {}).get(topic) or 0) > 1:
-        words.append(f"--bundle {shell_word(f'approve-{about}.json')}")
-    return " ".join(words)
+        options["--bundle"] = f"approve-{about}.json"
+    return command.changed(cluster=evidence.cluster_id, options=options)
 
 
 def _new_user(report: CoverageReport, role: Role) -> str:
-    return _as_admin(f"hsmctl user create NAME --role {role}", report, "NAME")
+    return _as_admin(
+        Command("user create", Blank("NAME"), cluster=SAME_CLUSTER, options={"--role": role}), report, "NAME"
+    )
 
 
 def _registration(name: str, report: CoverageReport, *, with_mfa: bool) -> str:
     """The user logs in for it, and so needs its own MFA key."""
-    keys = "--key FILE --admin-key FILE" if with_mfa else "--key FILE"
-    return f"hsmctl quorum register {shell_word(name)} {keys} --cluster {report.evidence.cluster_id}"
+    options = {"--key": Blank("FILE"), "--admin-key": Blank("FILE") if with_mfa else ""}
+    return Command("quorum register", name, cluster=report.evidence.cluster_id, options=options)
 
 
 def _register(report: CoverageReport) -> str:
@@ -65,13 +68,17 @@ def _register(report: CoverageReport) -> str:
 
 def _enrolment(user: HsmUser, report: CoverageReport) -> str:
     """The next step towards MFA. It ends a registration as an approver, so one must be spare until that is renewed."""
-    command = _as_admin(f"hsmctl user mfa enrol {shell_word(user.name)} --key FILE", report, f"mfa-{user.name}")
+    command = _as_admin(
+        Command("user mfa enrol", user.name, cluster=SAME_CLUSTER, options={"--key": Blank("FILE")}),
+        report,
+        f"mfa-{user.name}",
+    )
     if not user.approves:
         return command
     needed = largest(report.evidence.values or {})
     if needed and len(approvers(report.evidence.users or ())) <= needed + 1:
         return f"{_register(report)}  # first one more approver: enabling MFA ends a registration"
-    return f"{command} && {_registration(user.name, report, with_mfa=True)}"
+    return command + " && " + _registration(user.name, report, with_mfa=True)
 
 
 def quorum(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
@@ -91,7 +98,13 @@ def quorum(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
                 if topic is QuorumTopic.QUORUM
                 else "user changes need no approval",
                 about=topic,
-                fix=first or _as_admin(f"hsmctl quorum set {topic} 2", report, f"quorum-{topic}", QuorumTopic.QUORUM),
+                fix=first
+                or _as_admin(
+                    Command("quorum set", topic, "2", cluster=SAME_CLUSTER),
+                    report,
+                    f"quorum-{topic}",
+                    QuorumTopic.QUORUM,
+                ),
             )
         else:
             yield kept(f"{topic}: {value} approvals")
@@ -142,7 +155,7 @@ def locked(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
         broken(
             told[user.name] if user.locked != "true" and user.name in told else f"user {user.name} is locked",
             about=user.name,
-            fix=_as_admin(f"hsmctl user unlock {shell_word(user.name)}", report, f"unlock-{user.name}"),
+            fix=_as_admin(Command("user unlock", user.name, cluster=SAME_CLUSTER), report, f"unlock-{user.name}"),
         )
         for user in report.evidence.users
         if user.locked in ("true", "inconsistent")
@@ -195,4 +208,7 @@ def _has_key_store(facts: ClusterFacts) -> bool:
 
 def _unread(report: CoverageReport) -> Observation:
     why = report.evidence.failures.get(EvidenceLevel.HOST, "no answer")
-    return unknown(f"users and approvals can only be read through a client host: {why}", fix="hsmctl client check")
+    return unknown(
+        f"users and approvals can only be read through a client host: {why}",
+        fix=Command("client check", cluster=SAME_CLUSTER),
+    )

@@ -10,6 +10,7 @@ from pathlib import Path
 import click
 
 from hsmctl.aws.cluster import Backup
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.event import Event
@@ -96,7 +97,7 @@ def _backup(session: Session, cluster: str | None, name: str | None) -> Backup:
         return connection.use(Drills).newest(cluster or lasting_cluster(connection, None).cluster_id)
     found = connection.use(Backups).show(name)
     if cluster not in (None, origin(found)):
-        raise Conflict(name, f"it is a backup of {origin(found)}", f"hsmctl backup list {cluster}")
+        raise Conflict(name, f"it is a backup of {origin(found)}", Command("backup list", cluster=cluster))
     return found
 
 
@@ -114,7 +115,11 @@ def _lines(result: DrillResult, page: Page) -> Iterator[str]:
     if result.differences[1:]:
         shown = result.differences if page.wide else result.differences[:_SHOWN]
         yield from (f"  {difference.mismatch.mark.glyph} {difference}" for difference in shown)
-    more = "hsmctl recovery report -o wide" if result.differences[_SHOWN:] and not page.wide else ""
+    more = (
+        Command("recovery report", cluster=SAME_CLUSTER, options={"-o": "wide"})
+        if result.differences[_SHOWN:] and not page.wide
+        else ""
+    )
     facts = [
         ("more", more),
         ("backup", f"of {result.cluster_id}, taken {instant(result.backup_at)}"),

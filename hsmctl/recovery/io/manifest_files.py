@@ -21,7 +21,7 @@ from hsmctl.recovery.output_kinds import MANIFEST_FILE
 from hsmctl.recovery.rules.manifest import Manifest, ManifestEntry
 
 _FORMAT = "hsmctl/manifest@1"
-_HINT = "give a file of hsmctl recovery manifest, with its .sig and .pem beside it"
+_HINT = "give a file that recovery manifest wrote, with its .sig and .pem beside it"
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,9 +10,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.settings_hints import toml_hint
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import counted
 from hsmctl.host.rules.client_check import ClientState, ConfiguredCluster
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding, unread
 
@@ -70,7 +71,12 @@ def client_after(client: ClientFacts, cluster: Cluster, zone: str, left: Sequenc
     elif gap:
         yield gap
     elif _stopped(client.name, entries, sure):
-        yield RecoveryFinding(topic, UNKNOWN, "its network paths to the other HSMs are unknown", "hsmctl net explain")
+        yield RecoveryFinding(
+            topic,
+            UNKNOWN,
+            "its network paths to the other HSMs are unknown",
+            Command("net explain", cluster=SAME_CLUSTER),
+        )
     else:
         limit = "" if client.place else "; AZ and network not checked (set source for this client in the context)"
         yield RecoveryFinding(topic, OK, f"configured to continue with {counted(len(sure), 'HSM')}{limit}")
@@ -79,12 +85,14 @@ def client_after(client: ClientFacts, cluster: Cluster, zone: str, left: Sequenc
 def _stopped(name: str, entries: dict[str, ConfiguredCluster], reached: Sequence[Hsm]) -> tuple[str, str] | None:
     """Why the client stops working, and the fix."""
     if not reached:
-        return "the network blocks it from all remaining HSMs", "hsmctl net explain"
+        return "the network blocks it from all remaining HSMs", Command("net explain", cluster=SAME_CLUSTER)
     if blind := [component for component, entry in entries.items() if not knows(entry, reached)]:
         says = f"new processes cannot connect: no address of a remaining HSM in {', '.join(blind)}"
-        return says, f"hsmctl client configure {shell_word(name)}"
+        return says, Command("client configure", name, cluster=SAME_CLUSTER)
     if len(reached) < 2 and any(entry.availability_check for entry in entries.values()):
-        return "new processes cannot use keys: the key availability check needs two HSMs", "hsmctl hsm add"
+        return "new processes cannot use keys: the key availability check needs two HSMs", Command(
+            "hsm add", cluster=SAME_CLUSTER
+        )
     return None
 
 
@@ -100,7 +108,9 @@ def _gap(topic: str, client: ClientFacts) -> RecoveryFinding | None:
     if isinstance(client.state, Failed):
         return unread(topic, client.state)
     for component in (each for each in client.state.value.components if each.problem):
-        return RecoveryFinding(topic, UNKNOWN, f"{component.path}: {component.problem}", "hsmctl client check")
+        return RecoveryFinding(
+            topic, UNKNOWN, f"{component.path}: {component.problem}", Command("client check", cluster=SAME_CLUSTER)
+        )
     if isinstance(client.place, Failed):
         return unread(topic, client.place)
     return None

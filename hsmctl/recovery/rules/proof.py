@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Backup, Cluster
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.setting_repairs import customer_ca_hint
@@ -48,7 +49,7 @@ def of_leftovers(found: Iterable[DrillLeftover], running: Collection[str]) -> It
             if each.hsms
             else "the cluster or its backups"
         )
-        fix = each.resume or f"hsmctl recovery clean {each.cluster_id}"
+        fix = each.resume or Command("recovery clean", each.cluster_id, cluster=None)
         yield RecoveryFinding(topic, BAD, f"an unfinished drill left behind {what}", fix)
 
 
@@ -62,7 +63,7 @@ def of_customer_ca(located: Outcome[str]) -> RecoveryFinding:
 def of_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> RecoveryFinding:
     """The age of the newest of these backups, judged as `backup check` does."""
     found = checked(cluster, backups, now, MOST_FRESH)
-    fix = f"hsmctl backup list {cluster.cluster_id}"
+    fix = Command("backup list", cluster=cluster.cluster_id)
     if found.newest is None:
         return RecoveryFinding("backup", BAD, "no READY backup (backups that failed a drill are not counted)", fix)
     says = f"{found.newest.backup_id} is {age(now, found.newest.created)} old"
@@ -71,7 +72,7 @@ def of_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> Rec
 
 def of_manifest(cluster_id: str, newest: datetime | None, now: datetime, most: timedelta) -> RecoveryFinding:
     """The age of the newest manifest."""
-    fix = f"hsmctl recovery manifest {cluster_id} --sign KEY"
+    fix = Command("recovery manifest", cluster=cluster_id, options={"--sign": Blank("KEY")})
     if newest is None:
         return RecoveryFinding("manifest", WARN, "none on this machine; a drill needs one", fix)
     says = f"signed {age(now, newest)} ago"
@@ -85,7 +86,7 @@ def newest_proof(drills: Sequence[DrillResult]) -> DrillResult | None:
 
 def of_proof(cluster_id: str, proof: DrillResult | None, now: datetime, most: timedelta) -> RecoveryFinding:
     """The age of the newest drill that passed."""
-    fix = f"hsmctl backup drill {cluster_id}"
+    fix = Command("backup drill", cluster=cluster_id)
     if proof is None:
         return RecoveryFinding("proof", BAD, "no drill has passed yet", fix)
     says = "; ".join((f"{age(now, proof.at)} ago, {proof}", *proof.notes))
@@ -97,7 +98,7 @@ def of_bad_drills(drills: Sequence[DrillResult], failed: PastDrill | None, now: 
     for each in drills:
         if failed and (each.verdict, each.backup_id, each.at) == (DrillVerdict.FAILED, failed.backup_id, failed.at):
             names = tuple(map(str, each.differences))
-            fix = f"after the next backup: hsmctl backup drill {each.cluster_id}"
+            fix = "after the next backup: " + Command("backup drill", cluster=each.cluster_id)
             yield RecoveryFinding("failed drill", BAD, f"{age(now, each.at)} ago, {each}", fix, names)
             break
     if drills and (last := drills[0]).verdict is DrillVerdict.UNKNOWN:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Sequence
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import counted, some
 from hsmctl.host.rules.user import FULL
@@ -15,7 +16,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvide
 from hsmctl.token.rules.replica import Reading
 
 TOPIC = "keys"
-_CHECK = "hsmctl sync check"
+_CHECK = Command("sync check", cluster=SAME_CLUSTER)
 
 
 def by_readings(readings: Sequence[Reading], lost: set[str], left: set[str]) -> Iterator[RecoveryFinding]:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import age, counted, some
@@ -59,13 +60,18 @@ def of_no_region(regions: Mapping[str, Outcome[StandbyRegion]], backup: str) -> 
     for error in failed.values():
         says = f"none found, but could not read {some(list(failed))}: {error}"
         return RecoveryFinding(_COPY, UNKNOWN, says, error.hint, tuple(failed))
-    return RecoveryFinding(_COPY, BAD, "no copy in another region", f"hsmctl backup copy {backup} --to REGION")
+    return RecoveryFinding(
+        _COPY,
+        BAD,
+        "no copy in another region",
+        Command("backup copy", backup, cluster=None, options={"--to": Blank("REGION")}),
+    )
 
 
 def of_copy(region: StandbyRegion, backup: str, drills: Sequence[PastDrill], now: datetime) -> RecoveryFinding:
     """The newest copy; `backup` is the newest one at home that has not failed a drill."""
     copy = region.copy
-    fix = f"hsmctl backup copy {backup} --to {region.name}"
+    fix = Command("backup copy", backup, cluster=None, options={"--to": region.name})
     if copy is None:
         return RecoveryFinding(_COPY, WARN if region.clone else BAD, f"none in {region.name}", fix)
     says = f"{copy.backup_id} in {region.name} contains the keys as of {age(now, copy.created)} ago"

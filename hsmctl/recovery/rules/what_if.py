@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Backup, Cluster, Hsm
 from hsmctl.aws.key_store import KeyStore
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import FindingLevel
@@ -98,8 +99,12 @@ def _add(cluster: Cluster, loss: Loss) -> str:
     """The command that adds an HSM where it helps most."""
     zones = {zone: len(hsms) for zone, hsms in cluster.hsms_by_zone().items() if zone != loss.name}
     if not zones:
-        return "the cluster has no other subnet: hsmctl cluster create --from-backup BACKUP, with several --subnet"
-    return f"hsmctl hsm add {cluster.cluster_id} --zone {min(zones, key=zones.__getitem__)}"
+        return (
+            "the cluster has no other subnet: "
+            + Command("cluster create", cluster=None, options={"--from-backup": Blank("BACKUP")})
+            + ", with several --subnet"
+        )
+    return Command("hsm add", cluster=cluster.cluster_id, options={"--zone": min(zones, key=zones.__getitem__)})
 
 
 def _reduced(facts: LossFacts, loss: Loss, lost: Sequence[Hsm], left: Sequence[Hsm]) -> Iterator[RecoveryFinding]:
@@ -147,7 +152,7 @@ def _outage(facts: LossFacts, loss: Loss) -> Iterator[RecoveryFinding]:
             TOPIC,
             BAD,
             "all keys are lost: no READY backup (backups that failed a drill are not counted)",
-            "hsmctl backup list",
+            Command("backup list", cluster=SAME_CLUSTER),
         )
 
 

@@ -15,6 +15,7 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Protocol
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Unreachable, reason
 from hsmctl.base.private_files import private_folder
 from hsmctl.state.rules.earlier_releases import ProblemRow
@@ -150,7 +151,7 @@ class SqliteHistory:
         try:
             yield
         except (sqlite3.Error, OSError, ValueError) as error:
-            raise Unreachable(str(self._path), reason(error), "hsmctl doctor") from error
+            raise Unreachable(str(self._path), reason(error), Command("doctor", cluster=None)) from error
 
 
 def _bring_forward(database: sqlite3.Connection, path: Path) -> None:

@@ -9,6 +9,7 @@ import json
 from datetime import UTC, datetime
 from pathlib import Path
 
+from hsmctl.base.command import Command
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, explained
 from hsmctl.base.private_files import write_private
@@ -36,7 +37,7 @@ class FileHolds:
             return ()
         except OSError as error:
             what = f"the holds in {self._folder} cannot be read"
-            raise Conflict(what, str(error.strerror), "hsmctl doctor") from error
+            raise Conflict(what, str(error.strerror), Command("doctor", cluster=None)) from error
         try:
             return tuple(hold for path in paths if (hold := _read(path)))
         except Conflict as error:
@@ -104,7 +105,9 @@ def _read(path: Path) -> Hold | None:
         _refuse_broken_link(path)
         return None
     except OSError as error:
-        raise Conflict(f"the hold in {path} cannot be read", str(error.strerror), "hsmctl doctor") from error
+        raise Conflict(
+            f"the hold in {path} cannot be read", str(error.strerror), Command("doctor", cluster=None)
+        ) from error
 
 
 def _refuse_broken_link(path: Path) -> None:

@@ -15,6 +15,7 @@ from datetime import datetime
 from pathlib import Path
 
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import Command
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, explained
 from hsmctl.base.private_files import private_folder, write_private
@@ -52,9 +53,9 @@ class InitializationStore:
         except FileNotFoundError:
             return Initialization(cluster_id=cluster_id)
         except OSError as error:
-            raise Conflict(f"{path} cannot be read", str(error.strerror), "hsmctl doctor") from error
+            raise Conflict(f"{path} cannot be read", str(error.strerror), Command("doctor", cluster=None)) from error
         except (ValueError, KeyError, TypeError, AttributeError) as error:
-            hint = f"repair it, or delete it and begin again: hsmctl cluster init csr {cluster_id}"
+            hint = "repair it, or delete it and begin again: " + Command("cluster init csr", cluster=cluster_id)
             raise Conflict(f"{path} cannot be read", f"the file is damaged: {reading_fault(error)}", hint) from error
 
     def save(self, initialization: Initialization) -> None:

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from urllib.parse import quote
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.private_files import private_folder
 
@@ -66,7 +67,7 @@ class FileLocks:
 
 
 def _not_locked(path: Path, error: OSError) -> Conflict:
-    return Conflict(f"{path} cannot be locked", str(error.strerror), "hsmctl doctor")
+    return Conflict(f"{path} cannot be locked", str(error.strerror), Command("doctor", cluster=None))
 
 
 def _is_locked(descriptor: int) -> bool:

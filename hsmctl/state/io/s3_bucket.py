@@ -15,6 +15,7 @@ from typing import Any, Protocol
 
 from hsmctl.aws.errors import translated
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import AwsCommand
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.state_url import StateUrl
 
@@ -136,12 +137,12 @@ class S3Bucket:
         with translated("s3:GetBucketPolicyStatus"):
             policy = self._call("get_bucket_policy_status", "NoSuchBucketPolicy")
         if policy.get("PolicyStatus", {}).get("IsPublic"):
-            hint = f"remove the public statements from: aws s3api get-bucket-policy --bucket {name}"
+            hint = "remove the public statements from: " + AwsCommand(f"s3api get-bucket-policy --bucket {name}")
             raise Denied("the bucket is public", "its policy allows public access", hint)
         with translated("s3:GetBucketAcl"):
             grants = self._call("get_bucket_acl").get("Grants", ())
         if any(grant.get("Grantee", {}).get("URI", "").endswith(_EVERYBODY) for grant in grants):
-            hint = f"aws s3api put-bucket-acl --bucket {name} --acl private"
+            hint = AwsCommand(f"s3api put-bucket-acl --bucket {name} --acl private")
             raise Denied("the bucket is public", "its ACL allows public access", hint)
 
     def _encryption(self) -> Mapping[str, str]:
@@ -153,8 +154,8 @@ class S3Bucket:
                 key = default.get("KMSMasterKeyID")
                 return {"ServerSideEncryption": default["SSEAlgorithm"], **({"SSEKMSKeyId": key} if key else {})}
         wanted = json.dumps({"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}}]})
-        command = f"aws s3api put-bucket-encryption --bucket {self._url.bucket} --server-side-encryption-configuration"
-        raise Denied("the bucket is not encrypted with a KMS key", "", f"{command} '{wanted}'")
+        call = f"s3api put-bucket-encryption --bucket {self._url.bucket} --server-side-encryption-configuration"
+        raise Denied("the bucket is not encrypted with a KMS key", "", AwsCommand(f"{call} '{wanted}'"))
 
     def _call(self, operation: str, *expected: str, **options: object) -> Mapping[str, Any]:
         """The answer to a request; empty if S3 answers with one of the expected error codes."""

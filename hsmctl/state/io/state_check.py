@@ -14,6 +14,7 @@ from pathlib import Path
 from shlex import quote
 
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import HsmctlError, reason
 from hsmctl.base.text_format import numbered
@@ -102,13 +103,19 @@ def _journal(journal: FileJournal, path: Path) -> Iterator[StateProblem]:
     if damaged:
         yield StateProblem(
             says=f"{numbered('line', damaged)} of {path} cannot be read: an open operation may be missing",
-            next_step="check the last change with hsmctl hsm list, then run hsmctl doctor --repair",
+            next_step="check the last change with "
+            + Command("hsm list", cluster=SAME_CLUSTER)
+            + ", then run "
+            + Command("doctor", cluster=None, options={"--repair": True}),
             repair=partial(journal.accept, (*damaged, *changed)),
         )
     elif changed:
         yield StateProblem(
             says=f"{path} was changed before {numbered('line', changed)}",
-            next_step="compare open operations with hsmctl operation show ID, then hsmctl doctor --repair",
+            next_step="compare open operations with "
+            + Command("operation show", Blank("ID"), cluster=None)
+            + ", then "
+            + Command("doctor", cluster=None, options={"--repair": True}),
             repair=partial(journal.accept, changed),
         )
 
@@ -132,8 +139,8 @@ def _content(path: Path, read: Callable[[Path], object]) -> Iterator[StateProble
 
 def _damaged(path: Path, says: str) -> StateProblem:
     # Without the file its cluster is not on hold any more.
-    first = "hsmctl sync check; if the HSMs agree: " if path.parent.name == "holds" else ""
-    return StateProblem(says=f"{path} {says}", next_step=f"{first}mv {quote(str(path))} {quote(f'{path}.damaged')}")
+    first = Command("sync check", cluster=SAME_CLUSTER) + "; if the HSMs agree: " if path.parent.name == "holds" else ""
+    return StateProblem(says=f"{path} {says}", next_step=first + f"mv {quote(str(path))} {quote(f'{path}.damaged')}")
 
 
 def _version_of_document(path: Path) -> object:

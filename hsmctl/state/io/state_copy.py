@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Unreachable, reason
 from hsmctl.base.private_files import private_folder
 from hsmctl.state.io.s3_bucket import BucketObject
@@ -93,7 +94,7 @@ class StateCopy:
                 self._prepare(database)
                 yield database
         except (sqlite3.Error, OSError) as error:
-            raise Unreachable(str(self._path), reason(error), "hsmctl doctor") from error
+            raise Unreachable(str(self._path), reason(error), Command("doctor", cluster=None)) from error
 
     def _prepare(self, database: sqlite3.Connection) -> None:
         (version,) = database.execute("PRAGMA user_version").fetchone()

@@ -417,7 +417,6 @@ DIFF: View[SyncDiff] = View(
     lines=_lines,
     names=lambda diff: [row.label for row in diff.keys],
     items=lambda diff: diff.keys,
-    advises=True,
 )
 
 verbs = (diff_sync,)

@@ -94,7 +94,6 @@ SET: View[HoldRow] = View(
         "  " + Command("sync hold release", cluster=row.cluster, options={"--reason": Blank("TEXT")}),
     ],
     names=lambda row: [row.cluster],
-    advises=True,
 )
 RELEASED: View[HoldRow] = View(
     schema="sync.hold.release@1",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.command import Command, joined
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.text_format import age
 from hsmctl.cli.session import Session
@@ -24,7 +24,7 @@ def other_findings(session: Session, cluster: Cluster, shown: Collection[Subject
         memory = recall(session.connection.history, cluster.cluster_id, now)
     except (Unreachable, Conflict) as error:
         return f"last sync check unknown: {error}"
-    last_check = "no sync check in the last 24 h (run " + Command("sync check", cluster=SAME_CLUSTER) + ")"
+    last_check = "no sync check in the last 24 h (run " + Command("sync check", cluster=cluster.cluster_id) + ")"
     if check := memory.last_check(now):
         last_check = f"last sync check {age(now, check.at)} ago"
         if check.passed:
@@ -35,4 +35,4 @@ def other_findings(session: Session, cluster: Cluster, shown: Collection[Subject
             finding = current_finding(problem, cluster)
             says = finding.sentence if finding else problem.finding.says
             unresolved[says] = f"unresolved, last seen {age(now, problem.found_in.at)} ago: {says}"
-    return "; ".join([last_check, *list(unresolved.values())[:_MOST_NAMED]])
+    return joined("; ", [last_check, *list(unresolved.values())[:_MOST_NAMED]])

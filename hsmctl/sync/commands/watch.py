@@ -106,7 +106,7 @@ def _says(finding: CoverageFinding | None) -> str:
     if finding is None:
         return ""
     if fix := str(finding.fix):
-        return f"{finding.sentence}, next: {fix}"
+        return f"{finding.sentence}, next: " + fix
     return finding.sentence
 
 

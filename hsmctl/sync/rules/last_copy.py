@@ -12,8 +12,9 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from urllib.parse import quote
 
+from hsmctl.base.command import SAME_CLUSTER, Command, joined
 from hsmctl.base.evidence import Grade
-from hsmctl.base.text_format import instant, shell_word, some
+from hsmctl.base.text_format import instant, some
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
@@ -174,12 +175,12 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
         grade=Grade.INFERRED,
         inputs=replace(inputs, keys=names).stored(),
     )
-    check = f"hsmctl sync check {cluster_id}"
+    check = Command("sync check", cluster=cluster_id)
     if risks.copies:
         sentences = [copy.says for copy in risks.copies[:_MOST_NAMED]]
         if more := len(risks.copies[_MOST_NAMED:]):
             sentences.append(f"and {more:,} more")
-        fix = "; or ".join(_ways_forward(cluster_id, risks))
+        fix = joined("; or ", _ways_forward(cluster_id, risks))
         return replace(base, why="; ".join(sentences), fix=fix, waiver=LAST_COPY_WAIVER)
     if risks.failure:
         unknown = replace(
@@ -187,7 +188,7 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
             what="the remaining HSMs hold every key",
             unknown=True,
             why=f"unknown: {risks.failure}",
-            fix=f"fix what {check} reports, or {UNCHECKED_WAIVER} REASON",
+            fix="fix what " + check + f" reports, or {UNCHECKED_WAIVER} REASON",
             waiver=UNCHECKED_WAIVER,
         )
         return unknown.waived_by(inputs.unchecked_reason)
@@ -202,7 +203,9 @@ def with_earlier_waiver(repeated: Precondition, planned: Precondition) -> Precon
     if planned.waived and {*LastCopyInputs.of(repeated.inputs).keys} <= accepted_keys:
         return repeated.waived_by(planned.waived)
     fix = (
-        f"resume when hsmctl sync check passes, or abandon the operation and start again with {repeated.waiver} REASON"
+        "resume when "
+        + Command("sync check", cluster=SAME_CLUSTER)
+        + f" passes, or abandon the operation and start again with {repeated.waiver} REASON"
     )
     return replace(repeated, fix=fix)
 
@@ -214,14 +217,14 @@ def _stored_name(copy: CopyAtRisk) -> str:
 
 def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
     users = [copy.name for copy in risks.copies if copy.is_user and copy.name]
-    repairs = [f"run hsmctl user repair {shell_word(user)} --cluster {cluster_id}" for user in users[:_MOST_NAMED]]
+    repairs = ["run " + Command("user repair", user, cluster=cluster_id) for user in users[:_MOST_NAMED]]
     if len(repairs) < len(risks.copies):
-        repairs.append(f"follow the steps of hsmctl sync check {cluster_id}")
-    yield ", then ".join(repairs)
+        repairs.append("follow the steps of " + Command("sync check", cluster=cluster_id))
+    yield joined(", then ", repairs)
     if not all(copy.is_user for copy in risks.copies):
         if risks.unlisted_owners:
             yield f"add {some(risks.unlisted_owners)} to crypto_users and store their passwords"
         if risks.obstacle:
-            yield f"let hsmctl read each HSM ({risks.obstacle})"
-        yield f"ask AWS Support (hsmctl sync evidence {cluster_id} --out case.json)"
+            yield "let hsmctl read each HSM (" + risks.obstacle + ")"
+        yield "ask AWS Support (" + Command("sync evidence", cluster=cluster_id, options={"--out": "case.json"}) + ")"
     yield f"{LAST_COPY_WAIVER} REASON if you accept the loss"

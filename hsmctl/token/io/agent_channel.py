@@ -23,6 +23,7 @@ from typing import Protocol
 
 from hsmctl.agent.frame import PARAMETERS
 from hsmctl.agent.nested_tls import connect
+from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError, reason
 from hsmctl.base.pem import read_certificates
 from hsmctl.base.private_files import private_folder
@@ -66,7 +67,7 @@ def open_node(address: NodeAddress, authority: Path | None, deadline: float) -> 
         outer, inner = _contexts(authority, authority.stat().st_mtime_ns)
     except OSError as error:
         what = f"no CA certificate of the cluster: {authority}" if authority else "no CA certificate of the cluster"
-        raise UsageError(what, reason(error), "hsmctl config show") from error
+        raise UsageError(what, reason(error), Command("config show", cluster=None)) from error
     return connect(address.host, address.port, outer, inner, deadline, _lab_source_address(address.host))
 
 

@@ -13,6 +13,7 @@ from typing import Any
 
 from hsmctl.agent.frame import Malformed
 from hsmctl.agent.object_reader import BITS
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.token.rules.benchmarks import Bench
 from hsmctl.token.rules.key import (
@@ -162,7 +163,11 @@ def key_reference(key: Key) -> dict[str, object]:
         Conflict: hsmctl does not support this object class.
     """
     if key.identity.object_class is ObjectClass.OTHER:
-        raise Conflict(f"{key.identity}", "hsmctl does not support this object class", "hsmctl key show KEY")
+        raise Conflict(
+            f"{key.identity}",
+            "hsmctl does not support this object class",
+            Command("key show", Blank("KEY"), cluster=SAME_CLUSTER),
+        )
     material = key.material and {"kind": key.material.kind.value, "digest": key.material.digest.hex()}
     return {
         "class": CLASS_NUMBERS[key.identity.object_class],

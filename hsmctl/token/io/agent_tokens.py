@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from hsmctl import __version__
 from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PROTOCOL, Malformed, read_frame, write_frame
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, PinRefused, Unreachable, UsageError, reason
 from hsmctl.base.secret import Secret, redact
 from hsmctl.base.settings_hints import ADD_CLIENT
@@ -174,7 +175,9 @@ class Token:
                 raise Malformed(f"it uses protocol {answer.get('protocol')} of hsmctl {answer.get('version')}")
             if answer.get("hsm_id") not in (None, self._name):
                 raise Unreachable(
-                    f"no answer from {self._name}", f"{answer['hsm_id']} responded instead", "hsmctl hsm list"
+                    f"no answer from {self._name}",
+                    f"{answer['hsm_id']} responded instead",
+                    Command("hsm list", cluster=SAME_CLUSTER),
                 )
 
     def log_in(self, user: str, password: Secret, token: Mapping[str, str | int]) -> None:
@@ -240,7 +243,7 @@ class Token:
                 if op not in _CHANGING or args.get("value"):  # a derived value is not stored
                     raise
                 raise Unreachable(
-                    error.what, f"{error.why}; the change may have been made", "hsmctl key list"
+                    error.what, f"{error.why}; the change may have been made", Command("key list", cluster=SAME_CLUSTER)
                 ) from error
             except DeviceError as error:
                 if pause is None or op not in _REPEATABLE or error.ckr not in RETRIED:
@@ -310,7 +313,7 @@ class Token:
         return lines
 
 
-_HINT = "hsmctl doctor"
+_HINT = Command("doctor", cluster=None)
 _REPEATABLE = frozenset({"find", "read", "wrap", "token", "use", "verify"})
 """Operations that change nothing and can be repeated."""
 _CHANGING = frozenset({"create", "unwrap", "derive", "change", "destroy"})
@@ -327,7 +330,7 @@ def _errors_translated(name: str) -> Iterator[None]:
         raise Unreachable(
             f"could not verify the identity of {name}",
             f"the cluster's CA did not issue its certificate: {error.verify_message}",
-            "hsmctl hsm list",
+            Command("hsm list", cluster=SAME_CLUSTER),
         ) from error
     except TimeoutError as error:
         why = "the TLS handshake timed out" if str(error).startswith("_ssl.c:") else str(error)

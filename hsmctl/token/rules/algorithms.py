@@ -13,6 +13,7 @@ import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_file import decoded
 from hsmctl.token.rules.key import Key, ObjectClass
@@ -200,7 +201,7 @@ def _unpadded(data: bytes) -> bytes:
         raise Conflict(
             "cannot decrypt",
             "invalid padding: wrong key or IV, or the data was modified",
-            "check the key: hsmctl key show KEY",
+            "check the key: " + Command("key show", Blank("KEY"), cluster=SAME_CLUSTER),
         )
     return data[:-fill]
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.settings_hints import SET_TOKEN_CLUSTER
 from hsmctl.token.rules.key import CLASSES, CURVES, KEY_TYPES, LONGEST_LABEL, SIZES, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.key_data import Template
@@ -42,14 +43,22 @@ class CloudHsm:
     def generating(self, spec: KeySpec) -> Limit | None:
         """Why it cannot generate this key."""
         if spec.kind is KeyKind.X25519:
-            return Limit("CloudHSM does not support X25519 keys", "hsmctl key generate EC --for agree --label NAME")
+            return Limit(
+                "CloudHSM does not support X25519 keys",
+                Command(
+                    "key generate", "EC", cluster=SAME_CLUSTER, options={"--for": "agree", "--label": Blank("NAME")}
+                ),
+            )
         if spec.kind in (KeyKind.ED25519, KeyKind.ML_DSA) and self.replica.hsm_type == _FIRST_TYPE:
-            return Limit(f"{spec.size} requires an hsm2m.medium cluster", "hsmctl key generate EC --label NAME")
+            return Limit(
+                f"{spec.size} requires an hsm2m.medium cluster",
+                Command("key generate", "EC", cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}),
+            )
         if spec.kind is KeyKind.ML_DSA and _is_lab(self.replica):
             return Limit("the lab does not emulate ML-DSA", "use a real hsm2m.medium cluster")
         if spec.kind is KeyKind.ED25519 and self.is_fips():
             why = "the cluster is in FIPS mode, and CloudHSM supports Ed25519 only in NON_FIPS mode"
-            return Limit(why, "hsmctl key generate EC --label NAME")
+            return Limit(why, Command("key generate", "EC", cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}))
         attributes = spec.attributes or {}
         found = (_attributes(spec.kind.upper(), kind, attributes.get(half, {})) for kind, half in HALVES.items())
         size = self._size("GENERIC", int(spec.size)) if spec.kind is KeyKind.GENERIC else None
@@ -97,8 +106,14 @@ class CloudHsm:
     def _size(self, key_type: str, bits: int | None) -> Limit | None:
         if bits and key_type == "RSA" and str(bits) not in SIZES[KeyKind.RSA]:
             why = f"the key has {bits} bits, and CloudHSM takes RSA keys of 2048 to 4096 bits, in steps of 256"
-            return Limit(why, "create a new key: hsmctl key generate RSA --label NAME")
-        fix = "create a new key: hsmctl key generate GENERIC --label NAME"
+            return Limit(
+                why,
+                "create a new key: "
+                + Command("key generate", "RSA", cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}),
+            )
+        fix = "create a new key: " + Command(
+            "key generate", "GENERIC", cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}
+        )
         if bits and key_type == "GENERIC" and bits > _LONGEST_GENERIC:
             return Limit(f"the key has {bits} bits, and CloudHSM takes at most {_LONGEST_GENERIC}", fix)
         if bits and key_type == "GENERIC" and bits < _SHORTEST_FIPS_GENERIC and self.is_fips():
@@ -136,7 +151,8 @@ def _unknown_type(key_type: str, curve: str) -> Limit | None:
     if curve == "Ed25519":
         return Limit(
             "CloudHSM cannot import Ed25519 keys",
-            "in NON_FIPS mode, create one: hsmctl key generate ED25519 --label NAME",
+            "in NON_FIPS mode, create one: "
+            + Command("key generate", "ED25519", cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}),
         )
     if key_type not in ("RSA", "EC", "AES", "DES3", "GENERIC", "ML-DSA"):
         return Limit(f"CloudHSM does not support {curve or key_type} keys", _OTHER_TOKEN)

@@ -11,6 +11,7 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
 from hsmctl.token.rules.key import CLASS_NUMBERS, LONGEST_LABEL, Key, ObjectClass, text
@@ -38,14 +39,20 @@ class KeyName:
             UsageError: The name is empty, or its URI or hex value is invalid.
         """
         if not text or len(text) > _LONGEST:
-            raise UsageError("invalid key name", "the name is empty or too long", "hsmctl key list")
+            raise UsageError(
+                "invalid key name", "the name is empty or too long", Command("key list", cluster=SAME_CLUSTER)
+            )
         if text.startswith(SCHEME):
             return cls(text=text, uri=Uri.parse(text))
         if text.startswith("id:"):
             return cls(text=text, uri=Uri(key_id=_hex(text, "id:")))
         if text.startswith("fingerprint:"):
             if not (digest := _hex(text, "fingerprint:")):
-                raise UsageError(f"invalid key name {text}", "the fingerprint is empty", "hsmctl key list -o wide")
+                raise UsageError(
+                    f"invalid key name {text}",
+                    "the fingerprint is empty",
+                    Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
+                )
             return cls(text=text, uri=Uri(fingerprint=digest.hex()))
         return cls(text=text, uri=Uri(label=text.encode(errors="surrogateescape")))
 
@@ -106,7 +113,9 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
         fitting = [key, *public]
     if name.uri.is_shared:
         why = "several objects had this class, id, label and fingerprint when this URI was printed"
-        raise Conflict(f"{name.text} is ambiguous", why, f"hsmctl key rename {shell_word(name.text)} NEW")
+        raise Conflict(
+            f"{name.text} is ambiguous", why, Command("key rename", name.text, Blank("NEW"), cluster=SAME_CLUSTER)
+        )
     serving = [key for key in fitting if key.identity.object_class in classes] if classes else fitting
     for wanted in classes:
         best = [key for key in serving if key.identity.object_class is wanted]
@@ -164,8 +173,10 @@ def _how_to_find(name: KeyName) -> str:
         if key_id := _written_id((name.uri.key_id or b"").decode("ascii", "replace")):
             return f"if the id is hexadecimal, write {shell_word(replace(name.uri, key_id=key_id))}"
     elif not name.reference and (key_id := _written_id(name.text.lower().removeprefix("id="))):
-        return f"if this is an id, write id:{key_id.hex()}; to see all keys: hsmctl key list"
-    return "hsmctl key list"
+        return f"if this is an id, write id:{key_id.hex()}; to see all keys: " + Command(
+            "key list", cluster=SAME_CLUSTER
+        )
+    return Command("key list", cluster=SAME_CLUSTER)
 
 
 def _written_id(text: str) -> bytes:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.token.rules.key import LONGEST_LABEL, Identity, Key, Material, ObjectClass
 
@@ -76,7 +77,11 @@ class Uri:
             )
         mark = found.get("x-fingerprint", b"").decode("ascii", "replace").lower()
         if not re.fullmatch(f"({_SHARED})?({_NONE}|[0-9a-f]*)", mark):
-            raise UsageError(f"invalid URI {text}", "its x-fingerprint is not hexadecimal", "hsmctl key list -o wide")
+            raise UsageError(
+                f"invalid URI {text}",
+                "its x-fingerprint is not hexadecimal",
+                Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
+            )
         slot = found.get("slot-id")
         if slot is not None and not re.fullmatch(rb"\d{1,20}", slot):
             raise UsageError(f"invalid URI {text}", "slot-id must be a number", "such as slot-id=0")

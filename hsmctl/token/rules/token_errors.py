@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from enum import Enum, auto
 
 from hsmctl.agent.ckr import NOT_LOADED
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, fill_blank
 from hsmctl.base.errors import Denied, DeviceError, HsmctlError, PinRefused, Unreachable
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.return_values import explain
@@ -26,9 +27,11 @@ _WRONG_PIN = {
     Library.OTHER: "check the password before you try again: a few wrong attempts may lock the token",
 }
 _NOT_COMPARED = {
-    "CKR_PIN_LOCKED": "the user is locked; ask an admin to run: hsmctl user unlock {user}",
-    "CKR_PIN_EXPIRED": "the PIN has expired; ask an admin to run: hsmctl user change-password {user}",
-    "CKR_USER_PIN_NOT_INITIALIZED": "hsmctl cluster activate",
+    "CKR_PIN_LOCKED": "the user is locked; ask an admin to run: "
+    + Command("user unlock", Blank("NAME"), cluster=SAME_CLUSTER),
+    "CKR_PIN_EXPIRED": "the PIN has expired; ask an admin to run: "
+    + Command("user change-password", Blank("NAME"), cluster=SAME_CLUSTER),
+    "CKR_USER_PIN_NOT_INITIALIZED": Command("cluster activate", cluster=SAME_CLUSTER),
 }
 """The next step on CloudHSM if a login was refused for another reason than a wrong PIN."""
 _NEW_PIN = "ask the token's security officer to set a new PIN, with the token's own tool or pkcs11-tool --init-pin"
@@ -36,7 +39,8 @@ _ELSEWHERE = {
     "CKR_ATTRIBUTE_READ_ONLY": "the token does not allow this change; create a key with the attributes that you need",
     "CKR_KEY_UNEXTRACTABLE": "only keys that were created with --extractable can be wrapped",
     "CKR_FUNCTION_NOT_SUPPORTED": "use the token's own tool",
-    "CKR_TOKEN_NOT_PRESENT": "check the token's label and serial in the configuration: hsmctl config show",
+    "CKR_TOKEN_NOT_PRESENT": "check the token's label and serial in the configuration: "
+    + Command("config show", cluster=None),
 }
 """The next step on other tokens than CloudHSM."""
 _ABOUT_CLOUDHSM = re.compile(r"cloudhsm|\bHSM|AWS|user guide|read/write|hsmctl (hsm|net|cluster|quorum|user|sync)")
@@ -47,7 +51,9 @@ _LONGEST_LINE = 200
 """How much of a library's error output an error shows."""
 _DIAGNOSIS = {
     Library.SOFTHSM: "check SOFTHSM2_CONF and its folder: softhsm2-util --show-slots; the reason is in syslog",
-    Library.OTHER: "add -vv to see the library's output; hsmctl token show lists its mechanisms",
+    Library.OTHER: "add -vv to see the library's output; "
+    + Command("token show", cluster=SAME_CLUSTER)
+    + " lists its mechanisms",
 }
 
 
@@ -70,13 +76,13 @@ def token_error(replica: Replica, user: str, ckr: str, what: str, said: Sequence
     """The error for an agent's reply; `ckr` is empty if the library was not called, `said` is its error output."""
     words = f"; its library says: {'; '.join(said[-_LINES:])}" if said else ""
     if ckr in ("", NOT_LOADED):
-        hint = "check the token's module: hsmctl config check" if ckr else "hsmctl doctor"
+        hint = "check the token's module: hsmctl config check" if ckr else Command("doctor", cluster=None)
         return Unreachable(f"no answer from {replica.name}", what + words, hint)
     if "_PIN_" in ckr:
         return _login_error(replica, user, ckr)
     known = explain(ckr)
     name = known.name if known else ckr
-    hint = _next_step(replica, name, known.next_step if known else "hsmctl token doctor")
+    hint = _next_step(replica, name, known.next_step if known else Command("token doctor", cluster=SAME_CLUSTER))
     if said and library_of(replica) is Library.OTHER:
         hint = _DIAGNOSIS[Library.OTHER]
     return DeviceError(f"{replica.name} refused", f"{what}: {name}{words}", hint, ckr=name)
@@ -88,7 +94,7 @@ def _login_error(replica: Replica, user: str, ckr: str) -> Denied:
     if ckr in _NOT_COMPARED or not ckr.startswith("CKR_PIN_"):
         # The PIN was not compared, so it may be right and is not stored as refused.
         hint = _NOT_COMPARED.get(ckr, _NEW_PIN) if library is Library.CLOUDHSM else _NEW_PIN
-        return Denied(what, ckr, hint.format(user=user or "NAME"))
+        return Denied(what, ckr, fill_blank(hint, "NAME", user or Blank("NAME")))
     if user and library is Library.OTHER:
         return PinRefused(
             what,

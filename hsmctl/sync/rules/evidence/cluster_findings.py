@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import LoginBlocked, PinRefused
-from hsmctl.base.text_format import shell_word
 from hsmctl.cluster.rules.audit_log import missed
 from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.host.rules.mtls import MtlsEnforcement
@@ -76,7 +76,7 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             stored = evidence.stored_passwords.get(user, StoredPassword(user=user))
             steps = (
                 password_step(stored),
-                NextStep(StepAction.CHECK, "Check again", "", f"hsmctl sync check {cluster}"),
+                NextStep(StepAction.CHECK, "Check again", "", Command("sync check", cluster=cluster)),
             )
             headline = f"The password of {user} was refused; hsmctl will not retry it"
             effect = f"{finding.effect} {stored.history}"
@@ -84,7 +84,7 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
                 effect += " If the configured one is current, it differs between HSMs; see hsmctl help troubleshooting."
             finding = replace(finding, headline=headline, effect=effect, steps=steps, listed_by=user)
         elif error.hint:
-            finding = replace(finding, effect=f"{finding.effect} Next: {error.hint}")
+            finding = replace(finding, effect=f"{finding.effect} Next: " + error.hint)
         yield finding
 
 
@@ -102,7 +102,7 @@ def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             EvidenceSeverity.UNSEEN,
             EvidenceLevel.CONTROL,
             headline=f"{evidence.cluster_id} has no ACTIVE HSM, so its keys and users cannot be checked",
-            repair=f"hsmctl hsm list {evidence.cluster_id}",
+            repair=Command("hsm list", cluster=evidence.cluster_id),
         )
     for level, why in evidence.failures.items():
         if why not in map(str, evidence.failed_logins.values()):
@@ -111,7 +111,7 @@ def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     if connected is not None and connected < evidence.members - len(evidence.unhealthy):
         states = "ACTIVE" if evidence.members == active else "ACTIVE or DEGRADED"
         says = f"connected to {connected} of {evidence.members} {states} HSMs; its report covers only those"
-        repair = f"hsmctl net probe --client {shell_word(evidence.host)}"
+        repair = Command("net probe", cluster=SAME_CLUSTER, options={"--client": evidence.host})
         yield CoverageFinding(kind, evidence.host, says, EvidenceSeverity.UNSEEN, EvidenceLevel.HOST, repair=repair)
     for hsm_id in evidence.moving:
         says = "being added or removed; it may miss user and policy changes made now"
@@ -148,7 +148,7 @@ def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumV
     level = EvidenceLevel.HOST
     for service in disputed(values):
         says = "the HSMs require different numbers of approvals"
-        repair = f"hsmctl quorum set {service} NUMBER"
+        repair = Command("quorum set", service, Blank("NUMBER"), cluster=SAME_CLUSTER)
         clues = tuple(missed_clue(change) for change in missed(evidence.logs) if not change.user)
         yield CoverageFinding(kind, service, says, EvidenceSeverity.DRIFT, level, repair=repair, clues=clues)
     largest_value = largest(values)
@@ -157,7 +157,14 @@ def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumV
         admins = sum(user.role == Role.ADMIN for user in users)
         says = f"{approver_count} of {admins} admins can approve; {largest_value + 1} needed (one spare)"
         severity = EvidenceSeverity.NOTE if approver_count == largest_value else EvidenceSeverity.DRIFT
-        yield CoverageFinding(kind, f"M={largest_value}", says, severity, level, repair="hsmctl quorum register NAME")
+        yield CoverageFinding(
+            kind,
+            f"M={largest_value}",
+            says,
+            severity,
+            level,
+            repair=Command("quorum register", Blank("NAME"), cluster=SAME_CLUSTER, options={"--key": Blank("KEY")}),
+        )
 
 
 def _mtls(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
@@ -166,13 +173,13 @@ def _mtls(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     enforcement = evidence.enforcement
     if enforcement not in ("", *MtlsEnforcement):
         says = f"mTLS enforcement is {enforcement}"
-        repair = "hsmctl mtls enforce or hsmctl mtls release"
+        repair = Command("mtls enforce", cluster=SAME_CLUSTER) + " or " + Command("mtls release", cluster=SAME_CLUSTER)
         yield CoverageFinding(kind, "enforcement", says, EvidenceSeverity.DRIFT, EvidenceLevel.LOGIN, repair=repair)
     for anchor in evidence.anchors or ():
         if anchor.coverage != FULL:
             says = f"coverage {anchor.coverage}"
             severity = _severity(anchor.coverage)
-            repair = "hsmctl mtls register FILE"
+            repair = Command("mtls register", Blank("FILE"), cluster=SAME_CLUSTER)
             yield CoverageFinding(kind, anchor.reference, says, severity, EvidenceLevel.HOST, repair=repair)
 
 

@@ -186,7 +186,7 @@ def _repairs(user: HsmUser, cluster_id: str) -> Iterator[NextStep]:
     if Trouble.ROLE in troubles:
         for role in (Role.CRYPTO_USER, Role.ADMIN):
             says = "If that is its intended role; the user with the other role is deleted."
-            yield NextStep(StepAction.REPAIR, f"Keep the role {role}", says, f"{repair} --role {role}")
+            yield NextStep(StepAction.REPAIR, f"Keep the role {role}", says, repair.changed(options={"--role": role}))
     elif troubles <= {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE}:
         command = Command("user unlock", name, cluster=cluster_id)
         yield NextStep(

@@ -203,7 +203,7 @@ def row_finding(report: Report, row: ComparedKey, cluster_id: str) -> CoverageFi
     if row.worst is Cell.ATTRIBUTES:
         return replace(finding, severity=EvidenceSeverity.ATTRIBUTES)
     if report.uses and len({key.material for holding in row.holdings for key in holding}) == 1:
-        deep_check = replace(check, command=f"{check.command} --deep")
+        deep_check = replace(check, command=Command("sync check", cluster=cluster_id, options={"--deep": True}))
         steps = tuple(deep_check if step.action is StepAction.CHECK else step for step in finding.steps)
         return replace(finding, cause=FAILED_PROOF, steps=steps)
     return finding

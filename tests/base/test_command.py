@@ -1,0 +1,73 @@
+"""A suggested command is data: it keeps its values through a shell, and gets its context once."""
+
+import subprocess
+
+import pytest
+from support.suggested_commands import parse_words, parsed
+
+from hsmctl.base.command import (
+    CLUSTER_AS_ARGUMENT,
+    SAME_CLUSTER,
+    AwsCommand,
+    Blank,
+    Command,
+    ShellContext,
+    commands_in,
+    for_cluster,
+    in_context,
+)
+from hsmctl.base.fix import NO_FIX, Fix
+
+PROD = ShellContext(
+    options={"--context": "prod"},
+    aws_options={"--region": "eu-west-1", "--profile": "ops"},
+    profiles_by_account={"222": "network"},
+)
+
+
+@pytest.mark.parametrize("label", ["-x", "--lab", "a\nb1", "it's $(id); \\n\t", "KEY", "a\u202eb"])
+def test_any_label_arrives_through_a_shell(label):
+    command = Command("key rotate", label, cluster="orders", options={"--label": label}).in_context(PROD)
+    assert command.isprintable()
+    script = f"hsmctl() {{ printf '%s\\0' \"$@\"; }}; {command}"
+    words = subprocess.check_output(["bash", "-c", script], encoding="utf-8").split("\0")[:-1]
+    values = parse_words(words).values
+    assert values == {"key": label, "label": label, "cluster": "orders", "context": "prod"}
+
+
+def test_a_sentence_keeps_its_commands_and_they_keep_their_first_context_and_own_cluster():
+    hint = "first " + Command("hsm add", cluster=SAME_CLUSTER) + ", then " + Command("status", cluster="b")
+    written = in_context(in_context(for_cluster(hint, "a"), PROD), ShellContext(options={"--lab": True}))
+    assert written == "first hsmctl hsm add a --context prod, then hsmctl status b --context prod"
+
+
+def test_text_that_looks_like_a_command_is_none():
+    assert in_context("hsmctl status", PROD) == "hsmctl status"
+    assert commands_in("hsmctl status") == []
+    assert Fix.of_hint("hsmctl status") == Fix(says="hsmctl status")
+    assert not NO_FIX
+
+
+@pytest.mark.parametrize(("account", "profile"), [("", " --profile ops"), ("222", " --profile network"), ("333", "")])
+def test_an_aws_command_gets_the_profile_of_its_own_account_only(account, profile):
+    command = AwsCommand("ec2 describe-vpcs", region="us-east-1", other_account=account)
+    assert in_context(command, PROD) == f"aws ec2 describe-vpcs --region us-east-1{profile}"
+
+
+def test_a_repeated_command_keeps_what_was_typed():
+    typed = parsed("hsm replace h orders --no-update-clients --keep-ip --timeout 5m")
+    again = Command("hsm replace", cluster=None, options={"--allow-unequal": "failed"}, repeats=True)
+    assert again.in_context(ShellContext(typed=typed)) == (
+        "hsmctl hsm replace h --no-update-clients --keep-ip --timeout 5m --allow-unequal failed --cluster orders"
+    )
+
+
+def test_a_form_gets_neither_blanks_nor_the_context():
+    command = Command("key rename", "NEW", Blank("NEW"), cluster="c", options={"--on": Blank("TOKEN")})
+    assert command.in_context(PROD).known_words == ["NEW", "--cluster", "c"]
+
+
+def test_the_listed_verbs_take_the_cluster_as_their_first_argument():
+    for verb in CLUSTER_AS_ARGUMENT:
+        values = parse_words([*verb.split(), "orders"]).values
+        assert values in ({"cluster": "orders"}, {"clusters": ("orders",)}), verb

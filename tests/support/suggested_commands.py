@@ -1,0 +1,193 @@
+"""The check of every command that hsmctl suggests in any test.
+
+The real command tree parses each command that is made. In the output of a run, each must also choose the context of
+that run and, where there are several clusters, one of them; a command that has become plain text on its way can do
+neither, and fails too.
+"""
+
+import os
+import re
+import shlex
+import sys
+import tempfile
+import threading
+from typing import NamedTuple
+
+import click
+
+import hsmctl.app.root
+from hsmctl.app.root import NOUNS, root
+from hsmctl.base.command import Blank, Command
+from hsmctl.cli.output import Output
+
+_WITHOUT_CONTEXT = {"help", "lab", "explain", "completion", "version", "config", "ui"}
+_PRINTED = re.compile(rf"(?:: |  |\(|\"|run |then |or |&& )(?=hsmctl ({'|'.join(NOUNS.keys() - _WITHOUT_CONTEXT)})\b)")
+_PRINTS_DOCUMENTS = {"help", "--help", "-h", "--help-all", "completion", "metrics", "config"}
+_FINDS_ITS_CLUSTER = ("doctor", "status", "posture", "backup", "kms", "integration", "key copy", "token list")
+"""Verbs that need no cluster, although they take one."""
+_CONTEXT_OPTIONS = ("lab", "context", "profile", "endpoint_url")
+
+made = []
+"""The commands made since the last check."""
+_passed = set()
+
+
+class Parsed(NamedTuple):
+    verb: click.Command
+    context: click.Context
+    words: list
+    """Those after the verb."""
+    values: dict
+    """What was given, unconverted, by the name of its parameter."""
+
+
+def watch_suggestions():
+    """Check every command and every run from now on, also in forks. Returns a function that takes the new faults."""
+    log = tempfile.TemporaryFile("a+b", buffering=0)  # noqa: SIM115 (open until the tests end)
+    real_run = hsmctl.app.root.run
+    printed = []
+
+    def record(command, *_, **__):
+        if sys._getframe(1).f_code.co_name != "as_typed":  # tests also type wrong commands
+            made.append(command)
+
+    def recording(method):
+        def write(out, line):
+            if "hsmctl " in line:
+                printed.append((out, out.runnable(line)))
+            method(out, line)
+
+        return write
+
+    def run(arguments, *others, **named):
+        printed.clear()
+        code = real_run(arguments, *others, **named)
+        faults = []
+        if printed and threading.current_thread() is threading.main_thread():
+            output = "\n".join(line for _, line in printed)
+            faults = output_faults(arguments, output, made, _listed_clusters(printed[0][0]))
+        if os.getpid() != own_process:
+            faults += syntax_faults()
+        for fault in faults:
+            log.write(f"{fault}\n".encode(errors="replace"))
+        return code
+
+    def take_faults():
+        printed.clear()
+        log.seek(0)
+        faults = log.read().decode().splitlines()
+        log.truncate(0)
+        return sorted({*faults, *syntax_faults()})
+
+    own_process = os.getpid()
+    Command.__init__ = record
+    Output.write = recording(Output.write)
+    Output.say = recording(Output.say)
+    hsmctl.app.root.run = run
+    return take_faults
+
+
+def _listed_clusters(out):
+    """How many clusters the run has seen."""
+    connection = vars(out.shell_context.__self__).get("connection")
+    if connection is None or "account" not in vars(connection):
+        return 0
+    return len(connection.account.listed_so_far() or ())
+
+
+def parse_words(words):
+    """Parse the words after `hsmctl`, without running or opening anything."""
+    context = click.Context(root, info_name="hsmctl")
+    values, words, _ = root.make_parser(context).parse_args(list(words))
+    verb = root
+    while isinstance(verb, click.Group):
+        name, verb, words = verb.resolve_command(context, words or ["?"])
+        context = click.Context(verb, context, info_name=name)
+    verb.choose_way(context, words)
+    own_values, surplus, _ = verb.make_parser(context).parse_args(list(words))
+    if surplus:
+        raise click.UsageError(f"surplus arguments: {surplus}")
+    given = {
+        name: value for name, value in (values | own_values).items() if isinstance(value, str | int | tuple | list)
+    }
+    return Parsed(verb, context, words, {name: value for name, value in given.items() if value != ()})
+
+
+def parsed(line):
+    """The command for a line without `hsmctl`; the word REASON is a blank."""
+    line = parse_words(shlex.split(line))
+    command = line.verb.as_typed(line.context, line.words)
+    return command.changed(
+        options={name: Blank("REASON") for name, value in command.options.items() if value == ("REASON",)}
+    )
+
+
+def syntax_faults():
+    """What the command tree refuses in the commands made since the last call."""
+    faults = []
+    while made:
+        command = made.pop()
+        if command not in _passed:
+            if fault := _syntax_fault(command):
+                faults.append(f"{command}: {fault}")
+            else:
+                _passed.add(str(command))
+    return faults
+
+
+def _syntax_fault(command):
+    try:
+        line = parse_words(command.words)
+        for parameter in line.verb.get_params(line.context):
+            value = line.values.get(parameter.name)
+            is_complete = command.context is not None and parameter.name != "cluster"
+            if value is None and parameter.required and is_complete:
+                return f"{parameter.name} is missing"
+            if isinstance(parameter.type, click.Choice) and type(value) is str:
+                parameter.type.convert(value, parameter, line.context)
+    except click.ClickException as error:
+        return error.format_message()
+    if command.cluster and command.cluster not in (line.values.get("cluster"), *line.values.get("clusters", ())):
+        return "it does not choose its cluster"
+    return ""
+
+
+def output_faults(arguments, output, commands, cluster_count):
+    """What is wrong with the commands in the output of a run, during which `commands` were made."""
+    starts = [match.end() for match in _PRINTED.finditer(output)]
+    if not starts or "Usage:" in output or _PRINTS_DOCUMENTS & set(arguments):
+        return []
+    try:
+        typed = parse_words(arguments).values
+    except click.ClickException:
+        return []
+    written = sorted({command for command in commands if command.context is not None}, key=len, reverse=True)
+    faults = []
+    for start in starts:
+        text = output[start:].partition("\n")[0]
+        command = next((command for command in written if text.startswith(_unescaped_start(command))), None)
+        if command is None and "--help" not in text:
+            faults.append(f"{text}: it is plain text, so it gets no context; see base/command.py")
+        elif command and (fault := _syntax_fault(command) or _choice_fault(command, typed, cluster_count)):
+            faults.append(f"{command}: {fault}")
+    return faults
+
+
+def _unescaped_start(command):
+    """As much of it as is the same in every format."""
+    return re.match(r"[\w ./:=,-]{,200}", command, re.ASCII)[0]
+
+
+def _choice_fault(command, typed, cluster_count):
+    line = parse_words(command.words)
+    if "contexts" not in typed and "--context" not in command.options:
+        for name in _CONTEXT_OPTIONS:
+            if line.values.get(name) != typed.get(name):
+                return f"its {name} is not that of the run"
+    if "region" in typed and "region" not in line.values and command.context.options["--region"]:
+        return "it names no region"
+    takes_cluster = any(parameter.name == "cluster" for parameter in line.verb.params)
+    needs_cluster = takes_cluster and not command.verb.startswith(_FINDS_ITS_CLUSTER) and "--on" not in command.options
+    if needs_cluster and "cluster" not in line.values and (cluster_count > 1 or "cluster" in typed):
+        return "it names no cluster"
+    return ""
