@@ -23,7 +23,7 @@ def test_a_month_has_no_false_alarm_and_losses_are_reported(rate, pytestconfig):
 
 @pytest.mark.parametrize("rate", RATES)
 def test_on_healthy_days_a_removal_needs_no_waiver(rate, pytestconfig, tmp_path):
-    days = max(12, int(30 * pytestconfig.getoption("--scale")))
+    days = max(30, int(30 * pytestconfig.getoption("--scale")))  # fewer tries cannot measure one in a hundred
     tally = tried_removals(rate, tmp_path, days=days, seed=int(pytestconfig.getoption("--seed") or 0))
     print(f"{rate:>5} changes/h, removals: {dict(tally)}")  # noqa: T201 - the figures of the manual
     assert tally["passed"] >= 0.99 * tally["tries"]
