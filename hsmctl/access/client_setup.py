@@ -696,7 +696,7 @@ class ClientSetups(Service):
         if served_ids := [other.cluster_id for other in self._served_instead(cluster, state)]:
             warnings.insert(0, f"{state.host} serves {some(served_ids)} now; its applications may lose that cluster")
         return Plan(
-            title=title,
+            title=f"{title} for {cluster.cluster_id}",
             region=cluster.region,
             account=self.account.caller().account,
             made_at=self.clock.now(),

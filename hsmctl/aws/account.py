@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState
 from hsmctl.aws.session import Aws, Caller, StsIdentity
 from hsmctl.base.clock import SystemClock
+from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
@@ -38,6 +39,8 @@ class Account:
         self._wanted = tuple(context.clusters)
         self._lock = Lock()
         self._kept: dict[Hashable, Future[Any]] | None = None
+        self.names = ClusterNames()
+        """The names of the clusters that were read so far."""
 
     @cached_property
     def _aws(self) -> Aws:
@@ -84,6 +87,10 @@ class Account:
             listings = [key[1:] for key in self._kept or () if isinstance(key, tuple) and key[0] == "clusters"]
         asked = next((each for each in listings if not each or (ids and set(ids) <= set(each))), tuple(ids))
         found = self.once(("clusters", *asked), lambda: self._aws.plane.clusters(asked))
+        names = {cluster.cluster_id: cluster.name for cluster in found if cluster.state is not ClusterState.DELETED}
+        with self._lock:
+            is_complete = self.names.is_complete or asked in ((), self._wanted)
+            self.names = ClusterNames({**self.names.by_id, **names}, is_complete)
         return tuple(cluster for cluster in found if not ids or cluster.cluster_id in ids)
 
     def clusters(self, ids: Sequence[str] = ()) -> tuple[Cluster, ...]:
@@ -149,6 +156,23 @@ class Account:
             found = ", ".join(cluster.cluster_id for cluster in clusters)
             raise Conflict(f"{len(clusters)} clusters in {self.region}", found, "specify the cluster's ID or name")
         return clusters[0]
+
+    def with_hsm(self, hsm_name: str | None, cluster_id: str | None) -> Cluster:
+        """The cluster with this id, else the one of the context that has an HSM with this id, address or interface."""
+        if cluster_id is not None or hsm_name is None:
+            return self.only(cluster_id)
+        clusters = self.clusters()
+        owners = [
+            cluster
+            for cluster in clusters
+            if any(hsm_name in (hsm.hsm_id, hsm.address, hsm.eni_id) for hsm in cluster.hsms)
+        ]
+        if len(owners) == 1:
+            return owners[0]
+        if not owners and len(clusters) > 1:
+            why = f"no cluster in {self.location()} has it"
+            raise Conflict(f"no HSM {hsm_name}", why, Command("hsm list", cluster=None))
+        return self.only(None)
 
     def backups(self, cluster_id: str) -> tuple[Backup, ...]:
         """The cluster's backups, newest first."""

@@ -133,7 +133,7 @@ def run_change(
         code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
         return session.show(plan_view(plan), plan_document(plan), region=plan.region, code=code)
     shown = plan if session.out.format is Format.WIDE else summarized(plan)
-    for line in plan_lines(session.out.runnable(plan_document(shown))):
+    for line in plan_lines(session.out.runnable(plan_document(shown)), session.cluster_names()):
         session.out.say(clipped(line))
     from hsmctl.change.operations import check_preconditions
 

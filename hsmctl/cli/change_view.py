@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
+from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clipped, lasting
 from hsmctl.change.rules.event import OperationFinished
@@ -148,9 +149,11 @@ def _precondition(precondition: Precondition) -> PreconditionRow:
     )
 
 
-def plan_lines(plan: PlanShown, *, wide: bool = False) -> Iterator[str]:
+def plan_lines(plan: PlanShown, names: ClusterNames, *, wide: bool = False) -> Iterator[str]:
     """The plan as text; `wide` adds how the result of each safety check is known."""
-    yield plan.title
+    yield " ".join(map(names.full, plan.title.split(" ")))
+    if plan.cluster_id and plan.cluster_id not in plan.title.split(" "):
+        yield f"  in {names.full(plan.cluster_id)}"
     # All removals have the same preconditions: the text lists each once, the document lists them for each step.
     of_steps = (precondition for step in plan.steps for precondition in step.preconditions)
     for precondition in dict.fromkeys((*plan.preconditions, *of_steps)):
@@ -172,9 +175,9 @@ def _step_line(step: StepRow) -> str:
 
 def _dry_run_lines(plan: PlanShown, page: Page) -> Iterator[str]:
     if page.wide:
-        yield from plan_lines(plan, wide=True)
+        yield from plan_lines(plan, page.clusters, wide=True)
     else:
-        yield from map(clipped, plan_lines(plan))
+        yield from map(clipped, plan_lines(plan, page.clusters))
     advice = "run it without --dry-run"
     if not plan.ready:
         advice = f"fix the failed checks, then {advice}"
@@ -218,7 +221,7 @@ def _precondition_lines(precondition: PreconditionRow, *, wide: bool) -> Iterato
     if precondition.waived:
         yield f"    overridden: {precondition.waived}"
     elif not precondition.holds and precondition.way_out:
-        yield f"    fix: {precondition.way_out}"
+        yield f"    next: {precondition.way_out}"
 
 
 def _change_lines(change: CompletedChange, _: Page) -> Iterator[str]:

@@ -19,6 +19,7 @@ from typing import BinaryIO, TextIO, TypeVar, assert_never
 
 import click
 
+from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import ShellContext
 from hsmctl.base.errors import DeviceError, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.json_encoding import encoded, indented
@@ -75,6 +76,7 @@ class Output:
     """What suggested commands need to run in the context of this run."""
     cluster: str | None = None
     """The cluster that the running command is about, for suggested commands that do not know theirs."""
+    cluster_names: Callable[[], ClusterNames] = ClusterNames
     risk: str = ""
     """A danger that the command leaves behind; its answer or its error begins with this sentence."""
     _has_said_risk: bool = False
@@ -259,7 +261,9 @@ class Output:
         if view.nothing and not view.items(document):
             self.say(view.nothing)
             return
-        lines = view.lines(document, Page(now=now, wide=self.format is Format.WIDE, width=self._width))
+        lines = view.lines(
+            document, Page(now=now, wide=self.format is Format.WIDE, width=self._width, clusters=self.cluster_names())
+        )
         self.text(lines)
 
     def _nagios(self, check: Check, *, lab: bool) -> int:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, TextIO, TypeVar
 
+from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import Command, ShellContext
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
@@ -82,6 +83,7 @@ class Session:
 
     def __post_init__(self) -> None:
         self.out.shell_context = self.shell_context
+        self.out.cluster_names = self.cluster_names
 
     @cached_property
     def connection(self) -> Connection:
@@ -157,6 +159,12 @@ class Session:
         """What a suggested command needs to work in the context of this run."""
         context = self.connection.context if "connection" in vars(self) else Context()
         return replace(shell_context_of(context, self.flags), typed=self.typed_command)
+
+    def cluster_names(self) -> ClusterNames:
+        """The names of the clusters that this run has read; it asks nothing."""
+        if "connection" in vars(self) and "account" in vars(self.connection):
+            return self.connection.account.names
+        return ClusterNames()
 
     def suggest(self, command: Command) -> None:
         """Name the command to run next, on standard error; other formats than tables, and forms, get none."""

@@ -12,6 +12,7 @@ from datetime import datetime
 from types import GenericAlias
 from typing import Any, Generic, TypeVar
 
+from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.scale import Level as Level
 from hsmctl.cli.table import Column, table
 
@@ -26,6 +27,7 @@ class Page:
     wide: bool = False
     width: int | None = None
     """Columns of the terminal, None without a terminal."""
+    clusters: ClusterNames = field(default_factory=ClusterNames)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

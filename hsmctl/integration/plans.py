@@ -177,6 +177,8 @@ class IntegrationPlans(Service):
         warnings: Iterable[str],
     ) -> Plan:
         context = self.context
+        if change.integration.cluster_id:
+            title += f" for {change.integration.cluster_id}"
         return Plan(
             title=title,
             region=context.region or "",

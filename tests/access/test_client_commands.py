@@ -57,14 +57,14 @@ def test_addresses_of_another_time(addresses: tuple[str, ...], says: str, code: 
     made.clients.hosts["app1"] = addresses
     ran = hsmctl(made, "client", "check")
     assert (ran.code, says in ran.out) == (code, True)
-    assert "fix: hsmctl client configure app1\nto fix all of these: hsmctl client fix app1" in ran.out
+    assert "   next: hsmctl client configure app1\nto fix all of these: hsmctl client fix app1" in ran.out
 
 
 def test_the_fixes_name_the_cluster_that_was_named() -> None:
     made = world()
     made.clients.hosts["app1"] = ("10.9.9.9",)
     lines = hsmctl(made, "client", "check", "--cluster", CLUSTER).out.splitlines()
-    assert f"fix: hsmctl client configure app1 --cluster {CLUSTER}" in lines
+    assert f"   next: hsmctl client configure app1 --cluster {CLUSTER}" in lines
     assert f"to fix all of these: hsmctl client fix app1 --cluster {CLUSTER}" in lines
 
 
@@ -92,10 +92,10 @@ def test_the_client_is_tried() -> None:
     made.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli", "HSM is disconnected")
     ran = hsmctl(made, "client", "check", "app1")
     assert (ran.code, "cannot connect: HSM is disconnected" in ran.out) == (ExitCode.NO, True)
-    assert "fix: hsmctl net probe --client app1" in ran.out
+    assert "   next: hsmctl net probe --client app1" in ran.out
     assert f"net probe {CLUSTER} --client app1" in hsmctl(made, "client", "check", "app1", "--cluster", CLUSTER).out
     made.clients.mode = 0o666
-    assert "fix: fix the other errors of cli first" in hsmctl(made, "client", "check", "app1").out
+    assert "   next: fix the other errors of cli first" in hsmctl(made, "client", "check", "app1").out
     made.clients.components = ("pkcs11",)
     assert "Skipped the connection test on app1" in hsmctl(made, "client", "check", "app1").out
 

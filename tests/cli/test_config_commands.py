@@ -94,9 +94,9 @@ def test_check_finds_what_would_fail_later(tmp_path: Path, text: str, said: str)
 @pytest.mark.parametrize(
     ("name", "value", "says"),
     [
-        ("HSMCTL_CONTEXT", "prdo", "there is no context prdo\n  fix: did you mean prod?"),
-        ("HSMCTL_CONTXT", "prod", "hsmctl does not read this variable\n  fix: did you mean HSMCTL_CONTEXT?"),
-        ("HSMCTL_CONFIG", "/no/file", "there is no file /no/file\n  fix: hsmctl config init"),
+        ("HSMCTL_CONTEXT", "prdo", "there is no context prdo\n  next: did you mean prod?"),
+        ("HSMCTL_CONTXT", "prod", "hsmctl does not read this variable\n  next: did you mean HSMCTL_CONTEXT?"),
+        ("HSMCTL_CONFIG", "/no/file", "there is no file /no/file\n  next: hsmctl config init"),
     ],
 )
 def test_check_finds_wrong_variables(tmp_path: Path, name: str, value: str, says: str) -> None:
@@ -171,7 +171,7 @@ def test_use_context_leaves_the_file_alone_when_it_refuses(tmp_path: Path, text:
 def test_doctor_finds_no_problem_in_a_complete_installation(tmp_path: Path) -> None:
     ran = hsmctl(World(), "doctor", folder=tmp_path / "state")
     assert ran.code == ExitCode.OK
-    assert [line.split()[2] for line in ran.out.splitlines()[1:]] == [
+    assert [line.split()[2] for line in ran.out.splitlines()[1:] if "next: " not in line] == [
         "python",
         "softhsm",
         "extra",

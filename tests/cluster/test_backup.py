@@ -16,6 +16,7 @@ from support.world import CLUSTER, NOW, World
 
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
+from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.errors import Conflict, ExitCode, Unreachable, UsageError
 from hsmctl.cli.change_view import plan_document, plan_lines
 from hsmctl.cluster.backups import Backups
@@ -79,7 +80,7 @@ def test_an_older_backup_is_deleted_and_restored(tmp_path: Path) -> None:
     _, connection, _ = two(world.three_hsms(), tmp_path)
     plan = connection.use(Backups).plan_delete(connection.use(Backups).show(OLDER))
     assert (plan.unmet, plan.confirmation) == ((), OLDER[-6:])
-    assert list(plan_lines(plan_document(plan)))[-2:] == [
+    assert list(plan_lines(plan_document(plan), ClusterNames()))[-2:] == [
         f"▲ 1 delete {OLDER} (cannot be undone after 7 days)",
         f"warning: to cancel the deletion: hsmctl backup undelete {OLDER}",
     ]

@@ -38,7 +38,7 @@ def test_a_broken_rule_says_what_why_and_the_next_step() -> None:
     told = "\n".join(ran.out.splitlines()[3:])
     assert told.startswith("× IA-04 high: deleting clusters, HSMs or backups should require a condition such as MFA")
     assert "– user/dev can destroy clusters, HSMs or backups: cloudhsm:DeleteBackup" in told
-    assert "next  aws iam put-user-policy --user-name dev" in told
+    assert "next: aws iam put-user-policy --user-name dev" in told
 
 
 def test_what_iam_does_not_allow_is_unknown() -> None:
@@ -47,7 +47,7 @@ def test_what_iam_does_not_allow_is_unknown() -> None:
     ran = check(here)
     assert ran.code == ExitCode.PARTIAL
     assert "? IA-01 unknown: the root user should have MFA and no access keys" in ran.out
-    assert "next  hsmctl iam policy auditor" in ran.out
+    assert "next: hsmctl iam policy auditor" in ran.out
     assert json.loads(check(here, "-o", "json").out)["data"]["counts"]["unknown"] == 3
 
 

@@ -48,10 +48,10 @@ def test_the_worst_cluster_is_first_with_reason_and_next_step() -> None:
     ran = status(here, "--max-age", "1h")
     assert ran.code == ExitCode.NO
     assert ran.out.splitlines()[0] == "× 2 critical problems, 1 unknown result in 1 cluster"
-    problems = ran.out.splitlines()[6:9]
+    problems = [line for line in ran.out.splitlines() if " lab: " in line]
     assert "hsm-bbbbbbbbbbb is unhealthy" in problems[0]
     assert "the newest backup is 4 h old (maximum 1 h)" in problems[1]
-    assert problems[2].startswith("?  kms ")
+    assert problems[2].startswith("? lab: KMS stores")
     assert "next: have it allowed" in ran.out
 
 
@@ -85,7 +85,10 @@ def test_status_shows_what_the_last_sync_check_found_and_says_what_it_did_not_as
     assert hsmctl(here, "sync", "check", "--via", "host").code == ExitCode.NO
     here.clock.sleep(7_200)
     ran = status(here)
-    assert (ran.code, "2 h  User crypto_user is missing on at least one HSM" in ran.out) == (1, True)
+    assert (ran.code, "seen 2 h ago)" in ran.out.partition("User crypto_user is missing on at least one HSM")[2]) == (
+        1,
+        True,
+    )
     assert "hsmctl_last_sync_check_time_seconds" in _metrics(here)
     ran = status(here, "--host")
     assert (ran.code, "Skipped key values and attributes" in ran.out) == (ExitCode.NO, True)

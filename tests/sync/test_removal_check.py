@@ -250,7 +250,7 @@ def test_the_refusal_to_replace_a_failed_hsm_says_why_and_prints_a_command_that_
     assert "has failed" not in planned(world, stored, line).out
     world.estate.sick = {SICK}
     refused = planned(world, stored, line)
-    (fix,) = [text for text in refused.out.splitlines() if "fix: " in text]
+    (fix,) = [text for text in refused.out.splitlines() if "next: " in text]
     assert (refused.code, f"{SICK} has failed" in fix) == (ExitCode.CONFLICT, True)
     words = shlex.split(fix.partition(": hsmctl ")[2])
     assert {"--no-update-clients", "--allow-outage", "--dry-run"} <= {*words}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 import click
@@ -21,6 +21,7 @@ from hsmctl.base.text_format import counted, some
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
+from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
@@ -368,9 +369,9 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
         Column(title="WHAT", cell=lambda row: row.what),
         Column(title="FOUND", cell=lambda row: row.says),
     )
-    if rows:
-        yield from table(columns, rows, wide=page.wide, width=page.width)
-    yield from dict.fromkeys(f"fix: {row.fix}" for row in rows if row.fix)
+    if not page.wide:
+        rows = _merge_components(rows)
+    yield from with_next_steps(table(columns, rows, wide=page.wide, width=page.width), [row.fix for row in rows])
     yield from dict.fromkeys(
         "to fix all of these: " + Command("client fix", row.host, cluster=document.cluster_id)
         for row in rows
@@ -388,6 +389,14 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
 def _is_covered_by_fix(fix: str | None) -> bool:
     """Whether `client fix` does what this fix does."""
     return isinstance(fix, Command) and fix.verb in ("client configure", "client install-ca") and not fix.options
+
+
+def _merge_components(rows: Sequence[FindingRow]) -> list[FindingRow]:
+    """One row for what is wrong with several components of a host in the same way."""
+    components_by_cause: dict[FindingRow, list[str]] = {}
+    for row in rows:
+        components_by_cause.setdefault(replace(row, component=""), []).append(row.component)
+    return [replace(cause, component=", ".join(components)) for cause, components in components_by_cause.items()]
 
 
 def _summary(document: ClientCheck) -> str:

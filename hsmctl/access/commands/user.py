@@ -269,7 +269,7 @@ def _lines(user_list: UserList, page: Page) -> Iterator[str]:
             continue
         first_trouble = Trouble(row.troubles[0])
         if first_trouble is not Trouble.UNKNOWN:
-            yield "fix: " + Command(first_trouble.repair, row.name, cluster=SAME_CLUSTER)
+            yield "next: " + Command(first_trouble.repair, row.name, cluster=SAME_CLUSTER)
 
 
 LIST: View[UserList] = View(

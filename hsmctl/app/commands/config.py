@@ -105,7 +105,7 @@ def _check_lines(checked: ConfigChecked, _: Page) -> Iterator[str]:
     for problem in checked.problems:
         yield f"{Mark.BAD.glyph} {f'line {problem.line}: ' if problem.line else ''}{problem.key}: {problem.why}"
         if problem.fix:
-            yield f"  fix: {problem.fix}"
+            yield f"  next: {problem.fix}"
 
 
 CHECK: View[ConfigChecked] = View(

@@ -29,6 +29,7 @@ from hsmctl.base.settings_hints import hint_lines
 from hsmctl.base.settings_loader import config_path, read
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath
+from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table, wrapped
 from hsmctl.cli.verb import verb
@@ -328,10 +329,11 @@ def _lines(findings: tuple[CheckResult, ...], page: Page) -> Iterator[str]:
         Column(title="", cell=lambda row: row.level),
         Column(title="CHECK", cell=lambda row: row.what),
         Column(title="RESULT", cell=lambda row: row.says),
-        Column(title="NEXT STEP", cell=lambda row: row.next_step or ""),
     )
     assumed = [each for each in findings if each.what.startswith(_ASSUMPTION)]
-    yield from table(columns, [each for each in findings if each not in assumed], wide=page.wide, width=page.width)
+    results = [result for result in findings if result not in assumed]
+    lines = table(columns, results, wide=page.wide, width=page.width)
+    yield from with_next_steps(lines, [result.next_step for result in results])
     if assumed:
         yield from _assumption_lines(assumed, page)
 
@@ -345,7 +347,7 @@ def _assumption_lines(assumed: Sequence[CheckResult], page: Page) -> Iterator[st
         name = f"{each.level.mark.glyph} {each.what.removeprefix(_ASSUMPTION)}"
         yield from wrapped(name, each.says.split(), page.width, indent)
         first, *toml = hint_lines(each.next_step or "")
-        yield from (f"{' ' * indent}{line}" for line in (f"Next: {first}", *toml) if first)
+        yield from (f"{' ' * indent}{line}" for line in (f"next: {first}", *toml) if first)
     yield "Assumptions that only a change can test were skipped; see hsmctl help limits"
 
 

@@ -75,7 +75,7 @@ class FreshnessRow:
 
     cluster_id: str
     freshness: str
-    """fresh, old, none, drill failed, or n/a if the cluster takes no backups."""
+    """fresh, old, none, drill failed, or n/a if the cluster takes no backups or was just restored."""
     backup_id: str | None
     created: datetime | None
     age_seconds: int | None
@@ -198,7 +198,7 @@ def _inspect_lines(inspection: BackupInspected, page: Page) -> Iterator[str]:
 def _check_lines(rows: tuple[FreshnessRow, ...], page: Page) -> list[str]:
     columns: tuple[Column[FreshnessRow], ...] = (
         Column(title="", cell=lambda row: _MARK_AND_LEVEL[row.freshness][0].glyph),
-        Column(title="CLUSTER", cell=lambda row: row.cluster_id, shrinks=True),
+        Column(title="CLUSTER", cell=lambda row: page.clusters.short(row.cluster_id), shrinks=True),
         Column(title="STATUS", cell=lambda row: row.freshness),
         Column(title="AGE", cell=lambda row: age(page.now, row.created), right=True),
         Column(title="BACKUP", cell=lambda row: row.backup_id or "", shrinks=True),

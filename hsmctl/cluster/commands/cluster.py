@@ -183,7 +183,7 @@ def _show_lines(cluster: ClusterDetails, page: Page) -> list[str]:
         ]
     )
     if cluster.hsms:
-        lines += ["", *table(hsm_output.HSM_COLUMNS, cluster.hsms, wide=page.wide, width=page.width)]
+        lines += ["", *hsm_output.hsm_table(cluster.hsms, page)]
     if cluster.certificates:
         lines += ["", *_certificate_table(cluster.certificates, page)]
     return lines
@@ -291,7 +291,8 @@ _CERTIFICATE_NAMES = {
 def cluster_details(session: Session, cluster: Cluster) -> tuple[ClusterDetails, tuple[str, ...]]:
     """All details of a cluster, and warnings about what could not be read."""
     connection = session.connection
-    warnings = []
+    hsms, health_warnings = hsm_output.read_hsm_rows(session, [cluster])
+    warnings = list(health_warnings)
     backups: tuple[Backup, ...] | None = None
     try:
         backups = connection.use(Backups).list(cluster.cluster_id)
@@ -321,7 +322,7 @@ def cluster_details(session: Session, cluster: Cluster) -> tuple[ClusterDetails,
         vpc_id=cluster.vpc_id,
         security_group=cluster.security_group,
         subnets=cluster.subnets,
-        hsms=hsm_output.hsm_rows(cluster),
+        hsms=hsms,
         created=cluster.created,
         backup_retention_days=cluster.backup_retention_days,
         source_backup_id=cluster.source_backup_id,

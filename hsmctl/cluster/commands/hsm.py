@@ -15,9 +15,9 @@ from hsmctl.cli.change import ChangeOptions, changes, override_options, run_chan
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
-from hsmctl.cli.view import list_view
+from hsmctl.cli.view import View
 from hsmctl.cluster.clusters import Clusters
-from hsmctl.cluster.commands.hsm_output import HSM_COLUMNS, HsmRow, hsm_rows
+from hsmctl.cluster.commands.hsm_output import HsmRow, hsm_table, read_hsm_rows
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.hsm_steps import find_hsm
 from hsmctl.cluster.rules.scale import emptiest_zones
@@ -31,11 +31,9 @@ _ALLOW_UNEQUAL = "--allow-unequal"
 def list_hsms(session: Session, cluster: str | None) -> int:
     """List the HSMs of a cluster, or of all clusters in the region."""
     account = session.connection.account
-    if cluster:
-        rows = hsm_rows(account.cluster(cluster))
-    else:
-        rows = tuple(row for listed_cluster in account.clusters() for row in hsm_rows(listed_cluster))
-    return session.show(LIST, rows, region=session.connection.aws.plane.region)
+    clusters = (account.cluster(cluster),) if cluster else account.clusters()
+    rows, warnings = read_hsm_rows(session, clusters)
+    return session.show(LIST, rows, region=session.connection.aws.plane.region, warnings=warnings)
 
 
 @verb(
@@ -88,7 +86,7 @@ def add_hsms(
     aliases=("delete",),
 )
 @click.argument("hsms", type=Completed("hsm"), nargs=-1, required=True)
-@click.option("--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name. Default: the only cluster.")
+@click.option("--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name. Default: the HSM's cluster.")
 @override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-last-copy", "--allow-old-backup")
 @changes
 @updates_clients
@@ -102,7 +100,7 @@ def remove_hsms(
 
     def plan() -> Plan:
         connection = session.connection
-        removal = connection.use(Hsms).plan_remove(connection.account.only(cluster), hsms, waivers)
+        removal = connection.use(Hsms).plan_remove(connection.account.with_hsm(hsms[0], cluster), hsms, waivers)
         return session.with_key_check(connection, removal, waivers)
 
     return run_change(session, options, plan, reads_ahead=True)
@@ -114,7 +112,7 @@ def remove_hsms(
     "hsmctl hsm replace hsm-aaaaaaaaaaa --keep-ip --dry-run",
 )
 @click.argument("hsm", type=Completed("hsm"))
-@click.option("--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name. Default: the only cluster.")
+@click.option("--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name. Default: the HSM's cluster.")
 @click.option(
     "--keep-ip",
     cls=Rare,
@@ -130,7 +128,7 @@ def replace_hsm(
     """Replace an HSM. The old one is deleted when the new one holds the same number of keys."""
 
     def plan() -> Plan:
-        selected = session.connection.account.only(cluster)
+        selected = session.connection.account.with_hsm(hsm, cluster)
         replacement = session.connection.use(Hsms).plan_replace(selected, hsm, waivers, keep_ip=keep_ip)
         replacement = session.with_key_check(session.connection, replacement, waivers)
         old_hsm = find_hsm(selected, hsm)
@@ -176,7 +174,8 @@ def wait_hsms(session: Session, cluster: str | None, deadline: float) -> int:
     settled_cluster = waited(
         session, session.connection.use(Clusters).wait(cluster_id, _all_active, deadline - session.age())
     )
-    return session.show(LIST, hsm_rows(settled_cluster), region=settled_cluster.region)
+    rows, warnings = read_hsm_rows(session, [settled_cluster])
+    return session.show(LIST, rows, region=settled_cluster.region, warnings=warnings)
 
 
 def _all_active(cluster: Cluster) -> bool:
@@ -187,10 +186,11 @@ def _all_active(cluster: Cluster) -> bool:
 noun = Noun("hsm", "List, add, remove and replace HSMs.", list_hsms, add_hsms, remove_hsms, replace_hsm, wait_hsms)
 
 
-LIST = list_view(
-    "hsm.list@1",
-    HsmRow,
-    HSM_COLUMNS,
-    lambda row: row.hsm_id,
+LIST: View[tuple[HsmRow, ...]] = View(
+    schema="hsm.list@1",
+    document=tuple[HsmRow, ...],
+    lines=hsm_table,
+    names=lambda rows: [row.hsm_id for row in rows],
+    items=lambda rows: rows,
     nothing="no HSMs. To add one: " + Command("hsm add", cluster=SAME_CLUSTER),
 )

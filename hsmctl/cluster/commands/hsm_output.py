@@ -2,10 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from datetime import timedelta
+from functools import partial
 
 from hsmctl.aws.cluster import Cluster, HsmState
-from hsmctl.cli.table import Column
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.fanout import within
+from hsmctl.base.marks import Mark
+from hsmctl.cli.output import Format
+from hsmctl.cli.session import Session
+from hsmctl.cli.table import Column, table
+from hsmctl.cli.view import Page
+from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.cluster.safety_checks import UNHEALTHY
+
+_HEALTH_SPAN = timedelta(minutes=15)
+_HEALTH_SECONDS = 5.0
+"""How long a list waits for CloudWatch."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -24,10 +39,25 @@ class HsmRow:
     hsm_type: str
     message: str | None
     """AWS's message about the state."""
+    healthy: bool | None = None
+    """By CloudWatch's metric HsmUnhealthy; null without a recent value."""
 
 
-def hsm_rows(cluster: Cluster) -> tuple[HsmRow, ...]:
-    """The cluster's HSMs, sorted by zone."""
+def read_hsm_rows(session: Session, clusters: Sequence[Cluster]) -> tuple[tuple[HsmRow, ...], tuple[str, ...]]:
+    """The HSMs of these clusters with their health, and a warning if that could not be read."""
+    cluster_ids = {hsm.hsm_id: cluster.cluster_id for cluster in clusters for hsm in cluster.active_hsms}
+    if not cluster_ids or session.out.format is Format.NAME:
+        return _rows(clusters, {}), ()
+    clock = session.connection.clock
+    read = partial(session.connection.use(AwsMetrics).samples_across, cluster_ids, UNHEALTHY, _HEALTH_SPAN)
+    try:
+        samples = within(read, "CloudWatch", clock=clock, deadline=clock.monotonic() + _HEALTH_SECONDS)
+    except HsmctlError as error:
+        return _rows(clusters, {}), (f"the health of the HSMs is unknown: {error}",)
+    return _rows(clusters, {hsm_id: not series[-1].value for hsm_id, series in samples.items() if series}), ()
+
+
+def _rows(clusters: Sequence[Cluster], health: Mapping[str, bool]) -> tuple[HsmRow, ...]:
     return tuple(
         HsmRow(
             hsm_id=hsm.hsm_id,
@@ -40,20 +70,34 @@ def hsm_rows(cluster: Cluster) -> tuple[HsmRow, ...]:
             subnet_id=hsm.subnet_id or None,
             hsm_type=hsm.hsm_type or cluster.hsm_type,
             message=hsm.message or None,
+            healthy=health.get(hsm.hsm_id),
         )
+        for cluster in clusters
         for hsm in sorted(cluster.hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
     )
 
 
-HSM_COLUMNS: tuple[Column[HsmRow], ...] = (
-    Column(title="", cell=lambda row: HsmState(row.state).mark.glyph),
-    Column(title="HSM", cell=lambda row: row.hsm_id, shrinks=True),
-    Column(title="STATE", cell=lambda row: row.state.upper()),
-    Column(title="AZ", cell=lambda row: row.zone),
-    Column(title="ADDRESS", cell=lambda row: row.address or row.address6 or "–"),
-    Column(title="ENI", cell=lambda row: row.eni_id or "–", shrinks=True),
-    Column(title="CLUSTER", cell=lambda row: row.cluster_id, wide=True),
-    Column(title="SUBNET", cell=lambda row: row.subnet_id or "–", wide=True),
-    Column(title="TYPE", cell=lambda row: row.hsm_type, wide=True),
-    Column(title="MESSAGE", cell=lambda row: row.message or "", wide=True),
-)
+def _mark(row: HsmRow) -> Mark:
+    if row.healthy is False:
+        return Mark.BAD
+    return HsmState(row.state).mark
+
+
+def hsm_table(rows: Sequence[HsmRow], page: Page) -> list[str]:
+    """The HSMs, with their clusters if there are several."""
+    is_one_cluster = len(page.clusters.by_id) < 2
+    name = page.clusters.full if page.wide else page.clusters.short
+    columns: tuple[Column[HsmRow], ...] = (
+        Column(title="", cell=lambda row: _mark(row).glyph),
+        Column(title="HSM", cell=lambda row: row.hsm_id, shrinks=True),
+        Column(title="STATE", cell=lambda row: row.state.upper()),
+        Column(title="HEALTH", cell=lambda row: "unhealthy" if row.healthy is False else ""),
+        Column(title="AZ", cell=lambda row: row.zone),
+        Column(title="ADDRESS", cell=lambda row: row.address or row.address6 or "–"),
+        Column(title="ENI", cell=lambda row: row.eni_id or "–", shrinks=True),
+        Column(title="CLUSTER", cell=lambda row: name(row.cluster_id), wide=is_one_cluster),
+        Column(title="SUBNET", cell=lambda row: row.subnet_id or "–", wide=True),
+        Column(title="TYPE", cell=lambda row: row.hsm_type, wide=True),
+        Column(title="MESSAGE", cell=lambda row: row.message or "", wide=True),
+    )
+    return table(columns, rows, wide=page.wide, width=page.width)

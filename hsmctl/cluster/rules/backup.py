@@ -35,6 +35,8 @@ CAN_BE_DELETED = "backup-spare"
 
 _SHARED_ACTIONS = ("cloudhsm:CreateCluster", "cloudhsm:DescribeBackups")
 _ACCOUNT = re.compile(r"\d{12}")
+_FIRST_BACKUP = timedelta(hours=26)
+"""The time that a restored cluster gets for its first daily backup."""
 
 
 class Freshness(StrEnum):
@@ -45,7 +47,7 @@ class Freshness(StrEnum):
     NONE = "none"
     DRILL_FAILED = "drill failed"
     NOT_APPLICABLE = "n/a"
-    """AWS takes no backups without HSMs, and before activation a backup holds no keys."""
+    """AWS takes no backups without HSMs; one before activation holds no keys; or the first is not due yet."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -134,7 +136,11 @@ def checked(cluster: Cluster, backups: Sequence[Backup], now: datetime, max_age:
     age = None
     if newest and newest.created:
         age = now - newest.created
-    if not existing_hsms(cluster) or cluster.state in (ClusterState.UNINITIALIZED, ClusterState.INITIALIZED):
+    if (
+        not existing_hsms(cluster)
+        or cluster.state in (ClusterState.UNINITIALIZED, ClusterState.INITIALIZED)
+        or (age is None and was_restored_within(cluster, now, min(max_age, _FIRST_BACKUP)))
+    ):
         freshness = Freshness.NOT_APPLICABLE
     elif age is None:
         freshness = Freshness.NONE
@@ -143,6 +149,11 @@ def checked(cluster: Cluster, backups: Sequence[Backup], now: datetime, max_age:
     else:
         freshness = Freshness.OLD
     return BackupAge(cluster_id=cluster.cluster_id, freshness=freshness, newest=newest, age=age)
+
+
+def was_restored_within(cluster: Cluster, now: datetime, period: timedelta) -> bool:
+    """Whether the cluster was created from a backup at most this long ago."""
+    return bool(cluster.source_backup_id and cluster.created and now - cluster.created <= period)
 
 
 def with_drills(backup_age: BackupAge, drills: Sequence[PastDrill]) -> BackupAge:

@@ -76,12 +76,12 @@ def _plans(session: Session) -> IntegrationPlans:
     return session.connection.use(IntegrationPlans)
 
 
-def _lines(shown: IntegrationPlanShown, _: Page) -> Iterator[str]:
+def _lines(shown: IntegrationPlanShown, page: Page) -> Iterator[str]:
     for path, difference in shown.files.items():
         yield path
         yield from (f"  {line.expandtabs(4)}" for line in difference.splitlines())
         yield ""
-    yield from plan_lines(shown.plan)
+    yield from plan_lines(shown.plan, page.clusters)
 
 
 PLAN: View[IntegrationPlanShown] = View(

@@ -72,7 +72,7 @@ def finding_lines(findings: Sequence[Finding], page: Page) -> Iterator[str]:
         )
         if each.fix not in told:
             told.add(each.fix)
-            yield f"    fix: {each.fix}"
+            yield f"    next: {each.fix}"
 
 
 def _findings(results: Sequence[IntegrationResult]) -> list[Finding]:

@@ -83,7 +83,7 @@ def _list_lines(found: KmsKeyList, page: Page) -> Iterator[str]:
     yield from table(columns, found.entries, wide=page.wide, width=page.width)
     for entry in found.entries:
         if entry.problem:
-            yield from ("", f"{entry.name}: {entry.problem}", f"  fix: {entry.fix}")
+            yield from ("", f"{entry.name}: {entry.problem}", f"  next: {entry.fix}")
 
 
 def _usage_lines(found: KmsKeyUsage, page: Page) -> Iterator[str]:

@@ -175,7 +175,7 @@ def _list_lines(rows: tuple[KeyStoreRow, ...], page: Page) -> Iterator[str]:
     yield from table(columns, rows, wide=page.wide, width=page.width)
     for row in rows:
         if row.error:
-            yield from ("", f"{row.name}: {cause(row.error)}", f"  fix: {row.next}")
+            yield from ("", f"{row.name}: {cause(row.error)}", f"  next: {row.next}")
 
 
 def _show_lines(shown: KeyStoreShown, page: Page) -> list[str]:
@@ -195,7 +195,7 @@ def _requirement_lines(rows: Sequence[RequirementRow], page: Page) -> Iterator[s
         yield f"{met} of {len(rows)} KMS requirements passed"
     for row in rows if page.wide else (row for row in rows if row.problem):
         yield f"{_MARKS[row.result].glyph} {row.problem or row.what}" + (f" [{row.grade}]" if page.wide else "")
-        yield from (f"    {line}" for line in (row.why, row.fix and f"fix: {row.fix}") if line)
+        yield from (f"    {line}" for line in (row.why, row.fix and f"next: {row.fix}") if line)
     yield _NOT_CHECKED
 
 

@@ -224,7 +224,7 @@ def _lines(document: NetExposure, page: Page) -> Iterator[str]:
         yield from (f"{Mark.UNREADABLE.glyph} {gap.code}: {gap.sentence}" for gap in document.unknown)
     uncertainties = (*document.unknown, *(row.why for row in document.sources if row.why))
     yield from dict.fromkeys(
-        f"  fix  {gap.fix}" for gap in uncertainties if gap.code == FindingCode.CROSS_ACCOUNT_OPAQUE
+        f"  next: {gap.fix}" for gap in uncertainties if gap.code == FindingCode.CROSS_ACCOUNT_OPAQUE
     )
 
 

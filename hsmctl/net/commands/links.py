@@ -173,7 +173,7 @@ def _lines(document: NetLinks, page: Page) -> Iterator[str]:
         yield from wrapped("", reason.split(" "), page.width, indent=2)
     for entry in document.unknown:
         yield from wrapped("", f"{entry.client}: {entry.why.sentence}".split(" "), page.width, indent=2)
-        yield f"  fix  {entry.why.fix}"
+        yield f"  next: {entry.why.fix}"
 
 
 def _hours(row: LinkRow) -> str:

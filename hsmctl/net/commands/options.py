@@ -200,7 +200,7 @@ def endpoints_of(
 def cluster_of(session: Session, question: NetOptions) -> Cluster:
     """The cluster, after a check that the account is the right one."""
     session.check_account(question.cluster)
-    return session.connection.account.only(question.cluster)
+    return session.connection.account.with_hsm(question.hsm, question.cluster)
 
 
 def _from_aws(session: Session, question: NetOptions) -> LoadedInquiry:

@@ -206,9 +206,9 @@ def _finding(finding: NetFindingRow, columns: int, printed_fixes: set[str]) -> I
         yield "   the same fix as above"
         return
     printed_fixes.add(finding.fix)
-    yield f"   fix  {finding.fix}"
+    yield f"   next: {finding.fix}"
     if finding.account:
-        yield f"        in account {finding.account}"
+        yield f"         in account {finding.account}"
 
 
 @lru_cache(maxsize=4096)

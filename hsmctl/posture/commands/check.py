@@ -111,7 +111,7 @@ def _names(shown: PostureShown) -> str:
 
 def _rule_lines(row: PostureRuleRow, shown: PostureShown, page: Page) -> Iterator[str]:
     """A rule that needs attention: what was seen, why it matters, and the next commands."""
-    where = f" [{row.scope}]" if len(shown.clusters) > 1 and row.scope in shown.clusters else ""
+    where = f" [{page.clusters.short(row.scope)}]" if len(shown.clusters) > 1 and row.scope in shown.clusters else ""
     word = row.severity if row.outcome == PostureOutcome.BROKEN else row.outcome
     yield from wrapped(_mark(row).glyph, f"{row.rule} {word}: {row.says}{where}".split(), page.width, 2)
     seen = [each for each in row.observations if each.outcome == row.outcome]
@@ -122,8 +122,7 @@ def _rule_lines(row: PostureRuleRow, shown: PostureShown, page: Page) -> Iterato
         yield f"  – and {len(seen) - len(listed)} more (-o wide)"
     if row.outcome == PostureOutcome.BROKEN:
         yield from wrapped("  why", f"{row.why} ({row.basis})".split(), page.width, 8)
-    for place, step in enumerate(dict.fromkeys(each.fix for each in listed if each.fix)):
-        yield f"{'        ' if place else '  next  '}{step}"
+    yield from dict.fromkeys(f"  next: {observation.fix}" for observation in listed if observation.fix)
 
 
 def _evidence(row: PostureRuleRow) -> str:

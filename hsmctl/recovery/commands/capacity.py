@@ -8,6 +8,7 @@ from dataclasses import dataclass
 import click
 
 from hsmctl.cli.parameters import CLUSTER_NAME, TimeLimit
+from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
@@ -15,7 +16,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Check, Page, View
 from hsmctl.recovery.capacity import Capacities
 from hsmctl.recovery.commands.cluster_choice import lasting_cluster
-from hsmctl.recovery.commands.finding_output import check_of, fix_lines
+from hsmctl.recovery.commands.finding_output import check_of
 from hsmctl.recovery.rules.capacity import LimitUse
 from hsmctl.recovery.rules.finding import OK, worst
 
@@ -58,10 +59,10 @@ verbs = (capacity,)
 
 
 def _lines(shown: ClusterCapacity, page: Page) -> Iterator[str]:
-    yield from table(_COLUMNS, shown.limits, wide=page.wide, width=page.width)
+    lines = table(_COLUMNS, shown.limits, wide=page.wide, width=page.width)
+    yield from with_next_steps(lines, [limit.finding.fix for limit in shown.limits])
     if notes := [f"{each.name}: {each.note}" for each in shown.limits if each.note]:
         yield from ("", *notes)
-    yield from fix_lines([each.finding for each in shown.limits])
 
 
 def _check(shown: ClusterCapacity) -> Check:

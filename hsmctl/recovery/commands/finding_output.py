@@ -12,19 +12,13 @@ _TOPIC_WIDTH = 20
 
 
 def finding_lines(findings: Sequence[RecoveryFinding], page: Page) -> Iterator[str]:
-    """Each statement behind its mark and topic; `-o wide` adds all names."""
+    """Each statement behind its mark and topic, with its next step; `-o wide` adds all names."""
     indent = min(_TOPIC_WIDTH, max(len(each.title) for each in findings)) + 6
     for each in findings:
         yield from wrapped(f"  {each.level.mark.glyph} {each.title}  ", each.says.split(), page.width, indent)
         yield from (f"{'':{indent}}{name}" for name in each.names if page.wide)
-
-
-def fix_lines(findings: Sequence[RecoveryFinding]) -> Iterator[str]:
-    """What to do, in the order of the statements."""
-    fixes = dict.fromkeys(each.fix for each in findings if each.fix)
-    if fixes:
-        yield from ("", "Next steps, in this order:")
-        yield from (f"  {number} {fix}" for number, fix in enumerate(fixes, 1))
+        if each.fix:
+            yield f"    next: {each.fix}"
 
 
 def check_of(groups: Mapping[str, Sequence[RecoveryFinding]], fine: str, figures: Mapping[str, int]) -> Check:

@@ -19,7 +19,7 @@ from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, passphrase_file_option, verb
 from hsmctl.cli.view import Check, Page, View
 from hsmctl.recovery.commands.cluster_choice import lasting_cluster
-from hsmctl.recovery.commands.finding_output import check_of, finding_lines, fix_lines
+from hsmctl.recovery.commands.finding_output import check_of, finding_lines
 from hsmctl.recovery.output_kinds import MANIFEST_FILE
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, worst
 from hsmctl.recovery.rules.proof import PROOF_AGE, RecoveryReport
@@ -151,7 +151,6 @@ def _report_lines(shown: RecoveryReport, page: Page) -> Iterator[str]:
     yield from finding_lines(shown.home, page)
     yield f"{standby.mark.glyph} {shown.standby_region or 'a second region'} {_STANDBY[standby]}"
     yield from finding_lines(shown.standby, page)
-    yield from fix_lines((*shown.home, *shown.standby))
 
 
 def _report_check(shown: RecoveryReport) -> Check:

@@ -15,7 +15,7 @@ from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Check, Page, View
 from hsmctl.recovery.commands.cluster_choice import lasting_cluster
-from hsmctl.recovery.commands.finding_output import check_of, finding_lines, fix_lines
+from hsmctl.recovery.commands.finding_output import check_of, finding_lines
 from hsmctl.recovery.rules.finding import BAD, RecoveryFinding, worst
 from hsmctl.recovery.rules.what_if import Loss, LossOutcome, after, losses
 from hsmctl.recovery.what_if import WhatIfs
@@ -70,6 +70,8 @@ def what_if(
     if zone is not None and hsm is not None:
         raise UsageError("cluster what-if", "give either --zone or --hsm", f"--zone {zone}")
     session.check_account()
+    if hsm is not None:
+        cluster = session.connection.account.with_hsm(hsm, cluster).cluster_id
     chosen = lasting_cluster(session.connection, cluster)
     if lost_region and lost_region != chosen.region:
         raise UsageError(f"--region {lost_region}", f"{chosen.cluster_id} is in {chosen.region}", "give that region")
@@ -109,9 +111,8 @@ def _findings(shown: Sequence[LossOutcome]) -> list[RecoveryFinding]:
 
 def _lines(shown: tuple[LossOutcome, ...], page: Page) -> Iterator[str]:
     for each in shown:
-        yield f"{each.level.mark.glyph} {each.cluster_id}: if {each.loss.name} fails"
+        yield f"{each.level.mark.glyph} {page.clusters.short(each.cluster_id)}: if {each.loss.name} fails"
         yield from finding_lines(each.findings, page)
-    yield from fix_lines(_findings(shown))
 
 
 def _check(shown: tuple[LossOutcome, ...]) -> Check:

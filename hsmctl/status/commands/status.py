@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
@@ -11,13 +11,17 @@ from typing import NamedTuple, TypeVar
 
 import click
 
-from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.aws.cluster import ClusterState
+from hsmctl.base.cluster_names import ClusterNames
+from hsmctl.base.command import SAME_CLUSTER, Command, parts_of
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Grade, Ok
+from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings_clients import client_hint, has_client_host
 from hsmctl.base.text_format import age, counted, some
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
+from hsmctl.cli.problem_text import MORE_IN_WIDE, ProblemText, problem_lines
 from hsmctl.cli.session import ALL, Session, shell_context_of, split_names
 from hsmctl.cli.suggestions import with_runnable_commands
 from hsmctl.cli.table import Column, table
@@ -32,7 +36,8 @@ from hsmctl.status.rules.status import ClusterStatus, exit_code
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
 from hsmctl.status.status import RegionReader, RegionStatus, StatusChecks, StatusOptions, read_regions
 from hsmctl.status.unfinished import UnfinishedWorkFinder
-from hsmctl.sync.rules.evidence.cluster_evidence import minute
+from hsmctl.sync.commands.finding_text import all_notes, current_steps, further_keys_note, short_notes
+from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceKind, EvidenceLevel, NextStep, minute
 
 _MAX_NAMED = 5
 """Most problems to name in a monitoring line, beside unfinished work."""
@@ -40,6 +45,7 @@ GRACE_SECONDS = 0.5
 """Extra seconds to evaluate the answers that arrived in time."""
 _TOPIC_COLUMNS = (StatusTopic.KEYS, StatusTopic.USERS, StatusTopic.KMS, StatusTopic.REACH, StatusTopic.BACKUP)
 _TITLES = {StatusTopic.REACH: "NETWORK"}
+_UNREAD_SUBJECTS = {"health": "HSM health", "control": "key counts", "reach": "network access"}
 T = TypeVar("T")
 _NOT_ASKED = "Skipped users, quorum and trust anchors (add --host)"
 _KEYS_NOT_ASKED = "Skipped key values and attributes (run " + Command("sync check", cluster=SAME_CLUSTER) + ")"
@@ -74,6 +80,12 @@ class StatusFindingRow:
     the same while the problem lasts."""
     suggestion: str | None = None
     """What an operator may decide to do; for people."""
+    error: str | None = None
+    """Why it could not be read."""
+    evidence: tuple[Clue, ...] = ()
+    next_steps: tuple[NextStep, ...] = ()
+    caution: str | None = None
+    """What must not be done."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -248,12 +260,22 @@ def _finding(finding: Problem) -> StatusFindingRow:
         way_out=str(finding.fix) or None,
         cause=finding.cause,
         suggestion=str(finding.suggestion) or None,
+        error=str(finding.error) if finding.error else None,
     )
     details = finding.details
     if details is None:
         return row
+    if details.kind is EvidenceKind.CONNECTION and details.name == EvidenceLevel.CONTROL:
+        row = replace(row, error=details.says)
     return replace(
-        row, hsms=details.hsms, certainty=details.certainty, since=details.since, effect=details.effect or None
+        row,
+        hsms=details.hsms,
+        certainty=details.certainty,
+        since=details.since,
+        effect=details.effect or None,
+        evidence=details.clues,
+        next_steps=details.steps,
+        caution=details.caution or None,
     )
 
 
@@ -287,34 +309,106 @@ def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
     if shown.clusters:
         yield ""
         yield from _clusters(shown.clusters, page)
-    if listed:
+    if page.wide and listed:
         yield ""
         yield from _findings(listed, page, alone=len(shown.clusters) == 1)
-    if shown.unfinished:
+    if problems := list(_problems(shown, page)):
         yield ""
-    for work in shown.unfinished:
-        yield _work_line(work, page.now)
-    for region in shown.unread:
-        yield f"{Mark.UNREADABLE.glyph} {region.place}: {region.why}"
-    yield from _advice(shown, [row.finding for row in listed])
+        yield from problem_lines(problems)
     if shown.not_asked:
+        yield ""
         yield shown.not_asked
+    if not page.wide and any(row.finding.evidence or row.finding.next_steps for row in listed):
+        yield MORE_IN_WIDE
 
 
-def _work_line(work: UnfinishedRow, now: datetime) -> str:
-    line = f"{StatusSeverity(work.severity).mark.glyph} {work.says}"
-    if work.since:
-        line += f", {age(now, work.since)} ago"
-    return line
+def _problems(shown: StatusShown, page: Page) -> Iterator[ProblemText]:
+    """One problem for each cause. The table above has the ids, so a name need only be unique there."""
+    names = ClusterNames({row.cluster_id: row.name or "" for row in shown.clusters}, is_complete=True)
+    for cluster in shown.clusters:
+        for findings in _group_by_cause(cluster, wide=page.wide):
+            yield replace(_problem(findings, page), places=(names.short(cluster.cluster_id),))
+    for work in shown.unfinished:
+        says = work.says
+        if work.since:
+            says += f", {age(page.now, work.since)} ago"
+        yield ProblemText(mark=StatusSeverity(work.severity).mark, says=says, steps=(_step(work.way_out),))
+    for region in shown.unread:
+        yield ProblemText(mark=Mark.UNREADABLE, places=(region.place,), says=region.why, steps=(_step(region.hint),))
 
 
-def _advice(shown: StatusShown, findings: Sequence[StatusFindingRow]) -> Iterator[str]:
-    """The effects of the problems and what to do about them, each line once."""
-    yield from dict.fromkeys(f"effect: {finding.effect}" for finding in findings if finding.effect)
-    yield from dict.fromkeys(f"next: {finding.way_out}" for finding in findings if finding.way_out)
-    yield from dict.fromkeys(f"hint: {finding.suggestion}" for finding in findings if finding.suggestion)
-    yield from dict.fromkeys(f"next: {work.way_out}" for work in shown.unfinished if work.way_out)
-    yield from dict.fromkeys(f"next: {region.hint}" for region in shown.unread if region.hint)
+def _group_by_cause(cluster: ClusterStatusRow, *, wide: bool) -> list[list[StatusFindingRow]]:
+    """The noteworthy findings of a cluster; each group begins with the one that stands for it."""
+    failed_hsm = next(filter(_is_failed_hsm, cluster.findings), None)
+    groups: dict[Hashable, list[StatusFindingRow]] = {}
+    for finding in filter(_is_noteworthy, cluster.findings):
+        cause: Hashable = finding
+        if finding.error:
+            cause = finding.error
+        elif failed_hsm and _follows_from_failed_hsm(finding):
+            cause = failed_hsm
+        elif _is_missing_key(finding) and not wide:
+            cause = (finding.severity, finding.hsms, finding.certainty)
+        groups.setdefault(cause, []).append(finding)
+    return [sorted(group, key=lambda finding: finding is not failed_hsm) for group in groups.values()]
+
+
+def _is_failed_hsm(finding: StatusFindingRow) -> bool:
+    is_critical = finding.severity == StatusSeverity.CRITICAL
+    return is_critical and finding.topic == StatusTopic.HSM and finding.cause in (Cause.STATE, Cause.UNHEALTHY)
+
+
+def _follows_from_failed_hsm(finding: StatusFindingRow) -> bool:
+    if finding.topic == StatusTopic.STATE:
+        return finding.brief == ClusterState.DEGRADED
+    return finding.cause == Cause.TOO_FEW and finding.topic != StatusTopic.USERS
+
+
+def _is_missing_key(finding: StatusFindingRow) -> bool:
+    return finding.topic == StatusTopic.KEYS and finding.cause == Cause.MISSING and bool(finding.hsms)
+
+
+def _problem(findings: Sequence[StatusFindingRow], page: Page) -> ProblemText:
+    """The findings that have one cause."""
+    first, *others = findings
+    says = first.says + _times(first, page.now)
+    notes = []
+    if first.error:
+        *subjects, last = dict.fromkeys(_UNREAD_SUBJECTS.get(row.about or "", row.about or "") for row in findings)
+        if subjects:
+            says = f"{', '.join(subjects)} and {last} are unknown: {first.error}"
+    elif _is_missing_key(first):
+        notes.append(further_keys_note([other.about or "" for other in others]))
+    else:
+        notes += (f"Also, {other.says}." for other in others)
+    if page.wide:
+        notes += all_notes(first.evidence, first.effect, first.caution, first.next_steps)
+    else:
+        notes += short_notes(first.evidence, first.effect, first.caution)
+    steps = current_steps(first.next_steps) or (_step(first.suggestion or first.way_out),)
+    return ProblemText(mark=_finding_symbol(first), says=says, notes=tuple(notes), steps=steps)
+
+
+def _times(finding: StatusFindingRow, now: datetime) -> str:
+    """Since when it is so, and how old that knowledge is, unless its sentence says that."""
+    times = []
+    if finding.since:
+        times.append(f"since {minute(finding.since)}")
+    if finding.at and finding.cause == Cause.HELD:
+        times.append(f"since {minute(finding.at)}")
+    elif finding.at and finding.cause != Cause.TOO_OLD and finding.brief != "unresolved":
+        times.append(f"seen {age(now, finding.at)} ago")
+    if not times:
+        return ""
+    return f" ({', '.join(times)})"
+
+
+def _step(advice: str | None) -> Fix:
+    """The advice of a document, with the command at its end apart from its sentence."""
+    *sentence, last = parts_of(advice or "")
+    if isinstance(last, Command) and sentence[-1:] == [": "]:
+        return Fix(command=last, says="".join(sentence[:-1]))
+    return Fix(says=advice or "")
 
 
 def _clusters(rows: Sequence[ClusterStatusRow], page: Page) -> list[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sized
+from collections.abc import Hashable, Iterator, Mapping, Sized
 from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import TypeVar
@@ -10,10 +10,12 @@ from typing import TypeVar
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.fanout import within
+from hsmctl.base.fix import Fix
 from hsmctl.base.setting_repairs import stored_login_hint
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_clients import client_hint, has_client_host
 from hsmctl.base.text_format import counted
+from hsmctl.cli.problem_text import MORE_IN_WIDE, ProblemText, problem_lines
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import ended_after
@@ -21,17 +23,19 @@ from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.cluster.cluster_table import unmatched_tables
 from hsmctl.connection import is_stored
 from hsmctl.sync.check_sources import compares_tokens, has_evidence, plain_levels
+from hsmctl.sync.commands.finding_text import all_notes, current_steps, further_keys_note, short_notes
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import (
-    COPYING,
     Clue,
     CoverageFinding,
+    EvidenceKind,
     EvidenceLevel,
     EvidenceSeverity,
     NextStep,
     minute,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import ComparedItem, CoverageReport, HsmCounts
+from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
 from hsmctl.sync.rules.required_keys import require_keys, settled_exit
 from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS
 from hsmctl.sync.rules.verdict import SyncVerdict
@@ -40,7 +44,7 @@ T = TypeVar("T")
 
 LAB_NODE = "lab-node"
 _MOST_EXPLAINED = 3
-"""How many findings are shown with their evidence and steps, unless the output is wide."""
+"""How many problems are shown with their evidence, unless the output is wide."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -315,16 +319,12 @@ def coverage_lines(coverage: Coverage, page: Page) -> Iterator[str]:
     """The result as text."""
     if coverage.verdict == SyncVerdict.NO_DIFFERENCE_SEEN:
         yield f"{SyncVerdict(coverage.verdict).mark.glyph} {coverage.says}. {coverage.not_checked or ''}".strip()
-    for number, row in enumerate(coverage.findings):
-        yield f"{EvidenceSeverity(row.severity).mark.glyph} {row.headline}"
-        if page.wide or (number < _MOST_EXPLAINED and row.severity != EvidenceSeverity.NOTE):
-            yield from _explanation(row)
+    yield from problem_lines(_problems(coverage, page))
     if coverage.verdict != SyncVerdict.NO_DIFFERENCE_SEEN:
         yield ""
-        conclusion = f"{coverage.verdict.capitalize()}. {coverage.checked}"
-        if len(coverage.findings) > _MOST_EXPLAINED and not page.wide:
-            conclusion += " -o wide explains every problem."
-        yield conclusion
+        yield f"{coverage.verdict.capitalize()}. {coverage.checked}"
+        if not page.wide and any(row.evidence or row.next_steps for row in coverage.findings):
+            yield MORE_IN_WIDE
     if page.wide:
         columns: tuple[Column[HsmCounts], ...] = (
             Column(title="HSM", cell=lambda row: row.hsm_id),
@@ -344,28 +344,33 @@ def count_cell(count: int | None) -> str:
     return f"{count:,}"
 
 
-def _explanation(row: EvidenceRow) -> Iterator[str]:
-    """Since when, the effect, the evidence and the next steps."""
-    if row.since and row.cause == COPYING:
-        yield from _section("Since", [minute(row.since)])
-    elif row.since:
-        yield from _section("Since", [f"{minute(row.since)} or earlier"])
-    if row.effect:
-        yield from _section("Effect", [row.effect])
-    yield from _section("Evidence", [f"{clue.says} ({clue.source})" for clue in row.evidence])
-    if row.next_steps:
-        yield from _section("Next", [line for step in row.next_steps for line in step.lines])
-    elif row.repair:
-        yield from _section("Next", [row.repair])
-    if row.caution:
-        yield from _section("Caution", [row.caution])
+def _problems(coverage: Coverage, page: Page) -> Iterator[ProblemText]:
+    """The findings; unless the page is wide, the keys that the same HSMs lack are one problem."""
+    rows_by_cause: dict[Hashable, list[EvidenceRow]] = {}
+    for row in coverage.findings:
+        cause: Hashable = row
+        if row.kind == EvidenceKind.KEY and row.cause in (MISSING, LOST) and not page.wide:
+            cause = (row.severity, row.hsms, row.candidates, row.certainty)
+        rows_by_cause.setdefault(cause, []).append(row)
+    for number, (row, *others) in enumerate(rows_by_cause.values()):
+        notes = [further_keys_note([other.name for other in others])]
+        if page.wide:
+            notes += all_notes(row.evidence, row.effect, row.caution, row.next_steps)
+        elif number < _MOST_EXPLAINED and row.severity != EvidenceSeverity.NOTE:
+            notes += short_notes(row.evidence, row.effect, row.caution)
+        yield ProblemText(
+            mark=EvidenceSeverity(row.severity).mark,
+            places=(page.clusters.short(coverage.cluster_id),),
+            says=_dated(row),
+            notes=tuple(notes),
+            steps=current_steps(row.next_steps) or (Fix(says=row.repair or ""),),
+        )
 
 
-def _section(title: str, lines: list[str]) -> Iterator[str]:
-    """The lines, with the title beside the first."""
-    for line in lines:
-        yield f"  {title:<10}{line}"
-        title = ""
+def _dated(row: EvidenceRow) -> str:
+    if row.since:
+        return f"{row.headline} (since {minute(row.since)})"
+    return row.headline
 
 
 def _one_line(row: EvidenceRow) -> str:

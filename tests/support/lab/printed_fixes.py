@@ -12,7 +12,7 @@ from support.forked_runs import hsmctl, shell
 def run_printed_fixes() -> None:
     """Run every line of the answer that begins with `fix`, in turn; each must succeed."""
     lines = hsmctl("net explain -o wide", (1,)).out.splitlines()
-    fixes = [line.removeprefix("   fix  ") for line in lines if line.startswith("   fix  ")]
+    fixes = [line.removeprefix("   next: ") for line in lines if line.startswith("   next: ")]
     assert fixes
     for fix in fixes:
         shell(fix, PATH=f"{Path(sys.executable).parent}:{os.environ['PATH']}")
