@@ -41,12 +41,18 @@ class LabClock:
 
     def __init__(self, lab: LabFolder, *, has_history: bool) -> None:
         self.behind = 0.0
+        self.skipped = 0.0
+        """The seconds that have passed without waiting."""
         if has_history and not lab.history.exists():
             self.behind = _AGE
 
     def __call__(self) -> float:
         """The time now."""
-        return time.time() - self.behind
+        return self.present() - self.behind
+
+    def present(self) -> float:
+        """The time that a history catches up with."""
+        return time.time() + self.skipped
 
 
 class History:

@@ -59,6 +59,8 @@ if TYPE_CHECKING:
 
 _LOOK_SECONDS = 0.25
 """How often the supervisor checks for faults to clear and HSMs to measure, and whether its folder still exists."""
+_SKIP_SECONDS = 5.0
+"""The steps in which time is skipped."""
 _POLL_SECONDS = 0.1
 """How often the gateway checks whether it must stop."""
 
@@ -127,7 +129,7 @@ class _Parts:
             self.service.clusters,
             self.fleet.counts,
             partial(metric_distortion, active),
-            time.time,
+            self.clock.present,
             is_busy=lambda: self.workload.is_running,
             has_history=configuration.options.history,
         )
@@ -139,7 +141,7 @@ class _Parts:
         sources = LabData(
             vpc=vpc, cloudhsm=self.service, sampler=self.sampler, audit=self.audit, client_groups=client_groups
         )
-        self.rest = create_moto(lab, configuration.access_key_id, sources, time.time)
+        self.rest = create_moto(lab, configuration.access_key_id, sources, self.clock.present)
         self.network = LabNetwork(lab, configuration, active, self.service.clusters, self.fleet.running)
         self.service.find_subnets = lambda *asked: {**self.rest.subnets(*asked), **self.network.subnets(*asked)}
         self.fleet.on_change = self.network.update_hsms
@@ -181,6 +183,14 @@ class _Parts:
             exists=self.fleet.hsm,
             handlers=self._handlers(lab, active, effects),
         )
+
+    def skip(self, request: Mapping[str, float]) -> Mapping[str, float]:
+        """Let some seconds pass for the emulated AWS, for a caller that moves its own clock by the returned total."""
+        until = self.clock.skipped + request["seconds"]
+        while self.clock.skipped < until:
+            self.sampler.sample_before_skip()
+            self.clock.skipped = min(until, self.clock.skipped + _SKIP_SECONDS)
+        return {"skipped": until}
 
     def _kms(self, lab: LabFolder, configuration: LabConfiguration, subnet: SubnetFaults) -> EmulatedKms:
         surroundings = KmsSurroundings(
@@ -254,7 +264,7 @@ def _serve(
     credentials = GatewayCredentials(
         access_key_id=configuration.access_key_id, control_token=configuration.control_token
     )
-    handlers = {**control.calls(), "calls": lambda _: dict(parts.create_router.asked)}
+    handlers = {**control.calls(), "calls": lambda _: dict(parts.create_router.asked), "skip": parts.skip}
     gateway = Gateway(parts.create_router, credentials, handlers)
     server = _listen(gateway, configuration.port)
     configuration = configuration.listening(server.port)

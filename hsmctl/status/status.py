@@ -5,11 +5,11 @@ It changes nothing, uses no key, does not log in and does not connect to an HSM.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, called, is_id
 from hsmctl.base.clock import Clock
@@ -18,7 +18,8 @@ from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fanout import each, within
 from hsmctl.base.pem import read_certificates
-from hsmctl.change.rules.operation import Operation
+from hsmctl.base.settings_clients import has_client_host
+from hsmctl.change.rules.operation import Operation, operations
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.key_stores import AwsKeyStores
@@ -36,6 +37,7 @@ from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.situation import EarlierActions, earlier_actions
 
 _SESSIONS = "HsmSessionCount"
 _JUDGING_SECONDS = 0.5
@@ -87,6 +89,11 @@ class _FactQuery:
         return self.field
 
 
+class _Journal(NamedTuple):
+    interrupted: Sequence[Operation]
+    actions: Mapping[str, EarlierActions]
+
+
 class StatusChecks(Service):
     """The clusters of one region of a context."""
 
@@ -117,7 +124,7 @@ class StatusChecks(Service):
         queries = [
             *(query for cluster in clusters for query in self._queries(cluster, options, metrics, evidence_deadline)),
             _FactQuery("", "stores", self.use(AwsKeyStores).all),
-            _FactQuery("", "operations", self.use(UnfinishedWorkFinder).interrupted),
+            _FactQuery("", "operations", self._read_journal),
             _FactQuery("", "drills", self.use(Backups).drills),
             _FactQuery("", "journal_losses", self.connection.operations.lost),
             *(_FactQuery(cluster_id, "backups", partial(backups, cluster_id)) for cluster_id in facts_by_cluster),
@@ -126,7 +133,7 @@ class StatusChecks(Service):
         for query, outcome in each(queries, lambda query: query.ask(), clock=self.clock, deadline=deadline):
             facts_by_cluster.get(query.cluster_id, shared_facts)[query.field] = outcome
 
-        interrupted = shared_facts.pop("operations")
+        journal = shared_facts.pop("operations")
         drills = shared_facts.pop("drills")
         statuses = []
         for cluster in clusters:
@@ -135,7 +142,10 @@ class StatusChecks(Service):
                 at=now,
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
                 checked_users=self.connection.context_of(cluster).checked_users,
-                open_operations=_operations_of(cluster.cluster_id, interrupted),
+                open_operations=_operations_of(cluster.cluster_id, journal),
+                actions=value_or(journal, _Journal((), {})).actions.get(cluster.cluster_id, EarlierActions()),
+                has_client_hosts=has_client_host(self.connection.context_of(cluster)),
+                price_per_hour=self.context.price_per_hour,
                 drills=_drills_of(cluster.cluster_id, drills),
                 **shared_facts,
                 **facts_by_cluster[cluster.cluster_id],
@@ -149,6 +159,12 @@ class StatusChecks(Service):
             return Ok(self._memory(cluster_id))
         except HsmctlError as error:
             return Failed(error)
+
+    def _read_journal(self) -> _Journal:
+        records = list(self.journal.records())
+        all_operations = operations(records)
+        interrupted = self.use(UnfinishedWorkFinder).interrupted(all_operations)
+        return _Journal(interrupted, earlier_actions(records, all_operations))
 
     def _clusters(self, names: Sequence[str]) -> list[Cluster]:
         """The clusters with these ids or names; without any, those of the context that are not deleted."""
@@ -231,11 +247,11 @@ class StatusChecks(Service):
             raise Unreachable(str(path), error.strerror or str(error), "hsmctl config check") from error
 
 
-def _operations_of(cluster_id: str, operations: Outcome[Sequence[Operation]]) -> Outcome[Sequence[str]]:
+def _operations_of(cluster_id: str, journal: Outcome[_Journal]) -> Outcome[Sequence[str]]:
     """The ids of the operations on one cluster."""
-    if isinstance(operations, Failed):
-        return operations
-    return Ok([operation.operation_id for operation in operations.value if operation.target == cluster_id])
+    if isinstance(journal, Failed):
+        return journal
+    return Ok([operation.operation_id for operation in journal.value.interrupted if operation.target == cluster_id])
 
 
 def _drills_of(cluster_id: str, drills: Outcome[Sequence[PastDrill]]) -> Outcome[Sequence[PastDrill]]:

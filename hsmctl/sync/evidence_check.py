@@ -16,6 +16,8 @@ from hsmctl.aws.cluster import Backup, Cluster, HsmState
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each, within
+from hsmctl.base.settings_clients import has_client_host
+from hsmctl.change.rules.operation import operations
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.replaced_passwords import ReplacedPasswords
 from hsmctl.cluster.rules.audit_log import AuditEntry
@@ -45,8 +47,10 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 from hsmctl.sync.rules.evidence.key_ages import key_ages, listed_at, listing_details
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report
+from hsmctl.sync.rules.next_steps import with_next_steps
 from hsmctl.sync.rules.problem_findings import current_finding, with_earlier_looks
 from hsmctl.sync.rules.sightings import CLOCKS_APART, logged_sighting
+from hsmctl.sync.rules.situation import Situation, earlier_actions
 from hsmctl.sync.second_listing import listed_again
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, ObjectClass
@@ -185,7 +189,7 @@ class EvidenceChecks(Service):
                 report = replace(report, findings=with_earlier_looks(report.findings, problems, cluster, now))
             observation = as_sync_check(observation, report)
         remember(self.connection.history, cluster.cluster_id, memory, [observation])
-        return replace(report, observation=observation)
+        return self._with_steps(cluster, replace(report, observation=observation), memory)
 
     def with_deletions(
         self, cluster_id: str, observation: Observation, problems: Sequence[OpenProblem], deadline: float | None
@@ -228,8 +232,8 @@ class EvidenceChecks(Service):
     def _with_past(
         self, report: CoverageReport, memory: Memory, levels: frozenset[EvidenceLevel], deadline: float | None
     ) -> ClusterEvidence:
-        """The evidence with the hold, the audit logs and the ages of keys, which only problems are worth."""
-        evidence = replace(report.evidence, on_hold=self._is_on_hold(report.evidence))
+        """The evidence with the audit logs and the ages of keys, which only problems are worth."""
+        evidence = report.evidence
         recent_logs: Mapping[str, Sequence[AuditEntry]] = {}
         if EvidenceLevel.CONTROL in levels and any(map(_logs_can_locate, report.findings)):
             evidence = replace(evidence, logs=self.logs(evidence, evidence.active, _LOG_PERIOD, deadline))
@@ -240,13 +244,27 @@ class EvidenceChecks(Service):
         evidence = replace(evidence, ages=key_ages(evidence, memory, {**recent_logs, **evidence.logs}))
         return replace(evidence, listed_at=listed_at(evidence, memory))
 
-    def _is_on_hold(self, evidence: ClusterEvidence) -> bool:
-        """Whether the step that blocks deletions is done; only findings about keys have it."""
+    def _with_steps(self, cluster: Cluster, report: CoverageReport, memory: Memory) -> CoverageReport:
+        """The report with the steps of its findings. A hold or journal that cannot be read counts as empty."""
+        if not report.findings:
+            return report
+        situation = Situation(
+            cluster=cluster,
+            now=self.clock.now(),
+            observations=(*memory.observations, *filter(None, [report.observation])),
+            unhealthy=report.evidence.unhealthy,
+            key_counts=report.evidence.series.get(KEY_METRIC, {}),
+            has_client_hosts=has_client_host(self.connection.context_of(cluster)),
+            price_per_hour=self.context.price_per_hour,
+        )
         try:
-            return evidence.keys is not None and self.connection.holds.of(evidence.cluster_id) is not None
+            records = list(self.journal.records())
+            actions = earlier_actions(records, operations(records)).get(cluster.cluster_id, situation.actions)
+            situation = replace(situation, actions=actions)
+            situation = replace(situation, hold=self.connection.holds.of(cluster.cluster_id))
         except HsmctlError as error:
-            _logger.info("holds were not read: %s", error)
-            return False
+            _logger.info("the journal or the holds were not read: %s", error)
+        return replace(report, findings=with_next_steps(report.findings, situation))
 
     def _host_deadline(self, deadline: float) -> float:
         """A time before the deadline that leaves AWS time to report why a client host is late."""

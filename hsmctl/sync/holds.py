@@ -8,6 +8,10 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.connection import Service
+from hsmctl.state.recall import recall_if_readable
+from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.sync.rules.situation import HOLD_SET
+from hsmctl.sync.rules.verdict import SyncVerdict
 
 
 class ClusterHolds(Service):
@@ -45,9 +49,20 @@ class ClusterHolds(Service):
                 why = f"by {existing.set_by}: {existing.reason}"
                 raise Conflict(f"{cluster_id} is already on hold", why, Command("sync hold list", cluster=None))
         hold = Hold(cluster_id=cluster_id, reason=reason, set_at=self.clock.now(), set_by=getuser())
-        self.journal.append("hold-set", {"cluster": cluster_id, "reason": reason})
+        self.journal.append(
+            HOLD_SET, {"cluster": cluster_id, "reason": reason, "for_keys": self._keys_differ(cluster_id)}
+        )
         self.connection.holds.put(hold)
         return hold
+
+    def _keys_differ(self, cluster_id: str) -> bool:
+        """Whether a key has an open problem, or the last check has failed."""
+        now = self.clock.now()
+        memory = recall_if_readable(self.connection.history, cluster_id, now)
+        check = memory.last_check(now)
+        if check and check.verdict == SyncVerdict.NOT_IN_SYNC:
+            return True
+        return any(problem.finding.key and not problem.finding.is_new for problem in unclosed(memory.observations))
 
     def release(self, cluster_id: str, reason: str) -> Hold:
         """Release the hold on a cluster and return it.

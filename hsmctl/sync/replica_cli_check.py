@@ -22,7 +22,8 @@ from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.user import HsmUser
-from hsmctl.state.rules.observation import Memory
+from hsmctl.state.remember import remember
+from hsmctl.state.rules.observation import Memory, Observation, Scope
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
@@ -33,6 +34,7 @@ from hsmctl.sync.rules.replicas.comparison_findings import ListedKey, ListedKeys
 from hsmctl.sync.rules.replicas.confirmation import differing_replicas
 from hsmctl.sync.rules.replicas.hsm_listings import Listing, as_key, contradiction, keys_of, steady, with_unknown_keys
 from hsmctl.sync.rules.sightings import seen_key
+from hsmctl.sync.rules.situation import READING_FAILED
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
@@ -66,12 +68,19 @@ class ReplicaCliChecks(Service):
         logins = (login, *self.connection.further_logins(cluster, without=absent_users))
         deadline = self.clock.monotonic() + seconds
         memory = self.use(EvidenceChecks).recall(cluster)
-        report, made_at, listed = within(
-            lambda: self._read(cluster, host, logins, memory, deadline),
-            "the client host",
-            clock=self.clock,
-            deadline=deadline + 1,
-        )
+        try:
+            report, made_at, listed = within(
+                lambda: self._read(cluster, host, logins, memory, deadline),
+                "the client host",
+                clock=self.clock,
+                deadline=deadline + 1,
+            )
+        except HsmctlError as error:
+            failure = Observation(
+                at=self.clock.now(), scope=Scope(), details={READING_FAILED: str(error)}, is_private=True
+            )
+            remember(self.connection.history, cluster.cluster_id, memory, [failure])
+            raise
         checks = self.use(ReplicaChecks)
         report = replace(checks.with_new_keys(report, memory, made_at), scope=report.scope)
         degraded = [hsm for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED and not hsm.creation_failed]

@@ -17,14 +17,14 @@ def token_steps(row: ComparedKey, names: Sequence[str]) -> tuple[NextStep, ...]:
     lacking = [name for name, cell in zip(names, row.cells, strict=True) if cell in (Cell.MISSING, Cell.HEALING)]
     only_missing = not {Cell.DIFFERENT, Cell.ATTRIBUTES} & set(row.cells)
     if not (lacking and only_missing) or row.renamed or row.shared > 1:
-        return (NextStep(StepAction.REPAIR, "Find out which copy is right", "hsmctl cannot tell."),)
+        return (NextStep(StepAction.REPAIR, "Find out which copy is right", "hsmctl cannot tell.", due=True),)
     source, key = next((name, keys[0]) for name, keys in zip(names, row.holdings, strict=True) if keys)
     is_protected = key.identity.object_class in (ObjectClass.SECRET, ObjectClass.PRIVATE)
     if is_protected and "extractable" not in key.attributes:
         says = f"It is not extractable, so it cannot be copied from {source}."
-        return (NextStep(StepAction.REPAIR, f"Restore it on {lacking[0]} from a backup", says),)
+        return (NextStep(StepAction.REPAIR, f"Restore it on {lacking[0]} from a backup", says, due=True),)
     copy = Command("key copy", uri_to_type(key.identity), cluster=None, options={"--from": source, "--to": lacking[0]})
     says = f"From {source}; the plan comes first."
     if provenance := sorted(PROVENANCE & key.attributes):
         says += f" The copy counts as imported: on tokens of one vendor it still differs in {', '.join(provenance)}."
-    return (NextStep(StepAction.REPAIR, f"Copy it to {lacking[0]}", says, copy),)
+    return (NextStep(StepAction.REPAIR, f"Copy it to {lacking[0]}", says, copy, due=True),)

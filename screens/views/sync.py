@@ -44,7 +44,7 @@ from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.fix import Fix
+from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.home_paths import at_home
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted
@@ -53,9 +53,9 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceKind,
     NextStep,
     StepAction,
-    first_open_step,
+    due_step,
 )
-from hsmctl.sync.rules.evidence.key_findings import release_step
+from hsmctl.sync.rules.next_steps import hold_step, with_next_steps
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, ComparedKey
 from hsmctl.sync.rules.replicas.comparison_findings import row_finding
 
@@ -88,7 +88,11 @@ REPORTS = (
     ),
 )
 _CHECK_AGAIN = NextStep(
-    StepAction.CHECK, "Check again", "A passed check clears the problem.", Command("sync check", cluster=SAME_CLUSTER)
+    StepAction.CHECK,
+    "Check again",
+    "A passed check clears the problem.",
+    Command("sync check", cluster=SAME_CLUSTER),
+    due=True,
 )
 _KEEP = "Do not delete any copy of the key, and do not recreate it."
 _MOST_NAMES = 600
@@ -150,9 +154,10 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @property
     def selected_fix(self) -> Fix:
-        """The first step that is not done, of the selected finding or the worst one."""
+        """The step that is due, of the selected finding or the worst one."""
         _, steps = self._next_steps()
-        return first_open_step(steps)
+        step = due_step(steps)
+        return step.fix if step else NO_FIX
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
@@ -425,12 +430,13 @@ class SyncScreen(ClusterOrTokenScreen):
             row = self.rows.current
         report = self.check.report
         if isinstance(row, ComparedKey) and report and row.worst in ERRORS:
-            return replace(row_finding(report, row, self._cluster_id), caution=_KEEP)
+            return replace(row_finding(report, row), caution=_KEEP)
         return row.finding if isinstance(row, Compared) else None
 
     def _next_steps(self) -> tuple[CoverageFinding | None, Sequence[NextStep]]:
         """The selected finding or else the worst, and its steps. A passed check leaves only a hold to release."""
-        held = self._cluster_id in self.fleet.holds
+        status = self.fleet.statuses.get(self._cluster_id)
+        situation = status.facts.situation if status and status.facts else None
         check = self.check
         if self.cluster is None and check.judgement and check.judgement.different:
             row = self.rows.current
@@ -439,15 +445,17 @@ class SyncScreen(ClusterOrTokenScreen):
             names = [reading.replica.name for reading in check.judgement.report.readings]
             return self._finding() or self._finding(first=True), token_steps(row, names)
         if finding := self._finding() or self._finding(first=True):
-            if steps := finding.with_hold(held=held).steps:
-                return finding, steps
-            if finding.repair:
-                return finding, (NextStep(StepAction.REPAIR, "Find the cause", "", finding.repair), _CHECK_AGAIN)
+            problems = self.fleet.problems.get(self._cluster_id, ())
+            known = [problem.details for problem in problems if problem.details and problem.about == finding.name]
+            if same := [details for details in known if details.identity == finding.identity] or known:
+                return finding, same[0].steps
+            if situation:
+                return finding, with_next_steps([finding], situation)[0].steps
             return finding, (_CHECK_AGAIN,)
         mark, _, _ = check_verdict(check)
         passed = mark in (Mark.REPORTED, Mark.PROVED)
-        if passed and held:
-            return None, (release_step(self._cluster_id),)
+        if passed and situation and situation.hold:
+            return None, (hold_step(situation, ()),)
         if not passed and check.ended:
             return None, (_CHECK_AGAIN,)
         return None, ()

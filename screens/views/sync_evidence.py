@@ -15,7 +15,14 @@ from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.rules.evidence.cluster_evidence import Clue, CoverageFinding, EvidenceLevel, NextStep, StepAction
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    Clue,
+    CoverageFinding,
+    EvidenceLevel,
+    NextStep,
+    StepAction,
+    due_step,
+)
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 _INFERRED = "inferred"
@@ -91,8 +98,8 @@ def name_lines(title: str, names: Sequence[str], room: Size) -> list[Spans]:
 
 
 def step_lines(steps: Sequence[NextStep], caution: str, room: Size) -> list[Spans]:
-    """Show the steps with their keys, as fully as the room allows; `f` does the first one that is open."""
-    current = next((step for step in steps if step.command and not step.done), None)
+    """Show the steps with their keys, as fully as the room allows; `f` does the one that is due."""
+    current = due_step([step for step in steps if step.command])
     sentences = wrap_spans((SPACE, sign(Mark.ATTENTION), (f" {caution}", TextRole.STRONG)), room.width)
     warning = []
     if caution:
@@ -131,7 +138,7 @@ def _step(step: NextStep, width: int, *, current: bool) -> Iterator[Spans]:
     if key:
         cap = ((f" {key} ", TextRole.KEYCAP),)
     yield apart((SPACE, lead, (f" {step.title}", title_role)), cap, width)
-    says = step.says.replace(" as case.json", " to a file")  # the screen asks for the name
+    says = step.says
     if says:
         yield from wrap_spans((("   ", TextRole.PLAIN), (says, TextRole.MUTED)), width)
     if step.action in (StepAction.REPAIR, StepAction.REPLACE) and step.command:

@@ -31,7 +31,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
-from hsmctl.sync.rules.evidence.key_findings import protecting_steps
 
 SECOND = timedelta(seconds=1)
 FAILED = verdict_only("not in sync", "differs")
@@ -43,7 +42,6 @@ KEY = CoverageFinding(
     EvidenceLevel.LOGIN,
     cause="missing",
     references=("0x1",),
-    steps=protecting_steps(CLUSTER, "a key is missing"),
 )
 USER = CoverageFinding(
     EvidenceKind.USER,
@@ -101,7 +99,6 @@ def test_an_hsm_that_was_never_created_is_removed_and_not_replaced():
     hsms = (replace(first, state=HsmState.DEGRADED, message="HSM creation failed"), others[0])
     assert advice(cluster=replace(three_hsms(), hsms=hsms)) == {
         f"hsmctl hsm remove {first.hsm_id} --cluster {CLUSTER}",
-        f"hsmctl hsm add {CLUSTER}",
     }
 
 
@@ -119,7 +116,7 @@ def test_a_failed_hsm_gets_a_replacement_first_and_only_one():
     unhealthy = Ok({first.hsm_id: [Sample(NOW, 1)]})
     assert advice(cluster=replace(three_hsms(), hsms=(first,)), unhealthy=unhealthy) == {add}
     joining = replace(neighbour, state=HsmState.CREATE_IN_PROGRESS)
-    assert advice(cluster=replace(three_hsms(), hsms=(degraded, second, joining))) == {f"hsmctl timeline {CLUSTER}"}
+    assert advice(cluster=replace(three_hsms(), hsms=(degraded, second, joining))) == {f"hsmctl hsm wait {CLUSTER}"}
     replaced = replace(three_hsms(), hsms=(degraded, second, neighbour))
     assert advice(cluster=replaced) == {f"hsmctl sync check {CLUSTER} --via login"}
 
@@ -208,7 +205,7 @@ def test_stored_sentences_stay_apart_and_name_their_check():
 def test_the_step_that_sets_a_hold_is_skipped_only_under_a_known_hold():
     hold = Hold(cluster_id=CLUSTER, reason="r", set_at=NOW, set_by="ops")
     for outcome, step in (
-        (Ok(hold), "Check again"),
+        (Ok(hold), "Check again at 02:25 UTC"),
         (Ok(None), "Block deletions"),
         (Failed(Denied("x")), "Block deletions"),
     ):

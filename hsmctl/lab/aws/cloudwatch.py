@@ -37,10 +37,11 @@ class MetricMirror:
 
         backend = cloudwatch_backends[self._vpc.account_id][region]
         last_minute = _minute(self._clock())
-        if self._sampler.is_regular:
-            measurements = self._sampler.take_arrived()
-        else:
-            measurements = self._sampler.measure_all(last_minute.replace(tzinfo=UTC).timestamp())
+        measurements = self._sampler.take_arrived()
+        if not self._sampler.is_regular:
+            minute = last_minute.replace(tzinfo=UTC).timestamp()
+            measurements = [earlier for earlier in measurements if earlier.minute < minute]
+            measurements += self._sampler.measure_all(minute)
         replaces_all = not self._sampler.is_regular
         replaced = {_in_moto(newer.minute) for newer in measurements if replaces_all or newer.is_repeated}
         backend.metric_data[:] = [

@@ -88,8 +88,11 @@ class MetricSampler:
 
     def sample_due(self) -> None:
         """Measure the HSMs whose second of this minute has come."""
-        if not self.is_regular:
-            return
+        if self.is_regular:
+            self.sample_before_skip()
+
+    def sample_before_skip(self) -> None:
+        """The same also in an idle lab, whose skipped minutes would else have no values."""
         now = self._clock()
         minute = now // _MINUTE * _MINUTE
         due = self._due(minute, now - minute)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState
 from hsmctl.base.command import Command
-from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.fix import Fix
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age
 
 HSM1 = "hsm1.medium"
@@ -39,8 +38,7 @@ def of_state(cluster: Cluster) -> Problem:
             fix=Fix(command=Command("cluster activate", cluster=cluster.cluster_id)),
         )
     if state is ClusterState.DEGRADED:
-        says = "see which HSM fails; if none does, open an AWS Support case"
-        return replace(finding, suggestion=Fix(command=Command("hsm list", cluster=cluster.cluster_id), says=says))
+        return replace(finding, suggestion=Fix(says="ask AWS Support, because no HSM is known to have failed"))
     if state.awaits_activation:
         return replace(
             finding,
@@ -90,7 +88,6 @@ def of_hsms(cluster: Cluster) -> Iterator[Problem]:
             cause=Cause.TOO_FEW,
             brief="no active HSM",
             says="no HSM is active, so no key can be used",
-            suggestion=add_hsm(cluster),
         )
     elif len(active) == 1:
         yield Problem(
@@ -99,7 +96,6 @@ def of_hsms(cluster: Cluster) -> Iterator[Problem]:
             cause=Cause.TOO_FEW,
             brief="single HSM",
             says=f"only {active[0].hsm_id} is active; if it fails, the cluster is down",
-            suggestion=add_hsm(cluster),
         )
     elif len(active) == len(cluster.hsms):
         says = f"{len(active)} HSMs are active"
@@ -120,61 +116,10 @@ def _of_inactive_hsm(cluster: Cluster, hsm: Hsm) -> Problem:
     )
     if hsm.state is HsmState.DEGRADED:
         says = _with_message(f"{hsm.hsm_id} is degraded", hsm.message)
-        return replace(problem, brief="HSM degraded", says=says, suggestion=replace_hsm(cluster, hsm))
+        return replace(problem, brief="HSM degraded", says=says)
     if problem.severity is StatusSeverity.UNKNOWN:
         return replace(problem, suggestion=_UNKNOWN_STATE)
     return problem
-
-
-def add_hsm(cluster: Cluster) -> Fix:
-    """The suggestion for a cluster with too few HSMs."""
-    return Fix(command=Command("hsm add", cluster=cluster.cluster_id), says="add an HSM")
-
-
-def replace_hsm(cluster: Cluster, hsm: Hsm) -> Fix:
-    """The next step for an HSM that has failed. AWS does not replace one that it could not create.
-
-    `hsm replace` would be refused: it checks the keys first, and they cannot be listed without two working HSMs.
-    """
-    if hsm.creation_failed:
-        return Fix(
-            command=Command("hsm remove", hsm.hsm_id, cluster=cluster.cluster_id), says="it holds no keys; remove it"
-        )
-    if _has_replacement(cluster, hsm):
-        says = "its AZ has another HSM; before you remove it (see hsmctl help clusters), check the keys"
-        return Fix(command=Command("sync check", cluster=cluster.cluster_id, options={"--via": "login"}), says=says)
-    return add_replacement(cluster, hsm)
-
-
-def add_replacement(cluster: Cluster, failed: Hsm) -> Fix:
-    """The first step of replacing an HSM that is degraded or unhealthy, unless somebody has taken it."""
-    if any(hsm.state is HsmState.CREATE_IN_PROGRESS for hsm in cluster.hsms):
-        return _wait(cluster)
-    options = {"--zone": failed.zone, "--allow-degraded": f"replacing {failed.hsm_id}"}
-    return Fix(
-        command=Command("hsm add", cluster=cluster.cluster_id, options=options),
-        says="wait for AWS, or add a replacement now",
-    )
-
-
-def _has_replacement(cluster: Cluster, failed: Hsm) -> bool:
-    """Whether two other HSMs are ACTIVE, and its AZ has as many of them as any."""
-    counts = Counter(hsm.zone for hsm in cluster.active_hsms if hsm.hsm_id != failed.hsm_id)
-    return counts.total() >= 2 and counts[failed.zone] == max(counts.values())
-
-
-def with_replacement_first(cluster: Cluster, findings: Sequence[Problem]) -> list[Problem]:
-    """While an HSM has failed, a plain `hsm add` or `cluster scale` is refused: too few HSMs need its replacement."""
-    unhealthy_ids = {finding.about for finding in findings if finding.cause is Cause.UNHEALTHY}
-    failed_hsms = [hsm for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED or hsm.hsm_id in unhealthy_ids]
-    failed = next((hsm for hsm in failed_hsms if not hsm.creation_failed), None)
-    if failed is None:
-        return list(findings)
-    suggestion = add_replacement(cluster, failed)
-    return [
-        replace(finding, fix=NO_FIX, suggestion=suggestion) if finding.cause is Cause.TOO_FEW else finding
-        for finding in findings
-    ]
 
 
 def of_zones(cluster: Cluster) -> Iterator[Problem]:

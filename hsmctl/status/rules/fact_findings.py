@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore, KeyStoreState
 from hsmctl.aws.metrics import Samples
-from hsmctl.base.command import Blank, Command
+from hsmctl.base.command import Command
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.change.storage import Hold
@@ -18,7 +18,6 @@ from hsmctl.cluster.rules.past_drills import PastDrill, next_drill, unresolved_f
 from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.state.rules.observation import RECENT
 from hsmctl.status.rules.asymmetric_keys import AsymmetricKeys, count_asymmetric
-from hsmctl.status.rules.cluster_findings import add_hsm, replace_hsm
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age, of_error
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
@@ -44,8 +43,6 @@ def of_health(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
                 about=hsm.hsm_id,
                 hsms=(hsm.hsm_id,),
                 at=series[-1].at,
-                fix=Fix(command=Command("hsm list", cluster=cluster.cluster_id)),
-                suggestion=replace_hsm(cluster, hsm),
             )
         else:
             healthy_at.append(series[-1].at)
@@ -91,7 +88,6 @@ def of_key_stores(cluster: Cluster, stores: Sequence[KeyStore]) -> Iterator[Prob
             cause=Cause.TOO_FEW,
             brief="too few HSMs",
             says=f"KMS needs 2 active HSMs in 2 AZs; the cluster has {len(cluster.active_hsms)} in {len(zones)}",
-            suggestion=add_hsm(cluster),
         )
 
 
@@ -294,9 +290,6 @@ def of_hold(outcome: Outcome[Hold | None] | None) -> Iterator[Problem]:
             brief="held",
             says=f"on hold by {hold.set_by}, nothing can be deleted: {hold.reason}",
             at=hold.set_at,
-            fix=Fix(
-                command=Command("sync hold release", cluster=hold.cluster_id, options={"--reason": Blank("REASON")})
-            ),
         )
 
 

@@ -17,7 +17,9 @@ from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.state.rules.observation import RECENT, Memory, Observation
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.status.rules.problem import Problem
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.situation import EarlierActions, Situation
 
 if TYPE_CHECKING:
     from hsmctl.net.rules.finding import NetFinding
@@ -73,6 +75,9 @@ class Facts:
     """The names of the clients that the context gives the cluster."""
     checked_users: tuple[str, ...] = ("",)
     """The crypto users whose keys a complete check lists; the empty name stands for any."""
+    has_client_hosts: bool = False
+    price_per_hour: float | None = None
+    actions: EarlierActions = field(default_factory=EarlierActions)
     unhealthy: Outcome[Samples] | None = None
     sessions: Outcome[Samples] | None = None
     coverage: Outcome[CoverageReport] | None = None
@@ -112,9 +117,20 @@ class Facts:
         return value_or(self.memory, Memory()).last_check(self.at)
 
     @property
-    def is_held(self) -> bool:
-        """Whether the cluster is known to be on hold."""
-        return isinstance(self.hold, Ok) and self.hold.value is not None
+    def situation(self) -> Situation:
+        """What the next steps depend on."""
+        series = self.coverage.value.evidence.series if isinstance(self.coverage, Ok) else {}
+        return Situation(
+            cluster=self.cluster,
+            now=self.at,
+            hold=value_or(self.hold, None),
+            observations=self.observations,
+            actions=self.actions,
+            unhealthy=[hsm.hsm_id for hsm in self.cluster.active_hsms if self.is_unhealthy(hsm.hsm_id)],
+            key_counts=series.get(KEY_METRIC, {}),
+            has_client_hosts=self.has_client_hosts,
+            price_per_hour=self.price_per_hour,
+        )
 
     def is_host_gone(self, client: str, seen_at: datetime) -> bool:
         """Whether the context does not name a client, and nobody has looked at it for a day."""

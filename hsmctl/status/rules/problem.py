@@ -16,7 +16,7 @@ from hsmctl.base.scale import Level, Scale
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
-    from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding
+    from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, NextStep
 
 
 class StatusSeverity(Scale):
@@ -152,6 +152,8 @@ class Problem:
     """The next step, which scripts may run."""
     suggestion: Fix = NO_FIX
     """What an operator may decide to do, such as buying an HSM."""
+    steps: tuple[NextStep, ...] = ()
+    """If its repair takes several steps: those that are done, due and to come."""
     code: str = ""
     """The code of a finding of `net explain`, such as CROSS_ACCOUNT_OPAQUE."""
     time: datetime | None = None

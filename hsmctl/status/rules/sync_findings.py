@@ -58,7 +58,7 @@ def of_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageReport)
         if finding.name in evidence.moving or finding.kind is EvidenceKind.HSM:
             continue  # its state or its health says so already
         if not _counts_are_explained(finding, report, stored):
-            yield _of_finding(finding, facts)
+            yield _of_finding(finding)
     yield from _of_equal_counts(facts.cluster, report)
 
 
@@ -88,9 +88,8 @@ def _absent_keys(problem: Problem, gap: CoverageFinding) -> int:
     return len(key.references) or 1
 
 
-def _of_finding(finding: CoverageFinding, facts: Facts, at: datetime | None = None) -> Problem:
+def _of_finding(finding: CoverageFinding, at: datetime | None = None) -> Problem:
     """A finding of a sync check as a problem; `at` is when an earlier check saw it."""
-    finding = finding.with_hold(held=facts.is_held)
     topic = _topic_of(finding)
     cause = _cause_of(finding)
     severity = StatusSeverity.of(finding.severity)
@@ -116,7 +115,6 @@ def _of_finding(finding: CoverageFinding, facts: Facts, at: datetime | None = No
         client=client,
         grade=finding.grade,
         at=at,
-        fix=finding.fix,
         details=finding,
     )
 
@@ -206,7 +204,7 @@ def of_last_check(facts: Facts, troubled_clients: set[str]) -> Iterator[Problem]
         elif not _has_own_problem(gap, facts, troubled_clients):
             says = f"{which} sync check: incomplete: {gap.sentence}"
             result = replace(result, severity=StatusSeverity.UNKNOWN, cause=_cause_of(gap), brief="incomplete")
-            results.append(replace(result, says=says, suggestion=gap.fix))
+            results.append(replace(result, says=says))
     if last:
         result = Problem(
             topic=StatusTopic.KEYS, severity=StatusSeverity.OK, brief=last.verdict, says=last.says, at=last.at
@@ -262,7 +260,7 @@ def of_open_problems(facts: Facts) -> Iterator[Problem]:
             if finding.cause == COPYING:
                 yield from _of_earlier_copy(finding, facts, problem.found_in.at)
             else:
-                yield _of_finding(finding, facts, problem.found_in.at)
+                yield _of_finding(finding, problem.found_in.at)
     if differing := [problem for problem in further_keys if not problem.finding.is_new]:
         names = [shortened(problem.finding.name) for problem in differing]
         says = f"{counted(len(names), 'more problem')} with keys: {some(names)}"
@@ -273,7 +271,7 @@ def _of_earlier_copy(finding: CoverageFinding, facts: Facts, at: datetime) -> It
     """A key that was being copied at an earlier check. Once it is no longer new, nobody knows whether it arrived."""
     if isinstance(facts.coverage, Ok) and _are_equal_after(facts.coverage.value, at):
         return
-    problem = _of_finding(finding, facts, at)
+    problem = _of_finding(finding, at)
     if facts.at - (finding.made_after or finding.since or at) < SETTLED:
         yield problem
         return

@@ -82,8 +82,10 @@ def repair_key(
 
 def _say_steps(session: Session, steps: Sequence[NextStep]) -> None:
     for step in steps:
-        for line in session.out.runnable(step).lines:
-            session.out.say(line)
+        if step.due:
+            session.out.say(step.sentence)
+        if step.due and step.command:
+            session.out.say("next: " + step.command)
 
 
 verbs = (repair_key,)

@@ -73,7 +73,7 @@ def with_earlier_looks(
         elif earlier:
             continued.append(_continued(finding, *earlier, cluster, now))
         else:
-            continued.append(replace(finding, since=finding.since or now))
+            continued.append(replace(finding, since=finding.since or now, first_hsms=_hsm_ids(cluster)))
     return tuple(continued)
 
 
@@ -89,7 +89,12 @@ def _continued(
     is_of_older_key = earlier.since and finding.made_after and earlier.since < finding.made_after
     if earlier.since and not is_of_older_key:
         since = min(since, earlier.since)
-    return _with_reading(replace(finding, since=since), problem, cluster)
+    finding = replace(finding, since=since, first_hsms=earlier.first_hsms or _hsm_ids(cluster))
+    return _with_reading(finding, problem, cluster)
+
+
+def _hsm_ids(cluster: Cluster) -> tuple[str, ...]:
+    return tuple(hsm.hsm_id for hsm in cluster.hsms)
 
 
 def _with_reading(finding: CoverageFinding, problem: OpenProblem, cluster: Cluster) -> CoverageFinding:
@@ -110,7 +115,6 @@ def _with_reading(finding: CoverageFinding, problem: OpenProblem, cluster: Clust
         candidates=(),
         certainty=reading.certainty,
         clues=(*finding.clues[:1], Clue("Each HSM was read", f"The key {says}.", "cloudhsm-cli")),
-        steps=reading.steps if problem.reading.is_partial else finding.steps,
     )
 
 

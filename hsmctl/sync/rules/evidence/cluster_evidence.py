@@ -8,12 +8,13 @@ Whatever could not be read is reported as such and never counts as equal.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import KW_ONLY, dataclass, field, replace
+from dataclasses import KW_ONLY, dataclass, field
 from datetime import UTC, datetime
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Hsm
 from hsmctl.aws.metrics import Samples
+from hsmctl.base.command import joined
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.evidence import Grade
 from hsmctl.base.fix import NO_FIX, Fix
@@ -125,6 +126,24 @@ class NextStep:
     command: str = ""
     """The command with its arguments; empty if there is nothing to run."""
     done: bool = False
+    due: bool = False
+    """Whether its condition holds now. Several steps that are due are a choice."""
+
+    @property
+    def sentence(self) -> str:
+        """What to do, with its condition, cost or risk."""
+        if not self.title:
+            return self.says
+        return joined(" ", (f"{self.title}.", self.says))
+
+    @property
+    def fix(self) -> Fix:
+        """Its command, or else its sentence."""
+        if self.command:
+            return Fix(command=self.command, title=self.title)
+        if self.action is StepAction.REPAIR:
+            return Fix(says=self.says)
+        return Fix(says=self.sentence)
 
     @property
     def lines(self) -> tuple[str, ...]:
@@ -180,6 +199,8 @@ class CoverageFinding:
     """The crypto user whose login showed it."""
     made_after: datetime | None = None
     """For a key: it is known not to be older than this."""
+    first_hsms: tuple[str, ...] = ()
+    """The HSMs that the cluster had when it was first found."""
 
     @property
     def sentence(self) -> str:
@@ -199,26 +220,14 @@ class CoverageFinding:
 
     @property
     def fix(self) -> Fix:
-        """The command of the first step that is not done."""
-        return first_open_step(self.steps) or Fix.of_hint(self.repair)
-
-    def with_hold(self, *, held: bool) -> CoverageFinding:
-        """The finding with its step that sets a hold marked as done or not."""
-        steps = list(self.steps)
-        for index, step in enumerate(steps):
-            if step.action is StepAction.HOLD:
-                steps[index] = replace(step, done=held)
-        return replace(self, steps=tuple(steps))
+        """The first step that is due."""
+        return next((step.fix for step in self.steps if step.due), NO_FIX)
 
 
-def first_open_step(steps: Sequence[NextStep]) -> Fix:
-    """The first step that has a command and is not done, or a repair that is made by hand."""
-    for step in steps:
-        if step.command and not step.done:
-            return Fix(command=step.command, title=step.title)
-        if step.action is StepAction.REPAIR and not step.done:
-            return Fix(says=step.says)
-    return NO_FIX
+def due_step(steps: Sequence[NextStep]) -> NextStep | None:
+    """The step to offer; of a choice, the side that the operator can finish alone."""
+    due_steps = [step for step in steps if step.due]
+    return min(due_steps, key=lambda step: step.action is StepAction.EVIDENCE, default=None)
 
 
 def password_step(stored: StoredPassword) -> NextStep:
@@ -272,7 +281,6 @@ class ClusterEvidence:
     zones: Mapping[str, str] = field(default_factory=dict)
     """The Availability Zone of each HSM."""
     hsm_type: str = ""
-    on_hold: bool = False
     copies_take_time: bool = True
     """Whether a count can have been taken while a change had reached only some HSMs."""
     moving: tuple[str, ...] = ()

@@ -23,9 +23,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     StepAction,
 )
 from hsmctl.sync.rules.evidence.count_history import CountHistory
-from hsmctl.sync.rules.evidence.key_findings import protecting_steps
 from hsmctl.sync.rules.evidence.key_location import KeyLocator
-from hsmctl.sync.rules.evidence.replacement_steps import replacement_steps
 from hsmctl.sync.rules.evidence.user_findings import explains_user_counts
 
 COUNTED = {KEY_METRIC: "keys", USER_METRIC: "free user slots"}
@@ -37,7 +35,7 @@ def key_count_finding(evidence: ClusterEvidence, history: CountHistory, locator:
     if _is_too_early(evidence, gaps):
         return _undecided(evidence, KEY_METRIC, gaps)
     if gaps:
-        return _with_repair(_lasting(evidence, KEY_METRIC, history, gaps), evidence)
+        return _lasting(evidence, KEY_METRIC, history, gaps)
     explained = max(len(evidence.missing_keys), history.trend.smallest - 1)
     if max(history.latest_gaps.values(), default=0) > explained:
         return _passing(evidence, KEY_METRIC, history)
@@ -89,23 +87,6 @@ def _lasting(
     )
 
 
-def _with_repair(gap: CoverageFinding, evidence: ClusterEvidence) -> CoverageFinding:
-    """A lasting gap with the steps for a missing key, if keys were listed and none of them explains it."""
-    if evidence.keys is None:
-        return gap
-    cluster = evidence.cluster_id
-    protecting = protecting_steps(cluster, "an HSM has fewer keys", held=evidence.on_hold)
-    faulty_zones = {hsm_id: evidence.zones[hsm_id] for hsm_id in gap.hsms if hsm_id in evidence.zones}
-    return replace(
-        gap,
-        steps=(
-            *gap.steps,
-            *(step for step in protecting if step.action is not StepAction.CHECK),
-            *replacement_steps(cluster, faulty_zones, is_listed=False),
-        ),
-    )
-
-
 def _passing(evidence: ClusterEvidence, metric: str, history: CountHistory) -> CoverageFinding:
     finding = _finding(evidence, metric, odd_ones(evidence.counts[metric]), EvidenceSeverity.NOTE)
     last_minute = history.last_minute()
@@ -119,12 +100,14 @@ def _passing(evidence: ClusterEvidence, metric: str, history: CountHistory) -> C
 
 def _finding(evidence: ClusterEvidence, metric: str, says: str, severity: EvidenceSeverity) -> CoverageFinding:
     listing = evidence.keys if metric == KEY_METRIC else evidence.users
+    steps: tuple[NextStep, ...] = ()
     if listing is None:
         effect = "A key or user is probably not on every HSM; removing an HSM can destroy its last copy."
-        advice = "It shows which key or user differs."
+        check = Command("sync check", cluster=evidence.cluster_id)
+        steps = (NextStep(StepAction.CHECK, "Run a sync check", "It shows which key or user differs.", check),)
     else:
         effect = "The listed keys do not explain this: the metrics lag, or keys of other crypto users differ."
-        advice = "After adding the other crypto users to crypto_users."
+        effect += " To list those, add their owners to crypto_users."
     return CoverageFinding(
         EvidenceKind.COUNT,
         metric,
@@ -135,7 +118,5 @@ def _finding(evidence: ClusterEvidence, metric: str, says: str, severity: Eviden
         headline=f"The HSMs have different numbers of {COUNTED[metric]}: {says}",
         certainty=Certainty.PROBABLE,
         effect=effect,
-        steps=(
-            NextStep(StepAction.CHECK, "Run a sync check", advice, Command("sync check", cluster=evidence.cluster_id)),
-        ),
+        steps=steps,
     )

@@ -1,4 +1,4 @@
-"""One finding for each key that is missing or different on an HSM, with its evidence and the next steps."""
+"""One finding for each key that is missing or different on an HSM, with its evidence and its repairs."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from hsmctl.base.command import Command
-from hsmctl.base.text_format import brief, printable
+from hsmctl.base.text_format import brief
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT, UNKNOWN
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -27,7 +27,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, MISSING, KeyLocation, KeyLocator
-from hsmctl.sync.rules.evidence.replacement_steps import replacement_steps
 
 _MATERIAL = frozenset(
     {"check-value", "modulus", "public-exponent", "ec-point", "curve", "key-type", "class", "key-length-bytes"}
@@ -60,13 +59,11 @@ def key_findings(evidence: ClusterEvidence, locator: KeyLocator) -> Iterator[Cov
 
 
 def _pair(first: CoverageFinding, second: CoverageFinding) -> CoverageFinding:
-    repairs = [step for step in second.steps if step.action is StepAction.REPAIR]
-    repair_count = sum(step.action is StepAction.REPAIR for step in first.steps)
     return replace(
         first,
         headline=first.headline.replace("Key", "Key pair", 1),
         references=(*first.references, *second.references),
-        steps=(*first.steps[:repair_count], *repairs, *first.steps[repair_count:]),
+        steps=(*first.steps, *second.steps),
     )
 
 
@@ -107,14 +104,9 @@ def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence)
     if may_be_new and not location.settled:
         says += "; AWS may still be copying it"
     finding = _base_finding(key, evidence, says, EvidenceSeverity.DRIFT)
+    caution = _KEEP
     if half_deleted:
-        steps = _protect(finding, evidence)
         caution = "Ask who deleted the key before you delete the remaining copies."
-    else:
-        wait = NextStep(StepAction.WAIT, "Wait 15 minutes", "AWS copies keys in the background.", done=location.settled)
-        faulty_zones = {hsm_id: evidence.zones[hsm_id] for hsm_id in location.hsms if hsm_id in evidence.zones}
-        steps = (*_protect(finding, evidence, wait), *replacement_steps(evidence.cluster_id, faulty_zones))
-        caution = _KEEP
     return replace(
         finding,
         cause=location.cause,
@@ -126,7 +118,6 @@ def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence)
         effect="Operations with the key can fail, and removing an HSM can destroy its last copy.",
         made_after=age.earliest,
         clues=(_listing_clue(key, age, evidence), *location.clues, _conclusion(location, evidence)),
-        steps=steps,
         caution=caution,
     )
 
@@ -140,7 +131,6 @@ def _being_copied(key: ReportedKey, age: KeyAge, location: KeyLocation, evidence
         clues.append(Clue("The key is new", f"It was made at {minute(age.made_at)}.", "audit log"))
     elif age.made_after:
         clues.append(Clue("The key is new", f"The check of {minute(age.made_after)} did not list it.", _CLI))
-    advice = "It fails if the key is still not on every HSM 15 minutes after it was made."
     return replace(
         _base_finding(key, evidence, says, EvidenceSeverity.NOTE),
         cause=COPYING,
@@ -150,7 +140,6 @@ def _being_copied(key: ReportedKey, age: KeyAge, location: KeyLocation, evidence
         made_after=age.earliest,
         effect="Until it is copied, operations with the key can fail, and removing an HSM can destroy its last copy.",
         clues=tuple(clues),
-        steps=(NextStep(StepAction.CHECK, "Check again", advice, Command("sync check", cluster=evidence.cluster_id)),),
     )
 
 
@@ -212,7 +201,6 @@ def _present(key: ReportedKey, evidence: ClusterEvidence) -> CoverageFinding | N
             cause="different",
             effect="Results depend on the HSM that answers: what one encrypts or signs, another may reject.",
             clues=(Clue("The HSMs hold different values", f'Its {material} is "{INCONSISTENT}".', _CLI),),
-            steps=_protect(finding, evidence),
             caution="Do not delete the key or remove an HSM. Data may depend on either value.",
         )
     missing_users = {user.name for user in evidence.users or () if user.coverage not in (FULL, UNKNOWN)}
@@ -245,8 +233,8 @@ def _repairable(key: ReportedKey, users: Sequence[str], evidence: ClusterEvidenc
         command = Command("sync repair", key.reference, cluster=evidence.cluster_id, options=option)
         repairs.append(NextStep(StepAction.REPAIR, title, says, command))
     if not repairs:
-        return replace(finding, steps=_protect(finding, evidence))
-    return replace(finding, repair=repairs[0].command, steps=(*repairs, release_step(evidence.cluster_id)))
+        return finding
+    return replace(finding, repair=repairs[0].command, steps=tuple(repairs))
 
 
 def _repair_choices(key: ReportedKey, users: Sequence[str]) -> Iterator[tuple[str, dict[str, str]]]:
@@ -262,41 +250,3 @@ def _repair_choices(key: ReportedKey, users: Sequence[str]) -> Iterator[tuple[st
 
 def _differing_value(key: ReportedKey) -> str:
     return ", ".join(name for name in key.differing if name in _MATERIAL)
-
-
-def _protect(finding: CoverageFinding, evidence: ClusterEvidence, *wait: NextStep) -> tuple[NextStep, ...]:
-    reason = f"key {printable(brief(finding.name))} differs between HSMs"
-    return protecting_steps(evidence.cluster_id, reason, *wait, held=evidence.on_hold)
-
-
-def protecting_steps(cluster: str, reason: str, *wait: NextStep, held: bool = False) -> tuple[NextStep, ...]:
-    """The steps for a key that hsmctl does not repair, because that would change the key itself."""
-    return (
-        NextStep(
-            StepAction.HOLD,
-            "Block deletions",
-            "Sets a hold: hsmctl will not remove HSMs or keys from this cluster.",
-            Command("sync hold set", cluster=cluster, options={"--reason": reason}),
-            done=held,
-        ),
-        *wait,
-        NextStep(
-            StepAction.CHECK,
-            "Check again",
-            "A passed check clears the problem.",
-            Command("sync check", cluster=cluster),
-        ),
-        NextStep(
-            StepAction.EVIDENCE,
-            "Open an AWS Support case",
-            "Saves the evidence as case.json, with names redacted.",
-            Command("sync evidence", cluster=cluster, options={"--out": "case.json"}),
-        ),
-        release_step(cluster),
-    )
-
-
-def release_step(cluster: str) -> NextStep:
-    """The last step for every key that differs."""
-    command = Command("sync hold release", cluster=cluster, options={"--reason": "keys are in sync again"})
-    return NextStep(StepAction.RELEASE, "Release the hold", "After a check has passed.", command)

@@ -56,6 +56,7 @@ def to_details(finding: CoverageFinding) -> object:
             "caution": finding.caution,
             "listed_by": finding.listed_by,
             "made_after": finding.made_after,
+            "first_hsms": finding.first_hsms,
         }
     )
 
@@ -86,6 +87,7 @@ def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
             caution=details["caution"],
             listed_by=details["listed_by"],
             made_after=_time(details.get("made_after")),
+            first_hsms=tuple(details.get("first_hsms", ())),
         )
     except (KeyError, TypeError, ValueError):
         return None

@@ -7,7 +7,6 @@ from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
 
-from hsmctl.base.command import Command
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import brief
 from hsmctl.state.rules.observation import (
@@ -33,13 +32,9 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceKind,
     EvidenceLevel,
     EvidenceSeverity,
-    NextStep,
-    StepAction,
     some_hsms,
 )
-from hsmctl.sync.rules.evidence.key_findings import protecting_steps
 from hsmctl.sync.rules.evidence.observed import FAILED_PROOF, MOST_DETAILED, count_keys, stored_finding
-from hsmctl.sync.rules.evidence.replacement_steps import replacement_steps
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
@@ -151,7 +146,7 @@ def _sightings(
 
 def _findings(report: Report, listed: ListedKeys, problems: Sequence[OpenProblem], now: datetime) -> Iterator[Finding]:
     earlier = (from_details(problem.finding.details) for problem in problems if problem.finding.key)
-    first_seen = {finding.name: finding.since for finding in earlier if finding and finding.since}
+    first_seen = {finding.name: finding for finding in earlier if finding}
     rows = [row for row in report.rows if row.worst in _WORDS]
     references: dict[object, list[str]] = {}  # the halves of a pair with the same problem are shown as one
     for row in rows:
@@ -159,10 +154,12 @@ def _findings(report: Report, listed: ListedKeys, problems: Sequence[OpenProblem
         references.setdefault((row.identity.label, row.cells), []).extend(filter(None, differing))
     for number, row in enumerate(rows):
         cells = {reading.replica.name: cell for reading, cell in zip(report.readings, row.cells, strict=True)}
-        finding = row_finding(report, row, report.readings[0].replica.cluster_id)
+        finding = row_finding(report, row)
+        first = first_seen.get(finding.name, finding)
         finding = replace(
             finding,
-            since=first_seen.get(finding.name, now),
+            since=first.since or now,
+            first_hsms=first.first_hsms or tuple(cells),
             references=tuple(references[row.identity.label, row.cells]),
         )
         for entry in listed[row.identity]:
@@ -177,12 +174,12 @@ def _findings(report: Report, listed: ListedKeys, problems: Sequence[OpenProblem
             yield replace(stored, key=entry.key, holders=holders)
 
 
-def row_finding(report: Report, row: ComparedKey, cluster_id: str) -> CoverageFinding:
+def row_finding(report: Report, row: ComparedKey) -> CoverageFinding:
     """The finding about a key that differs or is being copied."""
     cells = zip(report.readings, row.cells, strict=True)
-    zones = {reading.replica.name: reading.replica.group for reading, cell in cells if cell is row.worst}
+    hsm_ids = tuple(reading.replica.name for reading, cell in cells if cell is row.worst)
     name = str(row.identity)
-    says = f"{_WORDS[row.worst]} {some_hsms(tuple(zones))}"
+    says = f"{_WORDS[row.worst]} {some_hsms(hsm_ids)}"
     finding = CoverageFinding(
         EvidenceKind.KEY,
         name,
@@ -191,19 +188,13 @@ def row_finding(report: Report, row: ComparedKey, cluster_id: str) -> CoverageFi
         EvidenceLevel.LOGIN,
         headline=f"Key {brief(name)} {says}",
         cause=row.worst,
-        hsms=tuple(zones),
+        hsms=hsm_ids,
         certainty=Certainty.CERTAIN,
-        steps=protecting_steps(cluster_id, "a key differs between HSMs"),
     )
-    check = NextStep(StepAction.CHECK, "Check again", "", Command("sync check", cluster=cluster_id))
     if row.worst is Cell.HEALING:
-        return replace(finding, severity=EvidenceSeverity.NOTE, cause=COPYING, steps=(check,))
-    if row.worst is Cell.MISSING:
-        return replace(finding, steps=finding.steps + replacement_steps(cluster_id, zones))
+        return replace(finding, severity=EvidenceSeverity.NOTE, cause=COPYING)
     if row.worst is Cell.ATTRIBUTES:
         return replace(finding, severity=EvidenceSeverity.ATTRIBUTES)
     if report.uses and len({key.material for holding in row.holdings for key in holding}) == 1:
-        deep_check = replace(check, command=Command("sync check", cluster=cluster_id, options={"--deep": True}))
-        steps = tuple(deep_check if step.action is StepAction.CHECK else step for step in finding.steps)
-        return replace(finding, cause=FAILED_PROOF, steps=steps)
+        return replace(finding, cause=FAILED_PROOF)
     return finding

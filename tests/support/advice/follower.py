@@ -1,0 +1,99 @@
+"""An operator who knows nothing about the fault, and runs what hsmctl prints."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from dataclasses import dataclass, field
+
+from support.advice.two_clusters import TwoClusters
+
+CHECKS = ("status", "sync check orders")
+_LABEL = re.compile(r"(?i)^\s*(?:next|hint|fix)(?:: +|  +)(.+)$")
+_COMMAND = re.compile(r"(?:^|: )((?:hsmctl|aws) [a-z].*)$")
+_WHO = re.compile(r"(?i)\bask (AWS Support|the [\w' ]*(owner|administrator))")
+_LATER = re.compile(r"(?i)\bwait\b|again at |\bin \d+ min")
+_CONTROL = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|[^\n]*\r")
+_READS = re.compile(r"hsmctl (status|doctor|timeline|iam policy|net \w+|\w+ (check|list|show|status|evidence))\b")
+_BROKEN = (2, 70)
+"""The exit codes of a wrong command line and of a crash."""
+_MOST_STEPS = 25
+
+
+def printed_steps(text: str) -> list[list[str]]:
+    """The next steps in an output, each with the sentence above it. Those under one problem are a choice."""
+    steps: list[list[str]] = []
+    sentence = ""
+    is_new_problem = True
+    for line in text.splitlines():
+        is_indented = line.startswith("  ")
+        is_new_problem |= not is_indented
+        if match := _LABEL.match(line):
+            if is_new_problem:
+                steps.append([])
+            steps[-1].append(f"{sentence}: {match[1].strip()}")
+            is_new_problem = False
+        sentence = line.strip() if is_indented and not match else ""
+    return steps
+
+
+@dataclass
+class Follower:
+    lab: TwoClusters
+    checks: tuple[str, ...] = CHECKS
+    side: int = -1
+    """Which side of a choice is taken."""
+    steps: list[str] = field(default_factory=list)
+    """The printed commands that were run."""
+    handed_on: str = ""
+    saw_a_choice: bool = False
+    changed_the_lab: bool = False
+    transcript: str = ""
+    _taken: Counter[str] = field(default_factory=Counter)
+
+    def follow(self) -> None:
+        """Go on until every check passes, or somebody else must act."""
+        alarm = self._first_alarm()
+        while alarm:
+            steps = printed_steps(alarm)
+            assert steps, f"a problem has no next step\n{self.transcript}"
+            own_steps = [sides for sides in steps if not all(map(_WHO.search, sides))]
+            sides = (own_steps or steps)[0]
+            self.saw_a_choice |= len(sides) > 1
+            alarm = self._take(sides[self.side])
+            if self.handed_on:
+                return
+            alarm = alarm or self._first_alarm()
+
+    def _first_alarm(self) -> str:
+        return next(filter(None, (self._run(f"hsmctl {check} --context prod") for check in self.checks)), "")
+
+    def _take(self, step: str) -> str:
+        """Returns the output of its command, if that fails."""
+        command = _COMMAND.search(step)
+        sentence = step[: command.start()] if command else step
+        self._taken[step] += 1
+        assert self._taken[step] <= 2, f"a loop at: {step}\n{self.transcript}"
+        assert len(self.steps) < _MOST_STEPS, f"no end\n{self.transcript}"
+        if _WHO.search(sentence):
+            self.handed_on = step
+        elif _LATER.search(sentence):
+            self.lab.skip(16 * 60)
+            self.changed_the_lab = True
+        else:
+            assert command, f"neither a command nor somebody to ask: {step}\n{self.transcript}"
+        if not command:
+            return ""
+        line = re.sub(r"\bFILE\b", "own.pem", command[1])  # the operator knows where a certificate or key is kept
+        self.steps.append(line)
+        if not _READS.match(line):
+            self.changed_the_lab = True
+            self._taken = Counter({taken: count for taken, count in self._taken.items() if not _READS.search(taken)})
+        return self._run(line)
+
+    def _run(self, line: str) -> str:
+        ended = self.lab.run(line)
+        text = _CONTROL.sub("", ended.text)
+        self.transcript += f"$ {line}\n{text}exit {ended.code}\n"
+        assert ended.code not in _BROKEN, f"a printed command does not run\n{self.transcript}"
+        return text if ended.code else ""
