@@ -186,7 +186,7 @@ class ClientAdmissions(Service):
         for rule in revocable:
             if rule.peer in inputs.peers:
                 self.use(AwsClusterGroups).revoke(cluster, rule)
-        gone = {Subject(topic, inputs.host): () for topic in (Topic.CLIENT, Topic.ADDRESSES)}
+        gone = {Subject(topic, inputs.host): () for topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY)}
         remember_hosts(self.connection.history, inputs.cluster, self.clock.now(), gone)
         return {"cluster_id": inputs.cluster, "kept": "; ".join(kept_reasons)}
 

@@ -29,10 +29,12 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.cluster.cluster_table import own_table
+from hsmctl.cluster.key_availability import KeyAvailability, has_single_hsm
 from hsmctl.cluster.rules.client_addresses import refusal
 from hsmctl.cluster.rules.client_ownership import Ownership, ownership
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
+    AVAILABILITY,
     TUNNEL,
     UNCONFIGURED,
     ClientFinding,
@@ -242,6 +244,11 @@ def _steps_for(
     return []
 
 
+def _is_setup_error(finding: ClientFinding) -> bool:
+    """Whether it is an error with any number of HSMs."""
+    return finding.level is FindingLevel.BAD and finding.what != AVAILABILITY
+
+
 def _ca_files(component: Component, cluster_id: str) -> list[str]:
     """The CA files that a component uses for a cluster."""
     return [entry.ca_file for entry in _entries(component, cluster_id) if entry.ca_file]
@@ -314,6 +321,7 @@ class ClientSetups(Service):
         findings = self._check_state(cluster, state, connect_until)
         if connect_until is not None:
             self._remember(cluster, state.host, findings)
+            self.use(KeyAvailability).remember(cluster, [state])
         return findings
 
     def is_listed_for(self, cluster: Cluster, host: str) -> bool:
@@ -325,7 +333,7 @@ class ClientSetups(Service):
         """A host of another cluster is no problem of this one, unless the context lists it for this one."""
         client = Subject(Topic.CLIENT, host)
         addresses = Subject(Topic.ADDRESSES, host)
-        failures = [f"client {host}: {finding.says}" for finding in findings if finding.level is FindingLevel.BAD]
+        failures = [f"client {host}: {finding.says}" for finding in findings if _is_setup_error(finding)]
         sentences = {client: failures}
         for finding in findings:
             if finding.what == "addresses":
@@ -564,6 +572,7 @@ class ClientSetups(Service):
             hsms=cluster.hsms,
             trusted=trusted,
             foreign=foreign,
+            has_single_hsm=has_single_hsm(cluster),
         )
         return check_client(state, expected, self.clock.now())
 
@@ -614,7 +623,7 @@ class ClientSetups(Service):
             connected = within(connect, "cloudhsm-cli", clock=self.clock, deadline=deadline)
         except HsmctlError as error:
             fix = error.hint
-            if any(other.component == "cli" and other.level is FindingLevel.BAD for other in findings):
+            if any(other.component == "cli" and _is_setup_error(other) for other in findings):
                 fix = "fix the other errors of cli first"
             elif isinstance(error, Unreachable):
                 fix = "check that the tunnel is open" if has_tunnel else probe

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from enum import StrEnum
 from functools import partial
 
 from hsmctl.access.actions import AccessAction
@@ -28,6 +29,8 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.hsms import ONE_HSM_WARNING
+from hsmctl.cluster.key_availability import KeyAvailability
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.client_ownership import STRANDED, ClusterAddresses, OwnEntry, Ownership
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion
@@ -44,6 +47,8 @@ from hsmctl.sync.rules.last_copy import LastCopyInputs
 
 _READ_SECONDS = 20.0
 _WRITE_SECONDS = 180.0
+_LEFT_BEHIND = "clients_left_behind"
+"""The result that names the hosts which an update has left without a valid address, as a JSON list."""
 _LAST_ACTIONS = (
     ClusterAction.WAIT_HSM,
     ClusterAction.WAIT_GONE,
@@ -64,12 +69,34 @@ class UpdateInputs(Inputs):
     """The ids of the HSMs that later steps delete."""
 
 
+class RequiredHosts(StrEnum):
+    """The hosts that must have a valid address after an update."""
+
+    KNOWN = "known"
+    ALL = "all"
+    """Also those that cannot be judged, because nothing says that they had one before."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ReportInputs(Inputs):
+    """What the last step of a plan requires of the client hosts."""
+
+    required_hosts: RequiredHosts | None = None
+    allow_stale: str = ""
+    """The reason for accepting hosts without a valid address."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlanChoice:
     """One change of HSMs, planned in two ways."""
 
     updating: Plan
     leaving_alone: Plan
+
+    def allowing_stale(self, reason: str) -> Plan:
+        """The updating plan; with a reason, it accepts hosts that cannot be updated."""
+        inputs = replace(ReportInputs.of(self.updating.steps[-1].inputs), allow_stale=reason)
+        return _with_last_inputs(self.updating, inputs).waiving({ALLOW_STALE: reason})
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,13 +105,21 @@ class _Hosts:
 
     serving: dict[str, list[OwnEntry]] = field(default_factory=dict)
     """The entries that hsmctl can update."""
-    unmanaged: dict[str, list[str]] = field(default_factory=dict)
-    """The files with an entry for the cluster that no configure tool writes."""
+    unmanaged: dict[str, list[OwnEntry]] = field(default_factory=dict)
+    """The entries for the cluster that no configure tool writes."""
     tunneled: list[str] = field(default_factory=list)
     unowned: list[str] = field(default_factory=list)
     """The hosts with addresses of no known cluster."""
     locked: dict[str, ClientState] = field(default_factory=dict)
     unread: dict[str, HsmctlError] = field(default_factory=dict)
+    states: list[ClientState] = field(default_factory=list)
+    """All hosts that were read."""
+
+    @property
+    def entries(self) -> dict[str, list[OwnEntry]]:
+        """All entries for the cluster, by host."""
+        names = self.serving | self.unmanaged
+        return {host: [*self.serving.get(host, ()), *self.unmanaged.get(host, ())] for host in names}
 
 
 class ClientUpdates(Service):
@@ -92,7 +127,11 @@ class ClientUpdates(Service):
 
     def choice(self, plan: Plan) -> PlanChoice | None:
         """The plan with and without updates of the hosts; None if it changes no HSM that clients use."""
-        if plan.noun != "cluster" or not plan.cluster_id or not (_creations(plan) or _deletions(plan)):
+        if (
+            plan.noun != "cluster"
+            or not plan.cluster_id
+            or not (_creations(plan) or _deletions(plan) or _keeps_size(plan))
+        ):
             return None
         cluster = self.account.cluster(plan.cluster_id)
         if not has_keys(cluster) or not self._host_names(cluster):
@@ -102,10 +141,13 @@ class ClientUpdates(Service):
             parking = _reporting(_with_warnings(plan, _parking_warnings(hosts)), cluster)
             parking = self._with_reading_host(parking, cluster, hosts)
             return PlanChoice(updating=parking, leaving_alone=parking)
-        plan = _with_warnings(plan, _skipped_warnings(cluster, hosts))
+        plan = _with_warnings(_with_refusing_hosts(plan, hosts), _skipped_warnings(cluster, hosts))
+        required = ReportInputs(required_hosts=RequiredHosts.KNOWN)
+        if _keeps_size(plan) or not cluster.active_hsms:
+            required = ReportInputs(required_hosts=RequiredHosts.ALL)
         leaving_alone = self._with_reading_host(_leaving_alone(plan, cluster, hosts), cluster, hosts)
         return PlanChoice(
-            updating=_reporting(_updating(plan, hosts), cluster),
+            updating=_with_last_inputs(_reporting(_updating(plan, hosts), cluster), required),
             leaving_alone=_reporting(leaving_alone, cluster),
         )
 
@@ -136,7 +178,7 @@ class ClientUpdates(Service):
         runners = {**playbook.runners, AccessAction.UPDATE_CLIENTS: update}
         for action in _LAST_ACTIONS:
             runners[action] = replace(runners[action], run=partial(self._run_and_report, runners[action].run))
-        return replace(playbook, runners=runners)
+        return replace(playbook, runners=runners, check_result=_check_result)
 
     def _host_names(self, cluster: Cluster) -> tuple[str, ...]:
         return self.connection.host_names(cluster, self.connection.clients.names())
@@ -151,8 +193,19 @@ class ClientUpdates(Service):
             if isinstance(outcome, Failed):
                 hosts.unread[name] = outcome.error
             else:
-                _classify(hosts, outcome.value, cluster, owners)
+                hosts.states.append(outcome.value)
+                _classify(hosts, outcome.value, cluster, self._with_assignment(owners, outcome.value, cluster))
         return hosts
+
+    def _with_assignment(self, owners: Ownership, state: ClientState, cluster: Cluster) -> Ownership:
+        """Addresses of no known cluster are this one's if the context lists their host only for it.
+
+        A runner without the journal cannot tell otherwise. Only an id counts: other regions reuse names.
+        """
+        tables = [name for name, table in self.context.cluster.items() if state.host in (table.clients or ())]
+        if tables != [cluster.cluster_id] or owners.clusters_of(state):
+            return owners
+        return replace(owners, former=dict.fromkeys(_configured_addresses(state), cluster.cluster_id))
 
     def _update(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Update all hosts at once; it can be repeated.
@@ -185,7 +238,8 @@ class ClientUpdates(Service):
         Whether a configure tool keeps the client certificate when it gets addresses is UNCONFIRMED.
         """
         setups = self.use(ClientSetups)
-        own_entries = _managed(owners.entries(self.connection.clients.look(host), cluster.cluster_id))
+        state = self.connection.clients.look(host)
+        own_entries = _managed(self._with_assignment(owners, state, cluster).entries(state, cluster.cluster_id))
         outdated = [own for own in own_entries if not _names_exactly(own, hsms)]
         if not outdated or not hsms:
             return
@@ -214,24 +268,85 @@ class ClientUpdates(Service):
             return step_results
         yield "reading the client hosts"
         hosts = self._read(cluster)
-        self._store_problems(cluster, hsms, hosts)
-        return {**step_results, **_host_results(cluster, hsms, hosts)}
+        required = ReportInputs.of(step.inputs)
+        left_behind = self._left_behind(cluster, hsms, hosts, required)
+        self._store_problems(cluster, hsms, hosts, left_behind)
+        self.use(KeyAvailability).remember(cluster, hosts.states)
+        step_results = {**step_results, **_host_results(cluster, hsms, hosts)}
+        if left_behind and required.required_hosts and not required.allow_stale:
+            return {**step_results, _LEFT_BEHIND: json.dumps(list(left_behind))}
+        return step_results
 
-    def _store_problems(self, cluster: Cluster, hsms: Sequence[Hsm], hosts: _Hosts) -> None:
+    def _left_behind(
+        self, cluster: Cluster, hsms: Sequence[Hsm], hosts: _Hosts, required: ReportInputs
+    ) -> dict[str, str]:
+        """The hosts without a valid address, each with its sentence for `status`."""
+        addresses = _addresses(hsms)
+        requires_all = required.required_hosts is RequiredHosts.ALL
+        sentences = {}
+        if requires_all:
+            for host in hosts.unread:
+                sentences[host] = f"{host} could not be read and updated, so it may have no valid HSM address"
+        for state in hosts.states:
+            is_adrift = state.host in hosts.unowned and addresses.isdisjoint(_configured_addresses(state))
+            if is_adrift and required.required_hosts and (requires_all or self._is_meant(cluster, state.host)):
+                sentences[state.host] = f"{state.host} has no address of an HSM in this region, and was not updated"
+        for host in _stranded(hosts, addresses):
+            sentences[host] = f"{host} has no valid HSM address, so applications cannot start there"
+        return sentences
+
+    def _is_meant(self, cluster: Cluster, host: str) -> bool:
+        """Whether the context lists the host for this cluster, or has no other."""
+        return self.use(ClientSetups).is_listed_for(cluster, host) or len(self.account.clusters()) == 1
+
+    def _store_problems(
+        self, cluster: Cluster, hsms: Sequence[Hsm], hosts: _Hosts, left_behind: Mapping[str, str]
+    ) -> None:
         """Tell `status` about hosts without a valid address, and clear what an update or a new HSM has fixed."""
         history = self.connection.history
         now = self.clock.now()
         problems = unclosed(recall_if_readable(history, cluster.cluster_id, now).observations)
         was_stranded = {problem.finding.name for problem in problems if problem.finding.cause == STRANDED}
         outdated = _outdated(hosts, hsms)
-        fixed = [host for host in hosts.serving if host not in outdated or host in was_stranded]
+        fixed = [host for host in hosts.entries if host not in outdated or host in was_stranded]
         sentences: dict[Subject, list[str]] = {Subject(Topic.ADDRESSES, host): [] for host in fixed}
-        for host in _stranded(hosts, _addresses(hsms)):
-            says = f"{host} has no valid HSM address, so applications cannot start there"
+        for host, says in left_behind.items():
             sentences[Subject(Topic.ADDRESSES, host)] = [says]
         remember_hosts(history, cluster.cluster_id, now, sentences, STRANDED)
-        if not outdated:
+        if not outdated and not left_behind:
             self.use(Rechecks).check(cluster.cluster_id, (Topic.CLIENT, Topic.ADDRESSES))
+
+
+def _check_result(plan: Plan, results: StepResults) -> None:
+    """A script goes on to use the hosts, so it must learn of those that were left behind."""
+    is_waived = any(check.waiver == ALLOW_STALE and check.waived for check in plan.preconditions)
+    if _LEFT_BEHIND in results and not is_waived:
+        names = json.loads(results[_LEFT_BEHIND])
+        configure = Command("client configure", *names, cluster=plan.cluster_id)
+        raise Partial(
+            f"no valid HSM address was found on {some(names)}",
+            f"the HSMs of {plan.cluster_id} are ready, but not every client host could be updated",
+            "for hosts of this cluster, run " + configure + f"; to accept this next time, add {ALLOW_STALE} REASON",
+        )
+
+
+def _keeps_size(plan: Plan) -> bool:
+    """Whether it scales a cluster to the HSMs that it has."""
+    return {step.action for step in plan.steps} == {ClusterAction.WAIT_HSM}
+
+
+def _with_refusing_hosts(plan: Plan, hosts: _Hosts) -> Plan:
+    """A plan that leaves one HSM names the components that will refuse keys, instead of its general warning."""
+    if ONE_HSM_WARNING not in plan.warnings or not hosts.entries:
+        return plan
+    warnings = [warning for warning in plan.warnings if warning != ONE_HSM_WARNING or hosts.unread or hosts.unowned]
+    for host, entries in hosts.entries.items():
+        if tools := [f"configure-{own.component.name}" for own in entries if own.entry.availability_check]:
+            warnings.append(
+                f"with one HSM, the key availability check on {host} refuses every key; "
+                f"run {', '.join(tools)} there with --disable-key-availability-check"
+            )
+    return replace(plan, warnings=tuple(warnings))
 
 
 def _classify(hosts: _Hosts, state: ClientState, cluster: Cluster, owners: Ownership) -> None:
@@ -240,23 +355,23 @@ def _classify(hosts: _Hosts, state: ClientState, cluster: Cluster, owners: Owner
         hosts.serving[state.host] = managed
         if state.locked:
             hosts.locked[state.host] = state
-    if paths := [own.component.path for own in own_entries if not own.component.own_tool]:
-        hosts.unmanaged[state.host] = paths
+    if unmanaged := [own for own in own_entries if not own.component.own_tool]:
+        hosts.unmanaged[state.host] = unmanaged
     for component in state.components:
         if component.configuration is None:
             hosts.unread[state.host] = HsmctlError(component.path, component.problem)
     cluster_ids = owners.clusters_of(state)
-    may_serve = cluster.cluster_id in cluster_ids or (not cluster_ids and _is_configured(state))
+    may_serve = cluster.cluster_id in cluster_ids or (not cluster_ids and _configured_addresses(state))
     if may_serve and state.has_tunnel:
         hosts.tunneled.append(state.host)
     elif may_serve and not own_entries:
         hosts.unowned.append(state.host)
 
 
-def _is_configured(state: ClientState) -> bool:
+def _configured_addresses(state: ClientState) -> set[str]:
     configurations = [component.configuration for component in state.components if component.configuration]
     entries = [entry for configuration in configurations for entry in configuration.clusters]
-    return any(set(entry.addresses) - {UNCONFIGURED} for entry in entries)
+    return {address for entry in entries for address in entry.addresses} - {UNCONFIGURED}
 
 
 def _managed(own_entries: Sequence[OwnEntry]) -> list[OwnEntry]:
@@ -275,7 +390,7 @@ def _stranded(hosts: _Hosts, valid_addresses: Collection[str]) -> list[str]:
     """The hosts on which a component has none of these addresses."""
     return [
         host
-        for host, entries in hosts.serving.items()
+        for host, entries in hosts.entries.items()
         if any(set(own.entry.addresses).isdisjoint(valid_addresses) for own in entries)
     ]
 
@@ -325,7 +440,7 @@ def _updating(plan: Plan, hosts: _Hosts) -> Plan:
     steps = list(plan.steps)
     actions = [step.action for step in steps]
     changes = [action for action in actions if action in (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM)]
-    if changes[-1] == ClusterAction.CREATE_HSM:
+    if not changes or changes[-1] == ClusterAction.CREATE_HSM:
         after_last_wait = len(actions) - actions[::-1].index(ClusterAction.WAIT_HSM)
         steps.insert(after_last_wait, _update_step(names, ()))
     if ClusterAction.DELETE_HSM in actions:
@@ -366,6 +481,8 @@ def _obstacles(hosts: _Hosts) -> Iterator[Precondition]:
 
 def _leaving_alone(plan: Plan, cluster: Cluster, hosts: _Hosts) -> Plan:
     """The plan with the hosts that it outdates. Those that it strands are in its title, which is asked to confirm."""
+    if _keeps_size(plan):
+        return plan
     kept_addresses = _addresses(_remaining_hsms(cluster, _deleted_ids(plan)))
     reused_addresses = {creation.address for creation in _creations(plan) if creation.address}
     stranded = []
@@ -403,7 +520,8 @@ def _skipped_warnings(cluster: Cluster, hosts: _Hosts) -> Iterator[str]:
     for host in hosts.unowned:
         command = _configure_command([host], cluster)
         yield f"the addresses on client {host} do not show whom it serves; if this cluster, run afterwards: " + command
-    for host, paths in hosts.unmanaged.items():
+    for host, entries in hosts.unmanaged.items():
+        paths = [own.component.path for own in entries]
         yield f"no configure tool manages {', '.join(paths)} on client {host}; edit the addresses by hand"
 
 
@@ -428,6 +546,9 @@ def _with_warnings(plan: Plan, warnings: Iterable[str]) -> Plan:
 
 def _reporting(plan: Plan, cluster: Cluster) -> Plan:
     """The plan whose last step reports on the hosts."""
+    return _with_last_inputs(plan, ClusterAddresses(cluster_addresses=tuple(sorted(hsm_addresses(cluster)))))
+
+
+def _with_last_inputs(plan: Plan, inputs: Inputs) -> Plan:
     *earlier_steps, last_step = plan.steps
-    addresses = ClusterAddresses(cluster_addresses=tuple(sorted(hsm_addresses(cluster))))
-    return replace(plan, steps=(*earlier_steps, replace(last_step, inputs={**last_step.inputs, **addresses.stored()})))
+    return replace(plan, steps=(*earlier_steps, replace(last_step, inputs={**last_step.inputs, **inputs.stored()})))

@@ -133,7 +133,7 @@ def with_key_check(connection: Connection, plan: Plan, waivers: Waivers) -> Plan
 
 def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:
     """A plan that adds or deletes HSMs, with and without updates of the client hosts; None for any other plan."""
-    if not any(step.action in ("create-hsm", "delete-hsm") for step in plan.steps):
+    if not any(step.action in ("wait-hsm", "delete-hsm") for step in plan.steps):
         return None
     from hsmctl.access.client_updates import ClientUpdates
 
@@ -142,13 +142,11 @@ def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:
 
 def with_clients(connection: Connection, plan: Plan, options: ClientOptions) -> Plan:
     """The plan with the updates of client hosts if the options or the context ask for them, else with warnings."""
-    from hsmctl.change.rules.client_options import ALLOW_STALE
-
     choice = client_choice(connection, plan)
     if choice is None:
         return plan
     if options.update or (options.update is None and connection.context.update_clients):
-        return choice.updating.waiving({ALLOW_STALE: options.allow_stale})
+        return choice.allowing_stale(options.allow_stale)
     return choice.leaving_alone
 
 

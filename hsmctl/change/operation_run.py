@@ -86,6 +86,8 @@ class Playbook:
     """A sentence about a danger that lasts while the operation stays where it is; empty if there is none."""
     afterwards: Callable[[Plan], None] = lambda _: None
     """Called when an operation has finished, and raises nothing; `app/plans.py` sets it."""
+    check_result: Callable[[Plan, StepResults], None] = lambda _, __: None
+    """Raises Partial if a finished operation has not achieved all that was asked; there is nothing to resume then."""
 
     def uses(self, operation: Operation) -> list[Uses]:
         """What the unfinished steps use."""
@@ -141,6 +143,7 @@ class OperationRun:
             results.update(step_results)
         self._record("operation-finished", found=results)
         self.playbook.afterwards(operation.plan)
+        self.playbook.check_result(operation.plan, results)
         yield OperationFinished(operation.operation_id, results)
 
     def _step(self, record: StepRecord, results: StepResults) -> Generator[Event, None, StepResults]:

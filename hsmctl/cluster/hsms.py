@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from datetime import timedelta
 from typing import TypeVar
 
@@ -51,6 +52,7 @@ DOCUMENTED_MOST = 28
 KEEP_IP_LEAVES = 3
 """ACTIVE HSMs that must remain when an HSM is deleted before its replacement exists."""
 
+ONE_HSM_WARNING = "with one HSM, clients cannot create or use keys unless their key availability check is disabled"
 
 _TIME_LIMIT = timedelta(hours=1)
 _CLIENT_SECONDS = 60.0
@@ -87,19 +89,23 @@ class Hsms(Service):
     def plan_scale(self, cluster: Cluster, wanted: Mapping[str, int], waivers: Waivers) -> Plan:
         """Scale to these counts by zone: add the missing HSMs first, then remove the surplus.
 
+        If the cluster has them, the plan only waits for HSMs that are still being created.
+
         Raises:
-            Conflict: the cluster's state does not allow it, or the cluster already has these counts.
+            Conflict: the cluster's state does not allow it.
         """
         key_counts: Mapping[str, float] = {}
         if has_keys(cluster):
             key_counts = self.use(SafetyChecks).last_counts(cluster)
         change = scale_change(cluster, wanted, key_counts)
         if not change.add and not change.remove:
-            counts_text = " ".join(f"{zone[-1:]}:{count}" for zone, count in sorted(wanted.items()))
-            raise Conflict(
-                f"{cluster.cluster_id} already has this size",
-                counts_text,
-                Command("hsm list", cluster=cluster.cluster_id),
+            waits = tuple(
+                replace(wait_step(zone, count, "hsm"), says=f"wait until no HSM is being created in {zone}", usual=None)
+                for zone, count in wanted.items()
+                if count
+            )
+            return self._plan(
+                f"{cluster.cluster_id} already has {counted(sum(wanted.values()), 'HSM')}", cluster, waits
             )
         steps: tuple[Step, ...] = ()
         if change.add:
@@ -234,6 +240,8 @@ class Hsms(Service):
                 + " restores them from the backup",
                 "the restore requests the old IP addresses; if AWS assigns others, reconfigure the clients",
             )
+        if total - len(leaving) == 1 and has_keys(cluster):
+            warnings.append(ONE_HSM_WARNING)
         cost = self._cost(joining - len(leaving))
         return self.connection.plan(
             "cluster", title, cluster, steps, preconditions, warnings=tuple(warnings), cost=cost

@@ -23,6 +23,7 @@ from hsmctl.change.rules.operation import Operation, operations
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.key_stores import AwsKeyStores
+from hsmctl.cluster.key_availability import KeyAvailability
 from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
@@ -198,7 +199,7 @@ class StatusChecks(Service):
         active_hsms = [hsm.hsm_id for hsm in cluster.active_hsms]
         yield _FactQuery(cluster_id, "expiries", lambda: tuple(self._certificates(cluster)))
         yield _FactQuery(cluster_id, "hold", lambda: self.connection.holds.of(cluster_id))
-        yield _FactQuery(cluster_id, "memory", lambda: self._memory(cluster_id))
+        yield _FactQuery(cluster_id, "memory", lambda: self._current_memory(cluster, options))
         if active_hsms:
             yield _FactQuery(cluster_id, "unhealthy", lambda: metrics.samples(UNHEALTHY, active_hsms))
         else:  # the journal tells whether it is parked
@@ -228,6 +229,11 @@ class StatusChecks(Service):
         self, cluster: Cluster, levels: frozenset[EvidenceLevel], metrics: RecentMetrics, until: float
     ) -> CoverageReport:
         return self.use(EvidenceChecks).check(cluster, levels, deadline=until, metrics=metrics)
+
+    def _current_memory(self, cluster: Cluster, options: StatusOptions) -> Memory:
+        if options.host:
+            self.use(KeyAvailability).check(cluster, options.seconds / 2)
+        return self._memory(cluster.cluster_id)
 
     def _memory(self, cluster_id: str) -> Memory:
         return recall(self.connection.history, cluster_id, self.clock.now())

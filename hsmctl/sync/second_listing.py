@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import HsmctlError
@@ -27,6 +28,9 @@ def listed_again(
 
     If the second listing fails, the first one stands.
     """
+    if (total or 0) > len(keys):  # keys that came or went have shifted the pages
+        with suppress(HsmctlError):
+            keys, total = session.keys()
     references = {key.reference for key in keys if _differs(key)}
     if not references:
         return keys, total

@@ -39,6 +39,7 @@ _BRIEFS = {
     (TUNNEL, FindingLevel.WARN): "behind a tunnel: cluster unknown",
     ("CA", FindingLevel.BAD): "not the cluster's CA",
     ("availability check", FindingLevel.WARN): "availability check is off",
+    ("availability check", FindingLevel.BAD): "refuses keys with one HSM",
 }
 """For the findings whose own words are too long for a row."""
 

@@ -10,6 +10,7 @@ from support.command_run import Ran, hsmctl
 from support.world import CLUSTER, HSMS, World, lab_context, three_hsms
 
 from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
 from hsmctl.host.rules.client_check import UNCONFIGURED
 
 OLD = tuple(hsm.address for hsm in three_hsms().hsms)
@@ -192,3 +193,61 @@ def test_a_host_that_cannot_be_read_stops_a_plan_for_several(fleet: Fleet) -> No
     ran = fleet.run("client", "configure", "--all")
     assert (ran.code, fleet.clients.hosts["app1"]) == (5, OLD[:1])
     assert "app2 cannot be changed: app2: timed out" in ran.err
+
+
+SAME_SIZE = ("cluster", "scale", "--to", "3", UPDATE)
+TO_ONE = ("cluster", "scale", "--to", "1", "--allow-outage", "idle", "--allow-single-az", "idle", UPDATE, *CONFIRM)
+
+
+def test_scaling_to_the_present_size_still_updates_hosts(fleet: Fleet) -> None:
+    fleet.clients.hosts["app2"] = OLD[:1]
+    assert fleet.run(*SAME_SIZE[:-1]).code == 0
+    assert fleet.clients.hosts["app2"] == OLD[:1]
+    assert fleet.run(*SAME_SIZE).code == 0
+    assert fleet.clients.hosts["app2"] == OLD
+
+
+def test_an_empty_cluster_is_scaled_to_zero_again(fleet: Fleet) -> None:
+    fleet.plane.held[CLUSTER] = replace(three_hsms(), hsms=())
+    assert fleet.run("cluster", "scale", "--to", "0", UPDATE).code == 0
+    assert fleet.run("operation", "list", "--all").code == 0
+
+
+@pytest.mark.parametrize("fault", ["unknown addresses", "unreachable", "locked"])
+def test_a_host_that_is_left_behind_fails_the_update_and_blocks_no_later_change(fleet: Fleet, fault: str) -> None:
+    fleet.clients.hosts["app2"] = ("192.0.2.1",)
+    if fault == "unreachable":
+        fleet.clients.errors["app2"] = Unreachable("app2", "timed out")
+    elif fault == "locked":
+        look = fleet.clients.look
+        fleet.clients.cluster_id = CLUSTER
+        fleet.clients.look = lambda host: replace(look(host), locked="it needs sudo")
+    ran = fleet.run(*SAME_SIZE)
+    assert ran.code == 6
+    assert "no valid HSM address was found on app2" in ran.err
+    assert "app2" in fleet.run("status").out
+    assert fleet.run(*SAME_SIZE, "--allow-stale-clients", "it is retired").code == 0
+
+
+@pytest.mark.parametrize(("tables", "code"), [((CLUSTER,), 0), ((CLUSTER, OTHER), 6), ((), 6)])
+def test_unknown_addresses_are_replaced_if_the_host_is_listed_for_this_id_alone(fleet: Fleet, tables, code) -> None:
+    fleet.clients.hosts["app2"] = ("192.0.2.1",)
+    clients = (ClientEntry(name="app2", host="app2"),)
+    cluster = dict.fromkeys(tables, ClusterEntry(clients=("app2",)))
+    assert fleet.run("hsm", "add", UPDATE, clients=clients, cluster=cluster).code == code
+    assert ("192.0.2.1" in fleet.clients.hosts["app2"]) == bool(code)
+
+
+@pytest.mark.parametrize("is_on", [True, False])
+def test_the_availability_check_is_judged_with_the_number_of_hsms(fleet: Fleet, is_on: bool) -> None:
+    fleet.clients.check = is_on
+    ran = fleet.run(*TO_ONE)
+    assert ran.code == 0, ran.err
+    assert ("key availability check" in ran.err) == is_on
+    assert ("app1 refuses every key" in fleet.run("status").out) == is_on
+    findings = fleet.run("client", "check", "app1", "-o", "json").document["data"]["findings"]
+    assert {row["level"] for row in findings if row["what"] == "availability check"} == {"bad" if is_on else "ok"}
+    fleet.clients.check = not is_on
+    assert ("app1 refuses every key" in fleet.run("status", "--host").out) != is_on
+    fleet.plane.held[CLUSTER] = three_hsms()
+    assert "refuses every key" not in fleet.run("status").out

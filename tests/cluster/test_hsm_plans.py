@@ -454,10 +454,10 @@ def test_an_hsm_that_cloudhsm_replaces_while_scaling_is_counted_once(
     assert {zone: len(hsms) for zone, hsms in after.hsms_by_zone().items()} == balanced_counts(four(), total)
 
 
-def test_scaling_to_the_current_size_is_refused(tmp_path: Path) -> None:
+def test_scaling_to_the_current_size_only_waits(tmp_path: Path) -> None:
     _, connection = opened(four(), tmp_path)
-    with pytest.raises(Conflict, match="already has this size"):
-        connection.use(Hsms).plan_scale(four(), wanted_counts(four(), 4, None), {})
+    plan = connection.use(Hsms).plan_scale(four(), wanted_counts(four(), 4, None), {})
+    assert {step.action for step in plan.steps} == {"wait-hsm"}
 
 
 @pytest.mark.parametrize("total", range(8))

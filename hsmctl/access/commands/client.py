@@ -120,7 +120,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
         if isinstance(outcome, Failed):
             rows.append(_unreadable_row(name, outcome))
         else:
-            checked |= {Subject(Topic.CLIENT, name), Subject(Topic.ADDRESSES, name)}
+            checked |= {Subject(topic, name) for topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY)}
             rows += map(_row, outcome.value)
     sorted_rows = tuple(sorted(rows, key=lambda row: names.index(row.host)))
     document = ClientCheck(

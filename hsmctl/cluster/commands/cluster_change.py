@@ -230,7 +230,8 @@ def scale(
 ) -> int:
     """Add or remove HSMs until a cluster has the given number.
 
-    Missing HSMs are added before the surplus is removed.
+    Missing HSMs are added before the surplus is removed. It also succeeds if the cluster has that number, and
+    --update-clients still applies.
 
     To choose the HSM or its zone use `hsm add` and `hsm remove`.
     """

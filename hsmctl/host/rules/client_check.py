@@ -51,6 +51,7 @@ LEAST_CA_LIFE = timedelta(days=180)
 _LOCALHOST = re.compile(r"127\.0\.\d+\.\d+|::1|localhost")
 TUNNEL = "tunnel"
 """The finding about a component that connects through a forwarded port."""
+AVAILABILITY = "availability check"
 MOST_SKEW = timedelta(seconds=60)
 
 
@@ -155,6 +156,7 @@ class ExpectedClient:
     """The files on the host that hold the cluster's CA, with its expiry."""
     foreign: Mapping[str, str] = field(default_factory=dict)
     """The ids of other clusters, by the addresses of their HSMs."""
+    has_single_hsm: bool = False
 
 
 def expected_addresses(hsms: Sequence[Hsm], configured: Sequence[str]) -> tuple[str, ...]:
@@ -204,7 +206,7 @@ def _check_component(
         yield "addresses", *_check_addresses(entry, addresses, expected.foreign), configure
         yield from _check_ports(entry, configure)
     yield "CA", *_check_ca(entry, now, expected.trusted), Command("client install-ca", state.host, cluster=SAME_CLUSTER)
-    yield _availability_check(entry)
+    yield _availability_check(component, entry, expected)
     yield "retry mode", _warn_unless(retry == "standard"), retry, "--default-retry-mode standard"
     yield _check_file_mode(component)
     yield from _check_client_certificate(state, component, entry, configure)
@@ -254,10 +256,18 @@ def _check_clock(skew: timedelta) -> _Check:
     return "clock", _warn_unless(skew <= MOST_SKEW), f"{skew.total_seconds():.0f} s off", fix
 
 
-def _availability_check(entry: ConfiguredCluster) -> _Check:
+def _availability_check(component: Component, entry: ConfiguredCluster, expected: ExpectedClient) -> _Check:
+    if expected.has_single_hsm and not entry.availability_check:
+        return AVAILABILITY, FindingLevel.OK, "disabled, as one HSM requires", ""
+    if expected.has_single_hsm:
+        disable = f"run configure-{component.name} --disable-key-availability-check on that host"
+        if not component.own_tool:
+            disable = f"set disable_key_availability_check in {component.path}"
+        fix = f"{disable}, or add an HSM: " + Command("hsm add", cluster=expected.cluster_id)
+        return AVAILABILITY, FindingLevel.BAD, "on, so every key is refused while the cluster has one HSM", fix
     says = "on" if entry.availability_check else "disabled, so a new key may exist on only one HSM"
     fix = "enable it, unless it was disabled on purpose"
-    return "availability check", _warn_unless(entry.availability_check), says, fix
+    return AVAILABILITY, _warn_unless(entry.availability_check), says, fix
 
 
 def _check_file_mode(component: Component) -> _Check:

@@ -25,6 +25,7 @@ class Topic(StrEnum):
     LOGIN = "login"
     CLIENT = "client"
     ADDRESSES = "addresses"
+    AVAILABILITY = "availability"
     PROBE = "probe"
     TOKENS = "tokens"
     CHECK = "check"
@@ -198,5 +199,5 @@ def keys_of(user: str) -> Subject:
 
 def sentence_finding(subject: Subject, says: str, cause: str = "") -> Finding:
     """A finding that has no evidence or steps of its own."""
-    name = subject.name if subject.topic in (Topic.CLIENT, Topic.ADDRESSES) else ""
+    name = subject.name if subject.topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY) else ""
     return Finding(subject=subject, problem_id=" ".join((*subject, says)), says=says, name=name, cause=cause)

@@ -150,3 +150,30 @@ def of_addresses(facts: Facts) -> Iterator[Problem]:
             check = Fix(command=Command("client check", client, cluster=facts.cluster.cluster_id))
             problem = replace(problem, severity=StatusSeverity.UNKNOWN, fix=check)
         yield problem
+
+
+def of_availability(facts: Facts) -> Iterator[Problem]:
+    """The client hosts that refuse every key; a second HSM ends that."""
+    if len(facts.cluster.active_hsms) != 1:
+        return
+    for open_problem in facts.open_problems:
+        stored = open_problem.finding
+        client = stored.subject.name
+        if stored.subject.topic is not Topic.AVAILABILITY or facts.is_host_gone(client, open_problem.found_in.at):
+            continue
+        problem = Problem(
+            topic=StatusTopic.REACH,
+            severity=StatusSeverity.UNKNOWN,
+            cause=Cause.CLIENT_SETUP,
+            brief="refuses keys",
+            says=stored.says,
+            about=" ".join(stored.subject),
+            client=client,
+            at=open_problem.found_in.at,
+            fix=Fix(command=Command("client check", client, cluster=facts.cluster.cluster_id)),
+        )
+        if open_problem.standing is not Standing.OLD:
+            add_hsm = Command("hsm add", cluster=facts.cluster.cluster_id)
+            suggestion = Fix(command=add_hsm, says="turn the check off as client check shows, or add an HSM")
+            problem = replace(problem, severity=StatusSeverity.CRITICAL, suggestion=suggestion)
+        yield problem

@@ -95,7 +95,8 @@ def of_hsms(cluster: Cluster) -> Iterator[Problem]:
             severity=StatusSeverity.WARNING,
             cause=Cause.TOO_FEW,
             brief="single HSM",
-            says=f"only {active[0].hsm_id} is active; if it fails, the cluster is down",
+            says=f"only {active[0].hsm_id} is active; if it fails, the cluster is down. "
+            "Clients can use keys only with their key availability check off",
         )
     elif len(active) == len(cluster.hsms):
         says = f"{len(active)} HSMs are active"

@@ -18,7 +18,7 @@ from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.cluster.rules.parking import parking_backup
 from hsmctl.state.rules.observation import Memory, Method, Topic
-from hsmctl.status.rules.client_findings import of_addresses, of_probes, of_reach
+from hsmctl.status.rules.client_findings import of_addresses, of_availability, of_probes, of_reach
 from hsmctl.status.rules.cluster_findings import (
     of_hsms,
     of_parking,
@@ -159,6 +159,7 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     yield from _from(facts.expiries, StatusTopic.CERTIFICATE, "certificates", partial(of_certificates, facts.at))
     yield from paths
     yield from clients
+    yield from of_availability(facts)
     yield from _from(facts.sessions, StatusTopic.CAPACITY, "sessions", partial(of_sessions, cluster))
     yield from of_capacity(facts)
     yield from of_type(cluster, facts.at)

@@ -246,7 +246,7 @@ def of_open_problems(facts: Facts) -> Iterator[Problem]:
     further_keys = []
     for problem in facts.open_problems:
         stored = problem.finding
-        if stored.subject.topic in (Topic.ADDRESSES, Topic.PROBE) or _is_about_check(problem):
+        if stored.subject.topic in (Topic.ADDRESSES, Topic.AVAILABILITY, Topic.PROBE) or _is_about_check(problem):
             continue
         if stored.subject.topic is Topic.CLIENT and facts.is_host_gone(stored.name, problem.found_in.at):
             continue

@@ -29,6 +29,7 @@ from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.key_findings import key_findings
 from hsmctl.sync.rules.evidence.key_location import KeyLocator
 from hsmctl.sync.rules.evidence.user_findings import missed_clue, user_findings
+from hsmctl.token.login import SourceBlocked
 
 _UNREAD = {
     EvidenceLevel.CONTROL: "The counts of the HSMs were not read",
@@ -74,8 +75,11 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
         )
         if isinstance(error, PinRefused | LoginBlocked):
             stored = evidence.stored_passwords.get(user, StoredPassword(user=user))
+            repair = password_step(stored)
+            if isinstance(error, SourceBlocked) and not (stored.moved_to or repair.command):
+                repair = replace(repair, says="Its source is blocked for the team: " + error.hint)
             steps = (
-                password_step(stored),
+                repair,
                 NextStep(StepAction.CHECK, "Check again", "", Command("sync check", cluster=cluster)),
             )
             headline = f"The password of {user} was refused; hsmctl will not retry it"
