@@ -12,6 +12,7 @@ from hsmctl.cluster.safety_checks import SafetyChecks
 from hsmctl.connection import Service
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
+from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.endpoint import Client, named_client
 from hsmctl.net.rules.finding import NetVerdict, PairResult
@@ -51,7 +52,7 @@ class WhatIfs(Service):
         return unhealthy.value & {hsm.hsm_id for hsm in cluster.active_hsms}
 
     def _clients(self, cluster: Cluster, reads: TimedReads) -> tuple[ClientFacts, ...]:
-        entries = self.connection.context_of(cluster).clients
+        entries = self.use(ExpectedClients).of(cluster)
         sources = {entry.name: named_client(entry.source, entry.name) for entry in entries if entry.source}
         hosts = self.connection.host_names(cluster, self.connection.clients.names())
         looking = reads.start_each(hosts, self.connection.clients.look)

@@ -14,6 +14,7 @@ from threading import Lock
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.state.bucket_access import BucketFailed
+from hsmctl.state.host_targets import HOSTS_OF
 from hsmctl.state.io.history_file import History
 from hsmctl.state.io.state_copy import StateCopy
 from hsmctl.state.rules.check_file import CHECKS, check_line, day_folder, packed, parse_check, scope_file, unpacked
@@ -70,6 +71,8 @@ class SharedHistory:
     def memory(self, cluster_id: str) -> Memory:
         """The team's observations and those not sent yet; while the bucket fails, this machine's copy."""
         own = self._local.memory(cluster_id)
+        if cluster_id.startswith(HOSTS_OF):
+            return own
         try:
             team, version = self._fetch(cluster_id)
         except BucketFailed as error:
@@ -83,6 +86,8 @@ class SharedHistory:
 
     def change_memory(self, cluster_id: str, change: Callable[[Memory], Memory]) -> Memory:
         """Change the observations on this machine, and send the new ones."""
+        if cluster_id.startswith(HOSTS_OF):
+            return self._local.change_memory(cluster_id, change)
         try:
             team, version = self._fetch(cluster_id)
         except BucketFailed as error:

@@ -9,6 +9,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.connection import Connection
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
+from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import explain, load
 from hsmctl.net.links import client_links
 from hsmctl.net.rules.endpoint import named_client
@@ -21,13 +22,13 @@ _WORST_FIRST = (NetVerdict.BLOCKED, NetVerdict.UNKNOWN, NetVerdict.DEGRADED, Net
 def reach(connection: Connection, cluster: Cluster) -> ClientReach:
     """The worst verdict of each client that the context names with a source; may be called in threads."""
     checked = without_absent_hsms(cluster)
-    if not checked.hsms:
-        return ClientReach(verdicts={})
     clients = {
         entry.name: named_client(entry.source, entry.name)
-        for entry in connection.context_of(cluster).clients
+        for entry in connection.use(ExpectedClients).of(cluster)
         if entry.source
     }
+    if not (checked.hsms and clients):
+        return ClientReach(verdicts={})
     families = dict.fromkeys(family for client in clients.values() for family in client.families or (4,))
     ends = Endpoints(cluster=checked, clients=tuple(clients.values()), families=tuple(families) or (4,))
     inquiry = load(connection.use(NetCollector).collect(ends).document)

@@ -118,7 +118,7 @@ def test_a_failed_hsm_gets_a_replacement_first_and_only_one():
     joining = replace(neighbour, state=HsmState.CREATE_IN_PROGRESS)
     assert advice(cluster=replace(three_hsms(), hsms=(degraded, second, joining))) == {f"hsmctl hsm wait {CLUSTER}"}
     replaced = replace(three_hsms(), hsms=(degraded, second, neighbour))
-    assert advice(cluster=replaced) == {f"hsmctl sync check {CLUSTER} --via login"}
+    assert advice(cluster=replaced) == {f"hsmctl sync check {CLUSTER}"}
 
 
 def test_zones_and_types_are_judged_only_where_they_matter():

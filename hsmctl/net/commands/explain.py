@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import click
 
+from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.text_format import counted, some
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
@@ -20,9 +21,10 @@ from hsmctl.net.commands import options
 from hsmctl.net.commands.matrix_output import matrix, worst
 from hsmctl.net.commands.monitoring_line import monitoring_line
 from hsmctl.net.commands.path_output import PairRow, draw_pairs, needed_fix, pair_row, remarks
+from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import NetReport
 from hsmctl.net.explain import explain as explained
-from hsmctl.net.rules.finding import WORST_FIRST, NetVerdict, summary
+from hsmctl.net.rules.finding import WORST_FIRST, FindingCode, NetVerdict, summary
 
 _MAX_DRAWN = 10
 """Most kinds of problems to draw below the table; the rest is counted."""
@@ -80,7 +82,24 @@ def explain(
     )
     loaded = options.load_inquiry(session, question)
     report = explained(loaded.inquiry)
-    return loaded.show(session, EXPLAIN, document(report, loaded.names), report.exit_code)
+    answer = document(report, loaded.names)
+    if loaded.cluster:
+        answer = replace(answer, pairs=tuple(_with_admissions(session, loaded.cluster, answer.pairs)))
+    return loaded.show(session, EXPLAIN, answer, report.exit_code)
+
+
+def _with_admissions(session: Session, cluster: Cluster, rows: Sequence[PairRow]) -> Iterator[PairRow]:
+    """The rows with hsmctl's own plan for a host of the context that the cluster's security group does not allow."""
+    admissions: dict[str, tuple[str, str]] = {}
+    for row in rows:
+        findings = list(row.findings)
+        for index, finding in enumerate(findings):
+            if row.name and finding.code == FindingCode.SG_INGRESS_NO_MATCH:
+                if row.name not in admissions:
+                    admissions[row.name] = session.connection.use(ExpectedClients).admission(cluster, row.name)
+                caution, plan = admissions[row.name]
+                findings[index] = replace(finding, caution=caution or None, plan=plan or None)
+        yield replace(row, findings=tuple(findings))
 
 
 def document(report: NetReport, names: Mapping[str, str]) -> NetExplained:

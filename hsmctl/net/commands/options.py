@@ -23,6 +23,7 @@ from hsmctl.cli.view import View
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.collect import Collection, NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
+from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import Inquiry, load
 from hsmctl.net.rules.endpoint import Client, named_client
 
@@ -110,6 +111,7 @@ class LoadedInquiry:
     region: str | None = None
     """Region that was read; None for a snapshot file."""
     warnings: tuple[str, ...] = ()
+    cluster: Cluster | None = None
 
     def show(self, session: Session, view: View[T], document: T, code: int) -> int:
         """Write the answer; for a snapshot file it names no account and region."""
@@ -185,7 +187,7 @@ def endpoints_of(
     """The cluster with the clients that were typed or are registered, and the registered names."""
     entries = session.connection.context.clients
     typed_clients = question.typed_clients or [
-        entry.name for entry in session.connection.context_of(cluster).clients if entry.source
+        entry.name for entry in session.connection.use(ExpectedClients).of(cluster) if entry.source
     ]
     clients = tuple(_client(word, entries) for word in (*typed_clients, *also))
     client_families = dict.fromkeys(family for client in clients for family in client.families or (4,))
@@ -210,6 +212,9 @@ def _from_aws(session: Session, question: NetOptions) -> LoadedInquiry:
     inquiry = load(collection.document)
     absent_hsms = [hsm for hsm in cluster.hsms if hsm not in ends.cluster.hsms]
     warnings = [f"not checked: {hsm.hsm_id} is {hsm.state.upper()}" for hsm in absent_hsms]
+    if not question.typed_clients:
+        foreign = session.connection.use(ExpectedClients).foreign(cluster)
+        warnings += [f"not checked: {host} serves {served_id}" for host, served_id in foreign.items()]
     if not collection.consistent:
         warnings.append("some network data was read more than 30 s apart; if it was changing, run this again")
     selected_hsm = inquiry.asked if question.hsm else None
@@ -218,6 +223,7 @@ def _from_aws(session: Session, question: NetOptions) -> LoadedInquiry:
         names=names,
         region=cluster.region,
         warnings=tuple(warnings),
+        cluster=cluster,
     )
 
 

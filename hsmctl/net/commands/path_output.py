@@ -53,6 +53,10 @@ class NetFindingRow:
     account: str | None
     """The account in which the fix must be run."""
     region: str | None
+    caution: str | None = None
+    """When the fix must not be run."""
+    plan: str | None = None
+    """The command of hsmctl that can be run instead of the fix."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -206,6 +210,11 @@ def _finding(finding: NetFindingRow, columns: int, printed_fixes: set[str]) -> I
         yield "   the same fix as above"
         return
     printed_fixes.add(finding.fix)
+    if finding.caution:
+        yield f"   {finding.caution}"
+    if finding.plan:
+        yield f"   next: {finding.plan}"
+        yield "   Or with the AWS CLI."
     yield f"   next: {finding.fix}"
     if finding.account:
         yield f"         in account {finding.account}"

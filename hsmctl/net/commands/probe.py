@@ -35,6 +35,7 @@ from hsmctl.host.rules.probe import (
 from hsmctl.net.commands import options
 from hsmctl.net.commands.matrix_output import worst
 from hsmctl.net.commands.monitoring_line import monitoring_line
+from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import explain, load
 from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.acl import port_text, union
@@ -298,6 +299,9 @@ def probe(
         probed_cluster, static_pairs, warnings = _from_aws(session, question, clients, _SHARE_FOR_AWS * deadline)
     if not typed_clients:
         clients = _clients(session, typed_clients, probed_cluster.cluster_id, local=local)
+    if not (typed_clients or from_snapshot):
+        foreign = session.connection.use(ExpectedClients).foreign(probed_cluster)
+        clients = tuple(client for client in clients if client not in foreign) or clients
     targets = probe_targets(probed_cluster, question.ports or ())
     if not targets:
         raise Conflict("nothing to probe", "no HSM has an address", Command("hsm list", cluster=SAME_CLUSTER))

@@ -261,6 +261,7 @@ def _finding(finding: Problem) -> StatusFindingRow:
         cause=finding.cause,
         suggestion=str(finding.suggestion) or None,
         error=str(finding.error) if finding.error else None,
+        next_steps=finding.steps,
     )
     details = finding.details
     if details is None:
@@ -274,7 +275,6 @@ def _finding(finding: Problem) -> StatusFindingRow:
         since=details.since,
         effect=details.effect or None,
         evidence=details.clues,
-        next_steps=details.steps,
         caution=details.caution or None,
     )
 

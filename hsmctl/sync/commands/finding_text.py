@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import brief
-from hsmctl.sync.rules.evidence.cluster_evidence import Clue, NextStep, StepAction
+from hsmctl.sync.rules.evidence.cluster_evidence import Clue, NextStep
 
 _MOST_NAMED = 10
 """The most further keys that a problem names."""
@@ -14,10 +14,7 @@ _MOST_NAMED = 10
 
 def current_steps(steps: Sequence[NextStep]) -> tuple[Fix, ...]:
     """What can be done now; several steps are a choice."""
-    open_steps = [step for step in steps if not step.done]
-    due_steps = [step for step in open_steps if step.action is StepAction.REPAIR]
-    due_steps = due_steps or [step for step in open_steps if step.command][:1]
-    return tuple(Fix(command=step.command, says=f"{step.title}. {step.says}".strip()) for step in due_steps)
+    return tuple(Fix(command=step.command, says=step.sentence) for step in steps if step.due)
 
 
 def short_notes(clues: Sequence[Clue], effect: str | None, caution: str | None) -> Iterator[str]:
