@@ -48,6 +48,7 @@ from hsmctl.host.rules.client_check import (
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.serving import NotServed, hsm_addresses, serving
+from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.observation import Subject, Topic
 
@@ -318,16 +319,12 @@ class ClientSetups(Service):
         self, cluster: Cluster, state: ClientState, *, connect_until: float | None
     ) -> tuple[ClientFinding, ...]:
         """Check a host that was read. With `connect_until`, cloudhsm-cli tries to connect, and the result is stored."""
+        self.use(ExpectedClients).remember(state)
         findings = self._check_state(cluster, state, connect_until)
         if connect_until is not None:
             self._remember(cluster, state.host, findings)
             self.use(KeyAvailability).remember(cluster, [state])
         return findings
-
-    def is_listed_for(self, cluster: Cluster, host: str) -> bool:
-        """Whether the cluster's own table in the context lists the host."""
-        table = self.context.cluster.get(cluster.cluster_id) or self.context.cluster.get(cluster.name)
-        return table is not None and host in (table.clients or ())
 
     def _remember(self, cluster: Cluster, host: str, findings: Sequence[ClientFinding]) -> None:
         """A host of another cluster is no problem of this one, unless the context lists it for this one."""
@@ -342,7 +339,7 @@ class ClientSetups(Service):
                     sentences[addresses].append(refusal(host, finding.says))
         serves_another = any(finding.what == OTHER_CLUSTER for finding in findings)
         is_given = bool(self.connection.host_names(cluster, (host,)))
-        if not is_given or (serves_another and not self.is_listed_for(cluster, host)):
+        if not is_given or (serves_another and not self.use(ExpectedClients).is_listed_for(cluster, host)):
             sentences = {client: [], addresses: []}
         remember_hosts(self.connection.history, cluster.cluster_id, self.clock.now(), sentences)
 
@@ -679,6 +676,7 @@ class ClientSetups(Service):
         yield "checking the configuration"
         expected = CheckInputs.of(step.inputs)
         state = self.connection.clients.look(expected.host)
+        self.use(ExpectedClients).remember(state)
         wrong_components = [
             component.name for component in state.components if component.own_tool and not _is_set(component, expected)
         ]

@@ -24,6 +24,7 @@ from hsmctl.connection import Connection
 from hsmctl.host.rules.client_check import TUNNEL, ClientFinding, ClientState
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import hsm_addresses
+from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe, past_probes
 from hsmctl.state.recall import recall_if_readable
@@ -278,7 +279,9 @@ def read_host(connection: Connection, host: str) -> HostReading:
     served_ids = setups.ownership().clusters_of(state)
     given = given_clusters(connection, clusters, host)
     expected = [
-        cluster for cluster in clusters if cluster.cluster_id in served_ids or setups.is_listed_for(cluster, host)
+        cluster
+        for cluster in clusters
+        if cluster.cluster_id in served_ids or connection.use(ExpectedClients).is_listed_for(cluster, host)
     ]
     if not expected and len(given) == 1:
         expected = given

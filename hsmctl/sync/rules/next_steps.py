@@ -138,6 +138,8 @@ class _MissingKey:
         if changing := changing_cluster_steps(situation):
             return _in_order(hold, *changing)
         verify = _read_each_hsm(situation, "Check that the new HSM has the key")
+        if not self._is_listed:
+            verify = _check(situation, "After 15 minutes, check that the new HSM is not behind")
         if self._joined_ids.intersection(self._faulty):
             if self._is_listed and not self._obstacle():
                 return _in_order(hold, wait, verify)

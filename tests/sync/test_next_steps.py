@@ -1,0 +1,155 @@
+"""Which step is due for a missing key, a failed HSM and a hold."""
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from support.command_run import hsmctl
+from support.state.remembered import found, memory_of
+from support.world import CLUSTER, HSMS, NOW, World, three_hsms
+
+from hsmctl.aws.cluster import HsmState
+from hsmctl.base.evidence import Ok
+from hsmctl.change.storage import Hold
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.state.rules.observation import KeyCount, Method, Observation, Scope
+from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.status import cluster_status
+from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
+from hsmctl.sync.rules.situation import READING_FAILED, EarlierActions, Purchase
+
+MINUTE = timedelta(minutes=1)
+GOOD, FAULTY, _ = three_hsms().hsms
+NEW = replace(FAULTY, hsm_id="hsm-nnnnnnnnnnn")
+FAILED = replace(FAULTY, state=HsmState.DEGRADED)
+BOUGHT = Purchase(
+    hsm_id=NEW.hsm_id, began=NOW - 30 * MINUTE, ended=NOW - 20 * MINUTE, beside=(FAULTY.hsm_id,), despite_failure=True
+)
+HOLD = Hold(cluster_id=CLUSTER, reason="a key", set_at=NOW - 50 * MINUTE, set_by="ops")
+UNREADABLE = Observation(at=NOW, position=NOW, scope=Scope(), details={READING_FAILED: "no python3"})
+CHECKED = Observation(
+    at=NOW, scope=Scope(hsms=(GOOD.hsm_id, NEW.hsm_id)), verdict="no difference seen", key_count=KeyCount(1, 0)
+)
+LISTED = ReportedKey(reference="0x1", label="kek", coverage="inconsistent", owners={"crypto_user": "full"})
+
+
+def missing(lacking=(FAULTY,), holders=(GOOD,), minutes=60, name="kek", *, read=False):
+    finding = CoverageFinding(
+        EvidenceKind.KEY,
+        name,
+        "is missing",
+        EvidenceSeverity.DRIFT,
+        EvidenceLevel.LOGIN,
+        cause="missing",
+        references=(name,),
+        hsms=tuple(hsm.hsm_id for hsm in lacking),
+        holders=tuple(hsm.hsm_id for hsm in holders),
+        since=NOW - minutes * MINUTE,
+        first_hsms=(GOOD.hsm_id, FAULTY.hsm_id),
+    )
+    look = found(finding)
+    if read:
+        return replace(look, scope=replace(look.scope, method=Method.READING, hsms=finding.hsms + finding.holders))
+    return look
+
+
+def due(*looks, hsms=(GOOD, FAULTY), hold=HOLD, bought=(), for_keys=True):
+    """The commands that `status` advises, without their ids and options."""
+    facts = Facts(
+        cluster=replace(three_hsms(), hsms=hsms),
+        at=NOW,
+        memory=memory_of(*looks),
+        hold=Ok(hold),
+        actions=EarlierActions(purchases=bought, is_hold_for_keys=for_keys),
+    )
+    problems = cluster_status(facts).problems
+    assert all(problem.next_step for problem in problems)
+    commands = [step.command for problem in problems for step in problem.steps if step.due and step.command]
+    return {command.options.get("--via") or command.verb for command in commands}
+
+
+def test_a_missing_key_from_the_alarm_to_the_release():
+    three = (GOOD, FAULTY, NEW)
+    shown = missing(holders=(GOOD, NEW), read=True)
+    assert due(missing(), hold=None) == {"sync hold set"}
+    assert due(missing(minutes=14)) == {"sync check"}
+    assert due(missing(minutes=15)) == {"sync evidence", "hsm add"}
+    assert due(missing(), hsms=(GOOD, FAULTY, replace(NEW, state=HsmState.CREATE_IN_PROGRESS))) == {"hsm wait"}
+    assert due(missing(), hsms=three) == {"each-hsm"}
+    assert due(shown, hsms=three) == {"sync hold release"}
+    assert due(shown, hsms=three, hold=None) == {"hsm remove"}
+    assert due(shown, hsms=(GOOD, NEW), hold=None) == {"sync check"}
+    assert due(hsms=(GOOD, NEW)) == {"sync check"}
+    assert due(CHECKED, hsms=(GOOD, NEW)) == {"sync hold release"}
+
+
+def test_a_hold_for_another_reason_is_not_released_while_a_key_is_missing():
+    assert "sync hold release" not in due(missing(), for_keys=False)
+
+
+def test_at_most_one_hsm_is_bought():
+    lacks_it_too = missing(lacking=(FAULTY, NEW), read=True)
+    assert due(lacks_it_too, hsms=(GOOD, FAULTY, NEW), bought=(BOUGHT,)) == {"sync evidence"}
+    assert due(missing(), bought=(BOUGHT,)) == {"sync evidence"}
+    assert due(hsms=(GOOD, FAILED), hold=None, bought=(BOUGHT,)) == {"sync evidence"}
+
+
+def test_a_key_that_nothing_can_show_is_handed_on():
+    guessed = missing(holders=())
+    assert due(guessed) == {"sync evidence", "each-hsm"}
+    assert due(guessed, UNREADABLE) == {"sync evidence"}
+    assert due(guessed, UNREADABLE, hsms=(GOOD, FAULTY, NEW), bought=(replace(BOUGHT, ended=NOW),)) == {"sync check"}
+    assert due(guessed, UNREADABLE, hsms=(GOOD, FAULTY, NEW), bought=(BOUGHT,)) == {"sync evidence"}
+
+
+def test_an_hsm_with_the_last_copy_of_another_key_is_not_removed():
+    shown = missing(holders=(GOOD, NEW), read=True)
+    sole = missing(lacking=(GOOD, NEW), holders=(FAULTY,), name="sole", read=True)
+    assert due(shown, sole, hsms=(GOOD, FAULTY, NEW)) == {"sync evidence"}
+    assert due(sole, CHECKED, hsms=(GOOD, FAILED, NEW)) == {"sync evidence"}
+
+
+def test_a_failed_hsm_is_replaced_checked_and_removed():
+    three = (GOOD, FAILED, NEW)
+    assert due(hsms=(GOOD, FAILED), hold=None) == {"hsm add"}
+    assert due(hsms=three, hold=None) == {"sync check"}
+    assert due(CHECKED, hsms=three, hold=None) == {"hsm remove"}
+    assert due(CHECKED, missing(), hsms=three) == {"sync hold release"}
+    assert due(CHECKED, missing(), hsms=three, hold=None) == {"hsm remove"}
+
+
+def replacing(counts, key=LISTED, via="login"):
+    world = World()
+    world.consoles.cluster.keys = (key,)
+    world.estate.keys = {hsm_id: [float(count)] * 30 for hsm_id, count in zip(HSMS, counts, strict=True)}
+    (finding,) = hsmctl(world, "sync", "check", "-o", "json", "--via", via).document["data"]["findings"]
+    return [step["command"] for step in finding["next_steps"] if step["action"] == "replace"]
+
+
+def test_each_hsm_that_lacks_the_key_gets_a_new_one_in_its_zone():
+    add, _, remove = replacing((5, 4, 4))
+    assert add.startswith(f"hsmctl hsm add {CLUSTER} --zone eu-central-1b --zone eu-central-1c")
+    assert remove.startswith(f"hsmctl hsm remove {HSMS[1]} {HSMS[2]} --allow-unequal")
+
+
+def test_no_hsm_is_removed_while_the_faulty_one_is_unknown():
+    (command,) = replacing((5, 5, 5))
+    assert command.startswith(f"hsmctl sync check {CLUSTER} --via each-hsm")
+
+
+def test_another_users_key_is_verified_by_the_counts():
+    commands = replacing((5, 4, 5), replace(LISTED, coverage="full"))
+    assert not any("each-hsm" in command for command in commands)
+    assert HSMS[1] in commands[-1]
+
+
+@pytest.mark.parametrize(
+    ("counts", "key", "via"),
+    [
+        ((5, 5, 5), replace(LISTED, coverage="full", differing=("check-value",)), "login"),
+        ((5, 4, 5), LISTED, "control"),
+    ],
+    ids=["different value", "keys not listed"],
+)
+def test_nothing_is_replaced_for_another_problem(counts, key, via):
+    assert replacing(counts, key, via) == []
