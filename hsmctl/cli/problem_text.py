@@ -41,7 +41,7 @@ def with_next_steps(table_lines: Sequence[str], steps: Sequence[str | None]) -> 
     for line, step in zip(table_lines[1:], steps, strict=True):
         yield line
         if step:
-            yield f"   next: {step}"
+            yield "   next: " + step
 
 
 def _step_lines(steps: Iterable[Fix]) -> Iterator[str]:
@@ -51,7 +51,7 @@ def _step_lines(steps: Iterable[Fix]) -> Iterator[str]:
         if step.command and step.says not in ("", said):
             said = step.says
             yield f"  {said[0].upper()}{said[1:].removesuffix('.')}."
-        yield f"  next: {step.command or step.says}"
+        yield "  next: " + (step.command or step.says)
 
 
 def _merge_places(problems: Iterable[ProblemText]) -> Iterable[ProblemText]:

@@ -185,6 +185,8 @@ class ConfirmWindow(Window[Plan | None]):
             frame_class = "-grave"
         else:
             self._apply = Button("Apply", "primary", id="apply", compact=True)
+        if plan.cluster_id and plan.cluster_id not in plan.title:
+            title += f" in {self._offer.cluster_name or plan.cluster_id}"
         if self._where:
             title = f"{title} ({self._where})"
         self._frame = Frame(title, (), frame_class)

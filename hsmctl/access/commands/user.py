@@ -14,6 +14,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.cli.admin_options import AdminOptions, through
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME
+from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
@@ -259,17 +260,18 @@ def _lines(user_list: UserList, page: Page) -> Iterator[str]:
         Column(title="COVERAGE", cell=lambda row: row.coverage),
         Column(title="PROBLEM", cell=_problem_cell),
     )
-    yield from table(columns, user_list.users, wide=page.wide, width=page.width)
+    lines = table(columns, user_list.users, wide=page.wide, width=page.width)
+    yield from with_next_steps(lines, [_repair(row) for row in user_list.users])
     yield f"Read from {user_list.host}, which is connected to {connected_hsms(user_list.connected, user_list.active)}"
     yield "Skipped keys, quorum values and trust anchors"
     if user_list.sync_check:
         yield user_list.sync_check
-    for row in user_list.users:
-        if not row.troubles:
-            continue
-        first_trouble = Trouble(row.troubles[0])
-        if first_trouble is not Trouble.UNKNOWN:
-            yield "next: " + Command(first_trouble.repair, row.name, cluster=SAME_CLUSTER)
+
+
+def _repair(row: UserRow) -> Command | None:
+    if not row.troubles or row.troubles[0] == Trouble.UNKNOWN:
+        return None
+    return Command(Trouble(row.troubles[0]).repair, row.name, cluster=SAME_CLUSTER)
 
 
 LIST: View[UserList] = View(

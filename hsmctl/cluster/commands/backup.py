@@ -138,8 +138,10 @@ def _instant_or_blank(moment: datetime | None) -> str:
     return instant(moment)
 
 
-def _cluster_cell(row: BackupRow) -> str:
-    return row.cluster_id or f"copy from {row.source_region}"
+def _cluster_cell(row: BackupRow, page: Page) -> str:
+    if row.cluster_id:
+        return page.clusters.short(row.cluster_id)
+    return f"copy from {row.source_region}"
 
 
 def _retention_cell(row: BackupRow) -> str:
@@ -152,7 +154,7 @@ def _list_lines(rows: tuple[BackupRow, ...], page: Page) -> list[str]:
         Column(title="BACKUP", cell=lambda row: row.backup_id, shrinks=True),
         Column(title="STATE", cell=lambda row: row.state.upper()),
         Column(title="AGE", cell=lambda row: age(page.now, row.created), right=True),
-        Column(title="CLUSTER", cell=_cluster_cell, shrinks=True),
+        Column(title="CLUSTER", cell=lambda row: _cluster_cell(row, page), shrinks=True),
         Column(title="RETENTION", cell=_retention_cell),
         Column(title="DELETED", cell=lambda row: _instant_or_blank(row.deleted)),
         Column(title="TYPE", cell=lambda row: row.hsm_type or "", wide=True),

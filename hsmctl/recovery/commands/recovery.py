@@ -147,7 +147,7 @@ noun = Noun("recovery", "Check disaster recovery: restore tests and failover.", 
 def _report_lines(shown: RecoveryReport, page: Page) -> Iterator[str]:
     home = worst(shown.home)
     standby = worst(shown.standby)
-    yield f"{home.mark.glyph} {shown.cluster_id}: {_HOME[home]}"
+    yield f"{home.mark.glyph} {page.clusters.short(shown.cluster_id)}: {_HOME[home]}"
     yield from finding_lines(shown.home, page)
     yield f"{standby.mark.glyph} {shown.standby_region or 'a second region'} {_STANDBY[standby]}"
     yield from finding_lines(shown.standby, page)

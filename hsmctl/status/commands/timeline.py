@@ -199,7 +199,7 @@ def _source_row(source: SourceRead) -> SourceReadRow:
 
 
 def _lines(shown: TimelineShown, page: Page) -> Iterator[str]:
-    yield f"{shown.cluster_id}  {instant(shown.since)} to {instant(shown.until)}"
+    yield f"{page.clusters.full(shown.cluster_id)}  {instant(shown.since)} to {instant(shown.until)}"
     columns: tuple[Column[EventGroup[TimelineEventRow]], ...] = (
         Column(title="", cell=lambda line: Importance(line.first.weight).mark.glyph),
         Column(title="TIME", cell=lambda line: f"{line.first.at:%m-%d %H:%M:%S}"),
