@@ -14,7 +14,7 @@ from hsmctl.state.host_targets import recall_targets, remember_targets
 class ExpectedClients(Service):
     """Judges by the cluster's table in the context, and else by the last look at each host."""
 
-    def of(self, cluster: Cluster) -> list[ClientEntry]:
+    def entries(self, cluster: Cluster) -> list[ClientEntry]:
         """The clients that the context gives a cluster, without those of other clusters."""
         entries = self.connection.context_of(cluster).clients
         foreign = self.foreign(cluster) if entries else {}

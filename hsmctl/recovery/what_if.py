@@ -52,7 +52,7 @@ class WhatIfs(Service):
         return unhealthy.value & {hsm.hsm_id for hsm in cluster.active_hsms}
 
     def _clients(self, cluster: Cluster, reads: TimedReads) -> tuple[ClientFacts, ...]:
-        entries = self.use(ExpectedClients).of(cluster)
+        entries = self.use(ExpectedClients).entries(cluster)
         sources = {entry.name: named_client(entry.source, entry.name) for entry in entries if entry.source}
         hosts = self.connection.host_names(cluster, self.connection.clients.names())
         looking = reads.start_each(hosts, self.connection.clients.look)

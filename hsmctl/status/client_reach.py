@@ -24,7 +24,7 @@ def reach(connection: Connection, cluster: Cluster) -> ClientReach:
     checked = without_absent_hsms(cluster)
     clients = {
         entry.name: named_client(entry.source, entry.name)
-        for entry in connection.use(ExpectedClients).of(cluster)
+        for entry in connection.use(ExpectedClients).entries(cluster)
         if entry.source
     }
     if not (checked.hsms and clients):

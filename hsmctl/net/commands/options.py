@@ -187,7 +187,7 @@ def endpoints_of(
     """The cluster with the clients that were typed or are registered, and the registered names."""
     entries = session.connection.context.clients
     typed_clients = question.typed_clients or [
-        entry.name for entry in session.connection.use(ExpectedClients).of(cluster) if entry.source
+        entry.name for entry in session.connection.use(ExpectedClients).entries(cluster) if entry.source
     ]
     clients = tuple(_client(word, entries) for word in (*typed_clients, *also))
     client_families = dict.fromkeys(family for client in clients for family in client.families or (4,))
