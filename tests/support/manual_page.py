@@ -113,7 +113,8 @@ class ManualPage:
             return Ended(ended.returncode, ended.stdout, ended.stderr, seconds=0, cpu=0, mebibytes=0)
         assert program == "hsmctl", line
         config = self._config
-        if "--profile" in words and not config.exists():  # without a file there is no place for emulator = true
+        # Without a file there is no place for emulator = true.
+        if "--profile" in words and words[:2] != ["config", "init"] and not config.exists():
             config = config.with_name("only-emulator.toml")
             config.write_text(_ONLY_EMULATOR)
         return hsmctl(

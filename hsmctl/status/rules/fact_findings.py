@@ -219,7 +219,7 @@ def of_capacity(facts: Facts) -> Iterator[Problem]:
             uncounted = f"asymmetric keys (limit {hsm_limits.asymmetric:,}) were not counted"
             finding = replace(finding, says=f"{finding.says}; {uncounted}")
         yield finding
-    if has_own_limit and asymmetric:
+    if has_own_limit and asymmetric and is_nearly_full(asymmetric.listed + asymmetric.unlisted, hsm_limits.asymmetric):
         yield _of_asymmetric_limit(facts, asymmetric, hsm_limits.asymmetric)
     if free_users := counts.get(USER_METRIC):
         yield _of_limit("users", hsm_limits.users - min(free_users.values()), hsm_limits.users)

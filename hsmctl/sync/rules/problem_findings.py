@@ -127,7 +127,7 @@ def _gone(problem: OpenProblem, missed_at: datetime, cluster_id: str, backups: S
     if stored.key and stored.key.reference and (name.startswith("-") or not name.isprintable()):
         name = stored.key.reference
     dismiss = Command("sync dismiss", name, cluster=cluster_id, options={"--reason": "it is not needed"})
-    advice = "Keep one from expiring, and restore it into a new cluster: hsmctl help backup"
+    advice = "Keep one from expiring, and restore it into a new cluster: hsmctl help recovery"
     steps = [
         NextStep(StepAction.REPAIR, "Find a backup that has it", advice, Command("backup list", cluster=cluster_id)),
         NextStep(StepAction.RELEASE, "Dismiss the problem", "Only if it is no longer needed.", dismiss),
