@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from support import world
 
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Grade
 from hsmctl.change.operations import Operations, Playbook, Runner
 from hsmctl.change.rules.operation import OperationState, StepResults, StepState
@@ -311,3 +311,11 @@ def test_a_refused_retry_leaves_an_uncertain_step_uncertain(estate: Estate, refu
         list(estate.operations().resume("OP1", estate.playbook, confirmed=True))
     operation = estate.operations().find("OP1")
     assert (operation.state, operation.left[0].state) == (OperationState.OPEN, StepState.UNCERTAIN)
+
+
+@pytest.mark.parametrize(("ckr", "is_uncertain"), [("CKR_DEVICE_ERROR", True), ("CKR_TEMPLATE_INCONSISTENT", False)])
+def test_a_step_is_uncertain_if_the_library_lost_its_connection(estate, ckr, is_uncertain):
+    estate.error = DeviceError("orders refused", ckr=ckr)
+    with pytest.raises(DeviceError):
+        list(estate.operations().apply(plan(), estate.playbook))
+    assert (estate.operations().find("OP1").left[0].state is StepState.UNCERTAIN) == is_uncertain
