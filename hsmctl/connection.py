@@ -14,6 +14,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from hsmctl.base.clock import SystemClock
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.loopback import check_endpoint
 from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind
@@ -465,12 +466,16 @@ class Connection:
             replicas = self.replicas(self.account.cluster(cluster_id))
         replica = next((replica for replica in replicas if replica.name == name), None)
         if replica is None:
-            raise Conflict(f"no HSM or token {name}", "it existed when the plan was made", "hsmctl key list")
+            raise Conflict(
+                f"no HSM or token {name}",
+                "it existed when the plan was made",
+                Command("key list", cluster=SAME_CLUSTER),
+            )
         if replica.cluster_id != (cluster_id or ""):
             planned_cluster = cluster_id or "no cluster"
             current_cluster = replica.cluster_id or "no cluster"
             why = f"the plan was made for {planned_cluster}, but it is now {current_cluster}"
-            raise Conflict(f"{name} now refers to a different token", why, "hsmctl config show")
+            raise Conflict(f"{name} now refers to a different token", why, Command("config show", cluster=None))
         return replace(replica, user=user)
 
     def stored_login(self, cluster: Cluster | str | None) -> Login | None:
@@ -545,7 +550,7 @@ class Connection:
         for replica in self.token_replicas():
             if replica.name == name:
                 return replica
-        raise Conflict(f"no token {name}", "it existed when the plan was made", "hsmctl config show")
+        raise Conflict(f"no token {name}", "it existed when the plan was made", Command("config show", cluster=None))
 
     def login(self, replica: Replica) -> Login:
         """The crypto user of a replica, its password read from where the context says."""

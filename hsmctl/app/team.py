@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import counted, instant
@@ -120,7 +121,7 @@ class Team(Service):
         shared = self._shared
         problems = self.verify().problems
         if not problems:
-            raise Conflict("nothing to accept", "the journal is not damaged", "hsmctl team status")
+            raise Conflict("nothing to accept", "the journal is not damaged", Command("team status", cluster=None))
         shared.journal.accept(problems, reason)
         return self.verify()
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from hsmctl.aws.errors import translated
 from hsmctl.aws.secret_formats import password_in, with_password
+from hsmctl.base.command import AwsCommand
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind
 from hsmctl.base.text_format import shell_word
@@ -239,11 +240,13 @@ class AwsPassword:
         return self._aws.plane.region
 
     def _labels_fix(self) -> str:
-        secret = f"--region {self._region} --secret-id {shell_word(self._name)}"
+        secret = f"--secret-id {shell_word(self._name)}"
+        describe = AwsCommand(f"secretsmanager describe-secret {secret}", region=self._region)
+        label = "--version-stage LABEL --remove-from-version-id ID"
+        remove = AwsCommand(f"secretsmanager update-secret-version-stage {secret} {label}", region=self._region)
         return (
             "a secret has at most 20 labels. Move to a new secret with user change-password --sink WHERE, or remove a "
-            f"label replaced-TIME that is older than every backup: aws secretsmanager describe-secret {secret}, then "
-            f"aws secretsmanager update-secret-version-stage {secret} --version-stage LABEL --remove-from-version-id ID"
+            "label replaced-TIME that is older than every backup: " + describe + ", then " + remove
         )
 
     def _call(self, operation: str, **request: object) -> Any:  # noqa: ANN401 - boto3's answer

@@ -62,7 +62,7 @@ class Advice(str):
     """A text that knows the commands in it."""
 
     parts: tuple[str, ...] = ()
-    """Its pieces of plain text and its commands; empty if it is one command."""
+    """Its pieces of plain text and its commands; empty if it is one such piece."""
 
     def __add__(self, other: str) -> str:
         return joined("", (self, other))
@@ -186,6 +186,18 @@ class AwsCommand(Advice):
         if self.context is not None:
             return self
         return AwsCommand(self.call, region=self.region, other_account=self.other_account, context=context)
+
+
+class OptionAdvice(Advice):
+    """Advice to add or change an option, and the same for a window, which has fields."""
+
+    in_window: str
+
+    def __new__(cls, text: str, *, in_window: str) -> Self:
+        """Make the advice, whose text is that for the command line."""
+        advice = super().__new__(cls, text)
+        advice.in_window = in_window
+        return advice
 
 
 def parts_of(text: str) -> tuple[str, ...]:

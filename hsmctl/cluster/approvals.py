@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import TYPE_CHECKING
 
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.text_format import counted
 from hsmctl.change.storage import Journal
@@ -93,7 +93,8 @@ class Approvals(Service):
             raise Denied(
                 request.says,
                 f"it needs {counted(needed, 'approval')}",
-                "add --bundle FILE and ask the approvers to sign it",
+                OptionAdvice("add --bundle FILE", in_window="name an approval file in the form")
+                + " and ask the approvers to sign it",
             )
         for _ in range(MAX_TOKENS):
             bundle = self._request_approval(session, request, needed, approvers)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.polling import Wait, until
 from hsmctl.change.operations import Playbook, Runner
@@ -199,7 +199,8 @@ class Backups(Service):
         all_accounts = sorted({*shared_with(self.use(AwsBackups).policy(backup.arn)), *accounts})
         warnings = (
             *self.failures(backup),
-            "to make it appear in the other accounts' lists, run: aws ram promote-resource-share-created-from-policy",
+            "to make it appear in the other accounts' lists, run: "
+            + AwsCommand("ram promote-resource-share-created-from-policy --resource-share-arn ARN"),
         )
         return self._sharing_plan(f"share {backup.backup_id}", backup, all_accounts, warnings)
 

@@ -13,7 +13,7 @@ from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.text_format import counted
 from hsmctl.change.operations import Reader
@@ -218,7 +218,8 @@ def _approved(precondition: Precondition, _: Cluster, console: CliConsole) -> Pr
         problem="the change needs quorum approval",
         holds=not needed or bool(inputs.bundle),
         why=why,
-        fix="add --bundle FILE; approvers sign with: "
+        fix=OptionAdvice("add --bundle FILE", in_window="name an approval file in the form")
+        + "; approvers sign with: "
         + Command("quorum sign", Blank("FILE"), cluster=None, options={"--user": Blank("NAME"), "--key": Blank("KEY")}),
     )
 

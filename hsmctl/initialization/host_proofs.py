@@ -14,7 +14,6 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Service
@@ -144,7 +143,7 @@ class HostProofs(Service):
         admitted = will_admit(sources, prefix, path.names)
         if admitted is None:
             return Proofs(warnings=(f"{unknown}; it allows {', '.join(sources)}",))
-        name = cluster.cluster_id or shell_word(cluster.name)
+        name = cluster.cluster_id or cluster.name
         check = Precondition(
             what=f"the cluster's security group will allow {host}",
             problem=f"the cluster's security group will not allow {host}",

@@ -131,7 +131,7 @@ class KeyChange(Service):
         records = list(self.journal.records())
         disabled = disabled_keys(records, token.identity)
         for key in chosen:
-            disable = DISABLE_INSTEAD
+            disable: str = DISABLE_INSTEAD
             if len(chosen) == 1:
                 disable = Command("key disable", label_naming(key, keys) or uri(key), cluster=SAME_CLUSTER)
             preconditions.append(self._disabled_long_enough(key, name(key), disabled(key), disable, waiver_reason))

@@ -215,7 +215,7 @@ def _modulus_size(key: Key) -> int:
 def _whole(parts: Iterable[bytes], options: CipherOptions, most: int) -> bytes:
     data = at_most(parts, most)
     if len(data) > most:
-        key = "KEY" if options.algorithm == "aes-gcm" else "AES_KEY"
+        key = Blank("KEY" if options.algorithm == "aes-gcm" else "AES_KEY")
         fix = "use aes-cbc or aes-ctr with a MAC, or encrypt the file locally with a data key: " + Command(
             "key data-key generate",
             key,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 from hsmctl.connection import Connection, Service
 from hsmctl.state.local_state import LocalState
@@ -32,7 +33,7 @@ class RefusedLogins(Service):
             raise Conflict(
                 f"user {user}",
                 f"this user has no failed login; users with failed logins: {users or 'none'}",
-                "hsmctl login status",
+                Command("login status", cluster=None),
             )
         if to_reset:
             logins = [

@@ -10,7 +10,7 @@ import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings_hints import ADD_CLIENT, SET_TOKEN_CLUSTER
@@ -125,7 +125,10 @@ class KeyRotation(Service):
         if with_label:
             why = f"{replica.name} has {with_label[0].algorithm} {with_label[0].identity}"
         free = Precondition(
-            what=f"the label {label} is free", holds=not with_label, why=why, fix="choose another --label"
+            what=f"the label {label} is free",
+            holds=not with_label,
+            why=why,
+            fix=OptionAdvice("choose another --label", in_window="choose another label in the form"),
         )
         preconditions = (free, *access.preconditions)
         if disable:
@@ -178,7 +181,7 @@ class KeyRotation(Service):
             problem=f"cannot rename the old key to {old_label}",
             holds=0 < len(encoded) <= LONGEST_LABEL and not is_taken,
             why="the label is in use" if is_taken else f"a label has 1 to {LONGEST_LABEL} bytes",
-            fix="choose another --rename-old",
+            fix=OptionAdvice("choose another --rename-old", in_window="choose another label in the form"),
         )
         if free.holds:
             free = replace(free, why="")

@@ -5,21 +5,11 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, replace
 
+from hsmctl.base.command import OptionAdvice, joined, parts_of
 from hsmctl.change.rules.plan import Plan, Precondition
-from hsmctl.key.rules.change_steps import DISABLE_INSTEAD
 
 CLIENTS_BOX = "Update the client hosts"
 _COMMAND_START = re.compile(r"\b(?:hsmctl|aws|sudo) | --")
-_IN_THE_UI = {
-    "add --update-clients": f'tick "{CLIENTS_BOX}"',
-    "use --update-clients": f'leave "{CLIENTS_BOX}" ticked',
-    "choose another --label": "choose another label in the form",
-    "choose another --rename-old": "choose another label in the form",
-    "ask for fewer with --hsms": "ask for fewer in the form",
-    "add a --subnet": "in the form, add a subnet",
-    "add --bundle FILE": "name an approval file in the form",
-    DISABLE_INSTEAD: "disable the keys",
-}
 _WAIVED_TO = {
     "--now": "skip the wait",
     "--allow-degraded": "allow a degraded HSM",
@@ -74,6 +64,4 @@ class PlanWording:
 
 
 def _with_fields(text: str) -> str:
-    for advice, in_the_ui in _IN_THE_UI.items():
-        text = text.replace(advice, in_the_ui)
-    return text
+    return joined("", (part.in_window if isinstance(part, OptionAdvice) else part for part in parts_of(text)))

@@ -8,6 +8,7 @@ from functools import partial
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.reachability import Reachability
+from hsmctl.screens.state.shell_commands import for_shell
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import UsageError
@@ -41,7 +42,7 @@ def _read(connection: Connection, cluster: Cluster, more: Sequence[str]) -> Reac
     pairs = explain(inquiry).pairs
     links = client_links(inquiry, pairs)
     return Reachability(
-        pairs=pairs,
+        pairs=for_shell(pairs, connection.context, cluster.cluster_id),
         names=names,
         failed_requests=sum(not hole.account for hole in collected.holes),
         links=links,

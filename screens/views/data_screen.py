@@ -14,6 +14,7 @@ from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.command_list import COMMON, FILTER, HELP, LINE, NOUNS, OPEN
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.views.session_app import SessionApp
 from hsmctl.screens.widgets.banner import Banner
 from hsmctl.screens.widgets.glyph import ROLES, Spans
@@ -302,7 +303,7 @@ class DataScreen(Screen[None]):
     def action_copy(self) -> None:
         """Copy the id of the selected item."""
         if self.selected_id:
-            self.app.copy_to_clipboard(self.selected_id)
+            self.app.copy_to_clipboard(self.runnable(self.selected_id))
             self.notify(f"copied {self.selected_id}", markup=False)
 
     def action_detail_down(self) -> None:
@@ -329,3 +330,8 @@ class DataScreen(Screen[None]):
     @on(Table.Opened)
     def _double_clicked(self) -> None:
         self.action_open()
+
+    def runnable(self, text: str) -> str:
+        """Return the text with commands that reach this context and cluster from a shell."""
+        cluster_id = self.cluster.cluster_id if self.cluster else None
+        return for_shell(text, self.session.connection.context, cluster_id)

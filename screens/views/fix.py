@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Mapping
 from functools import partial
@@ -58,7 +57,7 @@ def fix_action(fix: Fix) -> FixAction | None:
     text = fix.command or fix.says
     suggested = parts_of(text)[0]
     if not isinstance(suggested, Command):
-        return _of_hint(text)
+        return FixAction("Copy the command", copied=text) if begins_with_aws(text) else None
     command = OWN_WAYS.get(suggested.verb)
     if command is None:
         return FixAction(fix.title or command_title(suggested), form_line(suggested), text)
@@ -78,15 +77,6 @@ def fix_title(fix: Fix) -> str:
 def form_line(command: Command) -> str:
     """Return the line that opens the command's form. What the command leaves blank is left for the form to ask."""
     return f"{command.verb} {shlex.join(command.known_words)}".strip()
-
-
-def _of_hint(hint: str) -> FixAction | None:
-    """Return the action for a hint that names a command of the UI, or is a command of the AWS CLI."""
-    if match := re.search(r"(?<!\S):([a-z_]+)", hint):
-        return FixAction(capital(match[1].replace("_", " ")), match[1])
-    if begins_with_aws(hint):
-        return FixAction("Copy the command", copied=hint)
-    return None
 
 
 def command_title(command: Command) -> str:
@@ -124,8 +114,9 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
         await runner.perform(command, arguments, suggested=True)
         screen.hsmctl_app.show_client(action.client)
     elif action.copied:
-        screen.app.copy_to_clipboard(action.copied)
-        screen.notify(f"Copied: {action.copied}", title=refusal, markup=False)
+        copied = screen.runnable(action.copied)
+        screen.app.copy_to_clipboard(copied)
+        screen.notify(f"Copied: {copied}", title=refusal, markup=False)
     elif refusal:
         screen.warn(refusal)
     else:

@@ -10,7 +10,7 @@ from hsmctl.screens.state.plan_offer import PlanFix
 from hsmctl.screens.views.fix import command_title, form_line
 from hsmctl.screens.views.unavailable_command import read_line, why_refused
 
-from hsmctl.base.command import Command, commands_in
+from hsmctl.base.command import Command, commands_in, parts_of
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.plan_summary import summarized
 from hsmctl.key.rules.change_steps import DISABLE_INSTEAD, KeyAction, key_of_inputs
@@ -28,7 +28,7 @@ def plan_fixes(plans: Iterable[Plan], screen: DataScreen) -> dict[str, PlanFix]:
 
 def fix_command(hint: str, plan: Plan) -> Command | None:
     """Return the command for the hint of a plan's failed check; None if there is none."""
-    if not hint.endswith(DISABLE_INSTEAD):
+    if DISABLE_INSTEAD not in parts_of(hint):
         return next(iter(commands_in(hint)), None)
     keys = [key_of_inputs(step.inputs) for step in plan.steps if step.action == KeyAction.DELETE_KEY]
     options = {} if plan.cluster_id else {"--on": plan.subject}

@@ -11,6 +11,7 @@ from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import COPY, FILTER, FIX, OPEN, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.fix import fix_title
 from hsmctl.screens.views.own_data import OwnData
@@ -142,7 +143,12 @@ class PostureScreen(ClusterBaseScreen):
                 waived = f": accepted, {observation.waiver}"
             lines += note_lines(("·", TextRole.MUTED), f"{observation.says}{evidence}{waived}", width)
         about = ("Severity", result.severity), ("Source", result.rule.basis), ("About", result.scope)
-        return [*lines, (), *command_lines(_fixes(result), width), *section("Rule", about, width)]
+        return [
+            *lines,
+            (),
+            *command_lines(for_shell(tuple(_fixes(result)), self.session.connection.context), width),
+            *section("Rule", about, width),
+        ]
 
 
 def _fixes(result: PostureResult) -> Iterator[str]:

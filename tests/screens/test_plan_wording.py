@@ -10,6 +10,7 @@ from hsmctl.screens.widgets.plan_text import step_lines
 from support.screens.stage import staged
 from support.world import CLUSTER, World
 
+from hsmctl.base.command import OptionAdvice
 from hsmctl.change.rules.plan import Effect, Precondition, Step
 
 WORDING = PlanWording(CLUSTER, "orders")
@@ -34,7 +35,11 @@ def test_a_cluster_has_its_name_except_in_commands_and_paths(text, shown):
     [
         ("add --now REASON, or wait", "--now", "waive it with a reason, or wait"),
         ("hsmctl cluster scale c --allow-outage REASON", "", "hsmctl cluster scale c --allow-outage REASON"),
-        ("choose another --label", "", "choose another label in the form"),
+        (
+            OptionAdvice("choose another --label", in_window="choose another label in the form"),
+            "",
+            "choose another label in the form",
+        ),
     ],
 )
 def test_advice_names_the_field_and_not_the_option(fix, waiver, shown):

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from hsmctl.base.command import AwsCommand
+from hsmctl.base.command import AwsCommand, OptionAdvice
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.plan import Precondition
@@ -134,7 +134,8 @@ def hsm_quota_check(hsm_count: int, added_hsms: int, quota: Quota) -> Preconditi
         problem="the account's HSM quota is too low",
         holds=hsm_count + added_hsms <= quota.value,
         why=f"{hsm_count} of {quota.value} HSMs are used, {added_hsms} more are needed ({origin})",
-        fix="ask for fewer with --hsms, or request a higher quota: AWS console, Service Quotas, AWS CloudHSM",
+        fix=OptionAdvice("ask for fewer with --hsms", in_window="ask for fewer in the form")
+        + ", or request a higher quota: AWS console, Service Quotas, AWS CloudHSM",
     )
 
 
@@ -146,6 +147,7 @@ def zones_check(subnets: Sequence[ClusterSubnet]) -> Precondition:
         problem="the subnets cover only one AZ",
         holds=len(zones) >= 2,
         why=", ".join(zones),
-        fix="add a --subnet in another AZ (subnets cannot be added later), or --allow-single-az REASON",
+        fix=OptionAdvice("add a --subnet", in_window="in the form, add a subnet")
+        + " in another AZ (subnets cannot be added later), or --allow-single-az REASON",
         waiver="--allow-single-az",
     )

@@ -9,7 +9,6 @@ from collections.abc import Mapping, Sequence
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.operation import Operation
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion
@@ -59,7 +58,7 @@ def old_addresses(cluster: Cluster, operations: Sequence[Operation]) -> Mapping[
 def address_advice(cluster: Cluster, client: ClientState) -> str:
     """Whether a client host needs new addresses; empty if it is no client of this cluster."""
     hsm_addresses = {address for hsm in cluster.active_hsms for address in (hsm.address, hsm.address6) if address}
-    host = shell_word(client.host)
+    host = client.host
     configurations = [component.configuration for component in client.components]
     entries = [configuration.of(cluster.cluster_id) for configuration in configurations if configuration]
     address_sets = [set(entry.addresses) for entry in entries if entry]

@@ -14,6 +14,7 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 from typing import Any, Self
 
+from hsmctl.base.command import OptionAdvice
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
@@ -39,7 +40,7 @@ class KeyAction(StrEnum):
 
 QUARANTINE = timedelta(days=7)
 """How long a key must be disabled before it is deleted; after a week, remaining users should have noticed."""
-DISABLE_INSTEAD = "run the same command with disable instead of delete"
+DISABLE_INSTEAD = OptionAdvice("run the same command with disable instead of delete", in_window="disable the keys")
 """The advice of a plan that deletes several keys which were not disabled."""
 
 

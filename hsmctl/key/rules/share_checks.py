@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
 from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import counted, printable
 from hsmctl.change.rules.inputs import Inputs
@@ -176,7 +176,8 @@ def approval_checks(key: ReportedKey, users: Sequence[HsmUser], bundle: str) -> 
         problem=f"{name} needs {needed} approvals, but no bundle file was given",
         holds=bool(bundle),
         why=bundle or f"its manage quorum is {needed}",
-        fix="add --bundle FILE; approvers sign with: "
+        fix=OptionAdvice("add --bundle FILE", in_window="name an approval file in the form")
+        + "; approvers sign with: "
         + Command(
             "quorum sign", Blank("FILE"), cluster=None, options={"--user": Blank("USER"), "--key": Blank("PRIVATE_KEY")}
         ),

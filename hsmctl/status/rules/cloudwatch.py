@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from hsmctl.aws.metrics import OWN_NAMESPACE
+from hsmctl.base.command import Command
 from hsmctl.base.scale import Level
 from hsmctl.status.rules.key_check import differences, is_unchecked, key_check_age, needs_key_check
 from hsmctl.status.rules.problem import StatusTopic
@@ -53,7 +54,9 @@ def alarm_template(cluster_ids: Sequence[str], topic_arn: str, sync_max_age: flo
     resources = {}
     for cluster_id in cluster_ids:
         for alarm in alarms:
-            advice = f"Run hsmctl status {cluster_id}. If data is missing, hsmctl has stopped publishing."
+            advice = (
+                "Run " + Command("status", cluster=cluster_id) + ". If data is missing, hsmctl has stopped publishing."
+            )
             resources[cluster_id.replace("-", "") + alarm.metric] = {
                 "Type": "AWS::CloudWatch::Alarm",
                 "Properties": {

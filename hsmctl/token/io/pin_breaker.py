@@ -21,10 +21,11 @@ from pathlib import Path
 from urllib.parse import quote, unquote
 
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import Command
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, Denied, LoginBlocked, PinRefused, Unreachable
 from hsmctl.base.private_files import private_folder, set_aside, write_private
-from hsmctl.base.text_format import instant, shell_word
+from hsmctl.base.text_format import instant
 from hsmctl.token.login import Login, RefusedLogin
 from hsmctl.token.rules.replica import Replica
 
@@ -128,7 +129,7 @@ class FileBreaker:
             if refused := self.refused():
                 why = "it is missing or damaged, so hsmctl cannot tell which PINs failed before"
                 raise Conflict(
-                    str(path), why, f"correct the PIN, then run hsmctl login reset {shell_word(refused[0].user)}"
+                    str(path), why, "correct the PIN, then run " + Command("login reset", refused[0].user, cluster=None)
                 )
             if path.exists():
                 set_aside(path)
@@ -144,7 +145,7 @@ class FileBreaker:
                     f"user {known.user}",
                     f"this PIN was rejected at {instant(known.at)} by {known.replica}; hsmctl does not retry it, "
                     "to avoid a lockout",
-                    f"correct the PIN, or allow a retry with hsmctl login reset {shell_word(known.user)}",
+                    "correct the PIN, or allow a retry with " + Command("login reset", known.user, cluster=None),
                 )
 
     def _store_refusal(self, attempt: _Attempt, replica: Replica) -> None:
@@ -265,7 +266,9 @@ def _parse_refused(data: bytes, path: Path) -> tuple[RefusedLogin, ...]:
         return tuple(map(_restored, document["refused"]))
     except (KeyError, TypeError, ValueError) as error:
         raise Conflict(
-            str(path), f"it is damaged, so failed logins are unknown: {reading_fault(error)}", "hsmctl doctor"
+            str(path),
+            f"it is damaged, so failed logins are unknown: {reading_fault(error)}",
+            Command("doctor", cluster=None),
         ) from error
 
 
@@ -275,6 +278,6 @@ def _errors_translated(path: Path) -> Iterator[None]:
     try:
         yield
     except PermissionError as error:
-        raise Denied(str(path), "no permission to read and write it", "hsmctl doctor") from error
+        raise Denied(str(path), "no permission to read and write it", Command("doctor", cluster=None)) from error
     except OSError as error:
-        raise Unreachable(str(path), error.strerror or str(error), "hsmctl doctor") from error
+        raise Unreachable(str(path), error.strerror or str(error), Command("doctor", cluster=None)) from error

@@ -7,7 +7,6 @@ from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.base.command import Command
-from hsmctl.base.text_format import shell_word
 from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, MissedChange, gaps, missed
 from hsmctl.cluster.rules.count_gaps import FRESH, odd_ones
 from hsmctl.host.rules.user import HsmUser, Role, Trouble
@@ -180,7 +179,7 @@ def _locks(user: HsmUser, logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[s
 
 
 def _repairs(user: HsmUser, cluster_id: str) -> Iterator[NextStep]:
-    name = shell_word(user.name)
+    name = user.name
     troubles = set(user.troubles)
     repair = Command("user repair", name, cluster=cluster_id)
     if Trouble.ROLE in troubles:
