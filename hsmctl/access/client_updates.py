@@ -15,7 +15,7 @@ from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_setup import CertificatePaths, ClientSetups, address_step, set_certificate
 from hsmctl.access.recheck import Rechecks
 from hsmctl.aws.cluster import Cluster, Hsm, usual_address
-from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice
 from hsmctl.base.errors import HsmctlError, Partial
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
@@ -501,13 +501,19 @@ def _leaving_alone(plan: Plan, cluster: Cluster, hosts: _Hosts) -> Plan:
 
 
 def _advice(names: Sequence[str], cluster: Cluster) -> str:
-    return "add --update-clients, or run afterwards: " + _configure_command(names, cluster)
+    return (
+        OptionAdvice("add --update-clients", in_window='tick "Update the client hosts"')
+        + ", or run afterwards: "
+        + _configure_command(names, cluster)
+    )
 
 
 def _parking_warnings(hosts: _Hosts) -> Iterator[str]:
     if hosts.serving:
         names = ", ".join(hosts.serving)
-        yield f"the old addresses stay on {names}; to update them when you add HSMs again, use --update-clients"
+        yield f"the old addresses stay on {names}; to update them when you add HSMs again, " + OptionAdvice(
+            "use --update-clients", in_window='leave "Update the client hosts" ticked'
+        )
 
 
 def _skipped_warnings(cluster: Cluster, hosts: _Hosts) -> Iterator[str]:

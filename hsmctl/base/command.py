@@ -70,6 +70,9 @@ class Advice(str):
     def __radd__(self, other: str) -> str:
         return joined("", (other, self))
 
+    def __str__(self) -> str:
+        return self
+
     def __deepcopy__(self, _: object) -> Self:
         return self
 

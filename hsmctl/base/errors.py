@@ -49,7 +49,7 @@ class HsmctlError(Exception):
     exit_code = ExitCode.UNKNOWN
 
     def __init__(self, what: str, why: str = "", hint: str = "") -> None:
-        super().__init__(f"{what}: {why}" if why else what)
+        super().__init__(what + ": " + why if why else what)
         self.what = what
         self.why = why
         self.hint = hint

@@ -264,7 +264,7 @@ class _Narrator:
                 elif text != self._text or elapsed - self._shown_at >= _REPEATED_AFTER:
                     self._text = text
                     self._shown_at = elapsed
-                    self._say(f"    {text}{_duration_note(elapsed, usual)}")
+                    self._say("    " + text + _duration_note(elapsed, usual))
             case StepDone() | OperationFinished():
                 return
             case _:

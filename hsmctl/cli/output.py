@@ -203,11 +203,11 @@ class Output:
         """Write the danger to standard error, once, before the last words of a command that did not finish."""
         if self.risk and not self._has_said_risk:
             self._has_said_risk = True
-            self.say(f"hsmctl: {self.risk}")
+            self.say("hsmctl: " + self.risk)
 
     def error(self, error: HsmctlError, code: int, *, lab: bool = False) -> int:
         """Write the error in the chosen format; returns the exit code."""
-        message = str(error)
+        message = self.runnable(str(error))
         hint = self.runnable(error.hint)
         if self.risk:
             message = f"{self.risk}. {message}"
@@ -221,7 +221,7 @@ class Output:
             self.stderr.write(json.dumps({"error": fields}) + "\n")
             return code
         self.say_risk()
-        self.say(clipped(f"hsmctl: {error}"))
+        self.say(clipped(f"hsmctl: {self.runnable(str(error))}"))
         if hint:
             self._say_hint(hint)
         return code

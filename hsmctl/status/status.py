@@ -250,7 +250,7 @@ class StatusChecks(Service):
         try:
             return read_certificates(path)
         except OSError as error:
-            raise Unreachable(str(path), error.strerror or str(error), "hsmctl config check") from error
+            raise Unreachable(str(path), error.strerror or str(error), Command("config check", cluster=None)) from error
 
 
 def _operations_of(cluster_id: str, journal: Outcome[_Journal]) -> Outcome[Sequence[str]]:

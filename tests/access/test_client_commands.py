@@ -37,7 +37,7 @@ def test_hosts_that_are_set_up_for_the_cluster() -> None:
         ExitCode.OK,
         [
             f"✓ 2 clients configured for {CLUSTER}",
-            "no sync check in the last 24 h (run hsmctl sync check)",
+            f"no sync check in the last 24 h (run hsmctl sync check {CLUSTER})",
         ],
     )
     wide = hsmctl(world(), "client", "check", "app1", "-o", "wide").out
@@ -57,7 +57,8 @@ def test_addresses_of_another_time(addresses: tuple[str, ...], says: str, code: 
     made.clients.hosts["app1"] = addresses
     ran = hsmctl(made, "client", "check")
     assert (ran.code, says in ran.out) == (code, True)
-    assert "   next: hsmctl client configure app1\nto fix all of these: hsmctl client fix app1" in ran.out
+    assert f"   next: hsmctl client configure app1 --cluster {CLUSTER}\n" in ran.out
+    assert f"\nto fix all of these: hsmctl client fix app1 --cluster {CLUSTER}\n" in ran.out
 
 
 def test_the_fixes_name_the_cluster_that_was_named() -> None:
@@ -92,7 +93,7 @@ def test_the_client_is_tried() -> None:
     made.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli", "HSM is disconnected")
     ran = hsmctl(made, "client", "check", "app1")
     assert (ran.code, "cannot connect: HSM is disconnected" in ran.out) == (ExitCode.NO, True)
-    assert "   next: hsmctl net probe --client app1" in ran.out
+    assert f"   next: hsmctl net probe {CLUSTER} --client app1" in ran.out
     assert f"net probe {CLUSTER} --client app1" in hsmctl(made, "client", "check", "app1", "--cluster", CLUSTER).out
     made.clients.mode = 0o666
     assert "   next: fix the other errors of cli first" in hsmctl(made, "client", "check", "app1").out

@@ -72,7 +72,7 @@ def test_the_password_is_in_no_journal_and_no_output(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("trouble", "hint"),
     [
-        ("disconnected", "hsmctl net probe --client app1"),
+        ("disconnected", f"hsmctl net probe {CLUSTER} --client app1"),
         ("stale", "hsmctl client configure app1"),
         ("joining", f"wait: hsmctl hsm list {CLUSTER}"),
     ],

@@ -131,12 +131,12 @@ def test_show_takes_a_pair_whose_halves_share_a_label_as_one_key(world: TokenWor
 
 def test_a_hint_keeps_the_options_that_chose_the_context(world: TokenWorld) -> None:
     world.key("show nobody --on alpha", ExitCode.CONFLICT, "hint: hsmctl key list")
-    world.key("show nobody --on alpha --region eu-west-1", ExitCode.CONFLICT, "hsmctl --region eu-west-1 key list")
+    world.key("show nobody --on alpha --region eu-west-1", ExitCode.CONFLICT, "key list --on alpha --region eu-west-1")
 
 
 def test_a_rotated_key_keeps_type_size_and_uses(world: TokenWorld) -> None:
     before = attributes(world, "pkcs11:object=ec;type=private")
-    assert "hsmctl key disable ec\n" in world.ok("key", "rotate", "ec", "--label", "ec-next").err
+    assert "hsmctl key disable ec --on alpha\n" in world.ok("key", "rotate", "ec", "--label", "ec-next").err
     made = world.ok("key", "find", "ec-next", "-o", "json").document["data"]["keys"]
     assert {(row["object_class"], row["algorithm"]) for row in made} == {
         ("private-key", "EC P-256"),

@@ -86,5 +86,5 @@ def test_a_copy_loses_the_uses_that_its_type_cannot_have():
 
 def test_the_advice_of_generate_keeps_the_context_and_the_cluster():
     words = ("key", "generate", "x25519", CLUSTER, "--label", "k", "--region", "eu-central-1")
-    hint = f"hint: hsmctl --region eu-central-1 key generate --cluster {CLUSTER} EC --for agree --label NAME\n"
+    hint = f"hint: hsmctl key generate EC --for agree --label NAME --cluster {CLUSTER} --region eu-central-1\n"
     assert hint in hsmctl(World(), *words).err

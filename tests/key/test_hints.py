@@ -75,6 +75,6 @@ def test_a_hint_runs_as_printed(world, line, code):
 
 def test_a_hint_keeps_the_context(world):
     assert (
-        "hint: hsmctl --region eu-west-1 key list --on beta\n"
+        "hint: hsmctl key list --on beta --region eu-west-1\n"
         in world.key("export missing --on beta --region eu-west-1", ExitCode.CONFLICT).err
     )
