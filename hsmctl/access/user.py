@@ -458,9 +458,7 @@ def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequ
         return _password_steps(access, user)[:-1]  # the caller adds the check
     if not user.troubles:
         raise Conflict(f"user {user.name}", "it does not need a repair", Command("user list", cluster=SAME_CLUSTER))
-    raise Conflict(
-        f"user {user.name}", user.problems, Command(user.troubles[0].repair, user.name, cluster=SAME_CLUSTER)
-    )
+    raise Conflict(f"user {user.name}", user.problems, user.troubles[0].repair(user.name))
 
 
 def _password_steps(access: AdminAccess, user: HsmUser) -> tuple[Step, ...]:

@@ -263,8 +263,9 @@ class UserScreen(ClusterBaseScreen):
         if user is None or user.healthy or user.troubles[0] is Trouble.UNKNOWN:
             return super().selected_fix
         trouble = user.troubles[0]
-        repair = "user unlock" if trouble is Trouble.LOCKED else trouble.repair
-        return Fix(command=Command(repair, user.name, cluster=SAME_CLUSTER))
+        if trouble is Trouble.LOCKED:
+            return Fix(command=Command("user unlock", user.name, cluster=SAME_CLUSTER))
+        return Fix(command=trouble.repair(user.name))
 
     @property
     def selected_id(self) -> str | None:

@@ -15,6 +15,7 @@ from support.world import CLUSTER, HSMS, FakeClock, World
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.aws.key_store import KeyStore
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, ExitCode
 
 END = CLUSTER[-6:]
@@ -235,7 +236,9 @@ def test_the_user_of_kms_is_left_alone_until_its_key_store_is_disconnected(state
 
 def test_the_user_of_kms_is_left_alone_if_key_stores_cannot_be_read(tmp_path: Path) -> None:
     world = World()
-    world.estate.stores_error = Denied("kms:DescribeCustomKeyStores", "IAM does not allow it", "hsmctl iam policy")
+    world.estate.stores_error = Denied(
+        "kms:DescribeCustomKeyStores", "IAM does not allow it", Command("iam policy", cluster=None)
+    )
     ran = hsmctl(world, "user", "create", "kmsuser", "--role", "crypto-user", folder=tmp_path)
     assert (ran.code, held(world, "kmsuser")) == (ExitCode.CONFLICT, [])
     assert "(could not list the key stores)" in ran.err

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from support.command_run import hsmctl
-from support.world import HSMS, World
+from support.world import CLUSTER, HSMS, World
 
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 

@@ -17,6 +17,7 @@ from hsmctl.base.command import (
     in_context,
 )
 from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.stored_commands import stored_commands
 
 PROD = ShellContext(
     options={"--context": "prod"},
@@ -71,3 +72,19 @@ def test_the_listed_verbs_take_the_cluster_as_their_first_argument():
     for verb in CLUSTER_AS_ARGUMENT:
         values = parse_words([*verb.split(), "orders"]).values
         assert values in ({"cluster": "orders"}, {"clusters": ("orders",)}), verb
+
+
+@pytest.mark.parametrize(
+    ("stored", "written"),
+    [
+        ("hsmctl sync hold set c --reason 'a, b or c'", "hsmctl sync hold set c --reason 'a, b or c' --context prod"),
+        ("hsmctl user repair --cluster c -- -x", "hsmctl user repair --cluster c --context prod -- -x"),
+        (
+            "hsmctl mtls enforce or hsmctl mtls release",
+            "hsmctl mtls enforce --context prod or hsmctl mtls release --context prod",
+        ),
+        ("hsmctl hsm list, then wait", "hsmctl hsm list, then wait"),
+    ],
+)
+def test_a_stored_command_gets_the_context_of_its_reader(stored, written):
+    assert in_context(stored_commands(stored), PROD) == written

@@ -10,6 +10,7 @@ from support.command_run import hsmctl
 from support.hostile_labels import hostile
 from support.world import CLUSTER, HSMS, World
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.token.rules.key import KeyKind, KeySpec
@@ -54,7 +55,9 @@ def test_every_rule_is_kept_only_if_every_rule_was_checked() -> None:
 
 def test_an_unjudged_rule_has_a_reason_and_is_not_ok() -> None:
     world = judged()
-    world.consoles.cluster.down = {"app1": Unreachable("app1", "no route to host", "hsmctl client list")}
+    world.consoles.cluster.down = {
+        "app1": Unreachable("app1", "no route to host", Command("client list", cluster=None))
+    }
     ran = hsmctl(world, "key", "lint", "--rule", "KY-01", "--rule", "KY-09")
     assert ran.code == ExitCode.PARTIAL
     assert ran.out.splitlines() == [

@@ -11,6 +11,7 @@ from support.world import CLUSTER, HSMS, NOW
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Certificates
 from hsmctl.aws.key_store import KEY_STORE_ERRORS
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
@@ -99,7 +100,7 @@ def test_a_private_key_in_the_file_of_the_ca_is_not_sent(world):
 
 def test_without_a_client_host_the_user_is_unknown_and_its_password_can_be_typed(world):
     world.change_user(password=KNOWN_PASSWORD)
-    world.consoles.cluster.down["app1"] = Unreachable("app1", "no answer", "hsmctl net probe")
+    world.consoles.cluster.down["app1"] = Unreachable("app1", "no answer", Command("net probe", cluster=SAME_CLUSTER))
     assert "? cannot check that" in world.run("kms store preflight", 6).out
     assert "--ask-password" in world.run("kms store create orders", 5).err
     world.run("kms store create orders --ask-password")

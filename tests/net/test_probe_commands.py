@@ -122,7 +122,7 @@ def test_static_verdict_and_probe_are_compared_and_contradictions_marked(tmp_pat
     assert "×  app1    hsm-1  2223  timed out" in table.out
     assert "?  app1    hsm-3  2223  open, TLS server  2.0 ms  3.0 ms  blocked ▲" in table.out
     assert "▲ Unexpected: app1 to hsm-3 tcp/2223: connected. The configuration predicts" in table.out
-    assert "hsmctl net collect (TGW_AZ_NOT_ATTACHED)" in " ".join(table.out.split())
+    assert "hsmctl net collect --out FILE (TGW_AZ_NOT_ATTACHED)" in " ".join(table.out.split())
     monitored = net(world, tmp_path, "probe", "-o", "nagios", clients=(APP1,)).out
     assert "app1 to hsm-3 tcp/2223 open, TLS server TGW_AZ_NOT_ATTACHED" in monitored
 

@@ -12,6 +12,7 @@ from py_ocsf_models.objects.cloud import Cloud
 from support.command_run import Ran, hsmctl
 from support.world import CLUSTER, World, lab_context
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.posture.posture import PostureChecks
 from hsmctl.posture.rules.identity import PolicyStatement
@@ -43,7 +44,9 @@ def test_a_broken_rule_says_what_why_and_the_next_step() -> None:
 
 def test_what_iam_does_not_allow_is_unknown() -> None:
     here = World()
-    here.account.iam_error = Denied("iam:GetAccountSummary denied", "no policy", "hsmctl iam policy auditor")
+    here.account.iam_error = Denied(
+        "iam:GetAccountSummary denied", "no policy", Command("iam policy", "auditor", cluster=None)
+    )
     ran = check(here)
     assert ran.code == ExitCode.PARTIAL
     assert "? IA-01 unknown: the root user should have MFA and no access keys" in ran.out

@@ -5,6 +5,7 @@ from __future__ import annotations
 from support.screens.stage import opened
 from support.world import World
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied
 from hsmctl.posture.rules.identity import PolicyStatement
 
@@ -21,7 +22,9 @@ async def test_broken_rules_are_first_with_why_and_the_next_step() -> None:
 
 async def test_what_could_not_be_read_is_unknown() -> None:
     world = World()
-    world.account.iam_error = Denied("iam:GetAccountSummary denied", "no policy", "hsmctl iam policy auditor")
+    world.account.iam_error = Denied(
+        "iam:GetAccountSummary denied", "no policy", Command("iam policy", "auditor", cluster=None)
+    )
     async with opened(world, size=(140, 50)) as stage:
         await stage.press("A")
         await stage.press("slash", *"IA-01", "enter")

@@ -11,6 +11,7 @@ from support.screens.stage import NEVER
 from support.world import HSMS, World
 from textual.pilot import Pilot
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, Unreachable
 
 SIZES = [pytest.param((80, 24), id="80x24"), pytest.param((120, 40), id="120x40")]
@@ -38,7 +39,7 @@ def empty() -> World:
 def denied() -> World:
     """AWS refuses the request."""
     world = World()
-    world.plane.error = Denied("DescribeClusters", "not allowed for user/ops", "hsmctl doctor")
+    world.plane.error = Denied("DescribeClusters", "not allowed for user/ops", Command("doctor", cluster=None))
     return world
 
 

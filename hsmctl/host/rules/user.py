@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.marks import Mark
 
@@ -99,14 +99,13 @@ class Trouble(StrEnum):
         """What people read."""
         return _WORDS.get(self, self.value)
 
-    @property
-    def repair(self) -> str:
-        """The command that repairs it, without the user's name. Approvers must register themselves."""
+    def repair(self, name: str) -> Command:
+        """The command that repairs it for this user. Approvers must register themselves."""
         if self is Trouble.QUORUM:
-            return "quorum register"
+            return Command("quorum register", name, cluster=SAME_CLUSTER, options={"--key": Blank("FILE")})
         if self is Trouble.UNKNOWN:
-            return "user list"
-        return "user repair"
+            return Command("user list", cluster=SAME_CLUSTER)
+        return Command("user repair", name, cluster=SAME_CLUSTER)
 
 
 def troubles_mark(troubles: Sequence[str]) -> Mark:

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from hashlib import sha256
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinRefused, Unreachable
 from hsmctl.base.secret import Secret
 from hsmctl.host.approval import Approval, SigningKey
@@ -303,7 +304,11 @@ class MemoryConsole:
 
     def activate(self, password: Secret) -> None:
         if all(user.role != "unactivated-admin" for user in self.users()):
-            raise Conflict(f"{self._cluster_id} is already activated", "its admin has a password", "hsmctl user list")
+            raise Conflict(
+                f"{self._cluster_id} is already activated",
+                "its admin has a password",
+                Command("user list", cluster=SAME_CLUSTER),
+            )
         self._cluster.each(lambda users: users.update(admin=Stored("admin", password.reveal())))
 
     @contextmanager
@@ -317,7 +322,11 @@ class MemoryConsole:
             held = self._cluster.users[hsm]
             if held[login.user].password != login.password.reveal():
                 held[login.user] = replace(held[login.user], failures=held[login.user].failures + 1)
-                raise PinRefused(f"user {login.user}", "the cluster rejected the password", "hsmctl user list")
+                raise PinRefused(
+                    f"user {login.user}",
+                    "the cluster rejected the password",
+                    Command("user list", cluster=SAME_CLUSTER),
+                )
         yield MemorySession(self._cluster, login.user)
         self._cluster.tokens = {k: v for k, v in self._cluster.tokens.items() if v[0] != login.user}
 

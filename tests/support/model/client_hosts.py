@@ -6,6 +6,7 @@ from contextlib import contextmanager
 
 from support.host.memory_clients import MemoryCluster, MemoryConsole, MemorySession
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Denied, PinRefused, Unreachable
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role, check_may_log_in, find
@@ -63,7 +64,11 @@ class _Console(MemoryConsole):
         with self.hosts.breaker.gate(Replica(name=self.host, cluster_id=self.true.cluster_id), login, float("inf")):
             if any(users[login.user].password != login.password.reveal() for users in self.view.users.values()):
                 self.hosts.refusals.append((self.true.cluster_id, login.user))
-                raise PinRefused(f"user {login.user}", "the cluster rejected the password", "hsmctl user list")
+                raise PinRefused(
+                    f"user {login.user}",
+                    "the cluster rejected the password",
+                    Command("user list", cluster=SAME_CLUSTER),
+                )
         self.hosts.cloud.timeline.sleep(_LOGIN_SECONDS)
         return _Session(self, login.user)
 
@@ -119,7 +124,9 @@ class _IsolatedCli:
         if not self._hosts.reads_each_hsm:
             raise Denied(f"{self._true.host} does not allow Linux namespaces", "unshare failed")
         if name and name not in self._true.reached:
-            raise Unreachable("cloudhsm-cli", f"it did not connect to {address}", "hsmctl net probe")
+            raise Unreachable(
+                "cloudhsm-cli", f"it did not connect to {address}", Command("net probe", cluster=SAME_CLUSTER)
+            )
         yield _ReadingSession(_Console(self._hosts, self._true, [name] if name else self._true.reached))
 
 

@@ -6,15 +6,13 @@ read with a default.
 
 from __future__ import annotations
 
-import re
-import shlex
 from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
-from hsmctl.base.command import CLUSTER_AS_ARGUMENT, SAME_CLUSTER, Blank, Command, OptionValue, joined, option_values
 from hsmctl.base.evidence import Grade
 from hsmctl.base.json_encoding import encoded
+from hsmctl.base.stored_commands import stored_commands
 from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.host.rules.user import Trouble
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -31,7 +29,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 
 _TROUBLES = {trouble.lower(): trouble for trouble in Trouble}
 """They are stored in small letters, like every word of an enumeration."""
-_BLANKS = ("FILE", "KEY", "NAME", "NUMBER", "REASON", "TEXT")
 
 
 def to_details(finding: CoverageFinding) -> object:
@@ -75,7 +72,7 @@ def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
             severity=EvidenceSeverity(details["severity"]),
             source=EvidenceLevel(details["source"]),
             grade=Grade(details["grade"]),
-            repair=_commands(details["repair"]),
+            repair=stored_commands(details["repair"]),
             headline=details["headline"],
             cause=details["cause"],
             troubles=_troubles(details),
@@ -130,36 +127,6 @@ def _step(details: Mapping[str, Any], user: str) -> NextStep:
         action=StepAction(details["action"]),
         title=details["title"],
         says=details["says"],
-        command=_commands(details["command"]),
+        command=stored_commands(details["command"]),
         done=details["done"],
     )
-
-
-def _commands(stored: str) -> str:
-    """The format stores a command, or a choice of commands, as its line for a shell."""
-    if not re.match("hsmctl ", stored) or "$'" in stored:  # shlex cannot read that kind of quotes
-        return stored
-    return joined(" or ", map(_command, re.split(" or (?=hsmctl [^']*$)", stored)))
-
-
-def _command(line: str) -> Command:
-    words = [Blank(word) if word in _BLANKS else word for word in shlex.split(line)[1:]]
-    verb_length = 3 if words[:2] == ["sync", "hold"] else 2
-    verb = " ".join(words[:verb_length])
-    rest = words[verb_length:]
-    arguments: list[str] = []
-    options: dict[str, OptionValue] = {}
-    while rest and (word := rest.pop(0)) != "--":
-        if not word.startswith("--"):
-            arguments.append(word)
-        elif rest and not rest[0].startswith("--"):
-            options[word] = (*option_values(options.get(word, ())), rest.pop(0))
-        else:
-            options[word] = True
-    arguments += rest
-    cluster = next(iter(option_values(options.pop("--cluster", ()))), SAME_CLUSTER)
-    if verb in CLUSTER_AS_ARGUMENT and arguments:
-        cluster = arguments.pop(0)
-    if verb.startswith(("operation ", "iam ", "login ")):
-        return Command(verb, *arguments, cluster=None, options=options)
-    return Command(verb, *arguments, cluster=cluster, options=options)
