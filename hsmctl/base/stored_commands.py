@@ -38,6 +38,6 @@ def _command(line: str) -> Command:
     cluster = next(iter(option_values(options.pop("--cluster", ()))), SAME_CLUSTER)
     if verb in CLUSTER_AS_ARGUMENT and arguments:
         cluster = arguments.pop(0)
-    if verb.startswith(("operation ", "iam ", "config ", "cluster list", "login ")):
+    if verb.startswith(("operation ", "iam ", "config ", "cluster list", "login ")) or "--backup" in options:
         return Command(verb, *arguments, cluster=None, options=options)
     return Command(verb, *arguments, cluster=cluster, options=options)

@@ -382,7 +382,7 @@ def _begun(step: Step, temporary: str, now: datetime) -> DrillResult:
         manifest=compared.manifest,
         manifest_sha256=compared.sha256,
         at=now,
-        fix=Command("backup drill", cluster=SAME_CLUSTER, options={"--backup": older})
+        fix=Command("backup drill", cluster=None, options={"--backup": older})
         if older
         else "repeat the drill after the next backup",
     )

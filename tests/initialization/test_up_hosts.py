@@ -262,7 +262,7 @@ def restore_with_a_newer_password(region: Region):
 def test_a_restore_with_a_refused_password_is_finished_and_its_advice_works(original: Region) -> None:
     ran = restore_with_a_newer_password(original)
     (name,) = original.plane.held
-    change = f"user change-password app --cluster {name} --sink secretsmanager:NAME"
+    change = f"user change-password app --sink secretsmanager:NAME --cluster {name}"
     assert (ran.code, f"hsmctl {change}" in ran.err) == (6, True), ran.err
     assert ran.out.startswith("▲ orders")
     changed = original.run(*change.split())
@@ -352,10 +352,12 @@ def test_a_plan_says_how_to_keep_the_hosts_of_another_cluster_out_of_its_status(
 def test_advice_in_plans_and_results_names_the_chosen_context(original: Region) -> None:
     original.outside[GroupLeftovers] = SimpleNamespace(naming=lambda _: [])
     (original.folder / "config.toml").write_text("[context.prod]\n")
-    assert "hsmctl --context prod client fix app1" in original.run("-c", "prod", *RESTORE, "--dry-run").out
+    assert (
+        "hsmctl client fix app1 --cluster copy --context prod" in original.run("-c", "prod", *RESTORE, "--dry-run").out
+    )
     name = original.park()
     ran = original.run("-c", "prod", "cluster", "delete", name, "--confirm", name[-6:])
-    assert "hsmctl --context prod client configure app1" in ran.out
+    assert "hsmctl client configure app1 --cluster OTHER --context prod" in ran.out
 
 
 def test_a_host_with_several_clusters_is_never_switched(region: Region) -> None:

@@ -114,7 +114,7 @@ def test_clusters_are_compared_in_what_they_are_too() -> None:
 def test_the_command_that_releases_a_hold_names_the_chosen_context(tmp_path: Path) -> None:
     (tmp_path / "config.toml").write_text("[context.prod]\n")
     put = hsmctl(World(), "-c", "prod", "sync", "hold", "set", CLUSTER, "--reason", "sole copy", folder=tmp_path)
-    assert f"hsmctl --context prod sync hold release {CLUSTER}" in put.out
+    assert f"hsmctl sync hold release {CLUSTER} --reason TEXT --context prod" in put.out
 
 
 def test_a_hold_is_set_listed_and_released_with_reasons_and_journaled(tmp_path: Path) -> None:

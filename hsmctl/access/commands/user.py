@@ -10,7 +10,7 @@ import click
 from hsmctl.access.commands.quorum import KEY, client_option
 from hsmctl.access.passwords import SINK_HELP
 from hsmctl.access.user import UserAccounts, Users
-from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.command import Command
 from hsmctl.cli.admin_options import AdminOptions, through
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME
@@ -271,7 +271,7 @@ def _lines(user_list: UserList, page: Page) -> Iterator[str]:
 def _repair(row: UserRow) -> Command | None:
     if not row.troubles or row.troubles[0] == Trouble.UNKNOWN:
         return None
-    return Command(Trouble(row.troubles[0]).repair, row.name, cluster=SAME_CLUSTER)
+    return Trouble(row.troubles[0]).repair(row.name)
 
 
 LIST: View[UserList] = View(

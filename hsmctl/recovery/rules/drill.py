@@ -12,6 +12,7 @@ from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Level, Scale
+from hsmctl.base.stored_commands import stored_commands
 from hsmctl.base.text_format import age, counted
 from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.cluster.rules.past_drills import RECORD
@@ -133,6 +134,7 @@ def _stored(fields: Mapping[str, Any]) -> DrillResult:
     found = (BackupDifference(**each | {"mismatch": Mismatch(each["mismatch"])}) for each in fields["differences"])
     typed: dict[str, Any] = {name: datetime.fromisoformat(fields[name]) for name in ("at", "backup_at")}
     typed |= {"verdict": DrillVerdict(fields["verdict"]), "differences": tuple(found), "notes": tuple(fields["notes"])}
+    typed["fix"] = stored_commands(fields.get("fix", ""))
     return DrillResult(**{**fields, **typed})
 
 
