@@ -14,7 +14,7 @@ from typing import Any
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Unreachable
-from hsmctl.state.bucket_access import BucketAccess
+from hsmctl.state.bucket_access import BucketAccess, BucketFailed
 from hsmctl.state.io.s3_bucket import BucketObject
 from hsmctl.state.io.state_copy import StateCopy
 from hsmctl.state.rules.chain import (
@@ -75,7 +75,11 @@ class EntryLog:
         with self._lock:
             if self._pulls_done <= asked:
                 self._pulls_begun += 1
-                self._read_new()
+                try:
+                    self._read_new()
+                except BucketFailed:
+                    self._follow_copy()
+                    raise
                 self._pulls_done = self._pulls_begun
             if problems := self._chain.problems:
                 raise self._damaged(problems[min(problems)])
@@ -125,6 +129,11 @@ class EntryLog:
             last = entry_key(self._loaded.last)
             self._last_version = self._copy.versions(last).get(last, "")
         return self._loaded
+
+    def _follow_copy(self) -> None:
+        """Take in what other processes of this machine have read or written; damage that was seen is not forgotten."""
+        if not self._chain.problems and self._copy.versions(entry_key(self._chain.last + 1)):
+            self._loaded = None
 
     def _put(self, entry: SharedEntry) -> bool:
         key = entry_key(self._chain.last + 1)

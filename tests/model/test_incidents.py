@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from support.model import events
+from support.model.cloud import Mishaps
 from support.model.monitors import read_status
 from support.model.walk import Scene, Setting, walking
 
@@ -65,3 +66,12 @@ def test_the_keys_of_other_owners_are_checked_if_the_first_owner_is_gone(scene):
     ran = scene.run("sync check orders")
     assert "kek-1" in ran.out
     assert "no user cu_ops" in ran.out
+
+
+def test_without_s3_an_open_ui_shows_what_a_command_of_its_machine_left():
+    with walking(Setting(shares_state=True)) as walk:
+        scene = Scene(walk)
+        assert not scene.machine.ui_problems()
+        scene.run("hsm add orders", Mishaps(lost=True))
+        events.stop_s3(scene)
+        assert "interrupted" in {problem.cause for problem in scene.machine.ui_problems()}
