@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass, field, replace
 from functools import partial
 from random import Random
@@ -59,6 +60,7 @@ class Cloud(FakePlane):
         """Called with the cluster and the HSM whenever hsmctl asks for a deletion."""
         self.backup_list = ()
         self._number = 0
+        self._deletions = Counter()
         for name, cluster_id, size in (("orders", "cluster-a2b3c4d5e6f", 3), ("billing", "cluster-g2h3i4j5k6l", 2)):
             hsms = tuple(self._new_hsm(zone, HsmState.ACTIVE) for zone in ZONES[:size])
             self.held[cluster_id] = replace(three_hsms(), cluster_id=cluster_id, hsms=hsms, tags={"Name": name})
@@ -88,7 +90,8 @@ class Cloud(FakePlane):
         new_hsm = self._new_hsm(zone, HsmState.CREATE_IN_PROGRESS, address)
 
         def accept():
-            self.purchases.append(step)
+            # If somebody deletes an HSM of the zone, the one that was bought looks like its replacement by AWS.
+            self.purchases.append((step, self._deletions[cluster_id, zone]))
             self._start_creation(cluster_id, new_hsm)
 
         self._send(accept)
@@ -132,6 +135,7 @@ class Cloud(FakePlane):
         self._start_creation(cluster_id, self._new_hsm(zone, HsmState.CREATE_IN_PROGRESS))
 
     def start_deletion(self, cluster_id, hsm_id):
+        self._deletions[cluster_id, self._zone(cluster_id, hsm_id)] += 1
         self.set_state(cluster_id, hsm_id, HsmState.DELETE_IN_PROGRESS)
         self.true[cluster_id].leave(hsm_id)
         self.timeline.later(100, partial(self._unlist, cluster_id, hsm_id))
@@ -139,8 +143,7 @@ class Cloud(FakePlane):
 
     def replace_hsm(self, cluster_id, hsm_id):
         """Replace an HSM by one with another id and address, as CloudHSM can."""
-        (zone,) = (member.zone for member in self.held[cluster_id].hsms if member.hsm_id == hsm_id)
-        new_hsm = self._new_hsm(zone, HsmState.ACTIVE)
+        new_hsm = self._new_hsm(self._zone(cluster_id, hsm_id), HsmState.ACTIVE)
         self._unlist(cluster_id, hsm_id)
         self.true[cluster_id].leave(hsm_id)
         self._list(cluster_id, new_hsm)
@@ -150,6 +153,9 @@ class Cloud(FakePlane):
         cluster = self.held[cluster_id]
         hsms = [replace(old, state=state, message=message) if old.hsm_id == hsm_id else old for old in cluster.hsms]
         self.held[cluster_id] = replace(cluster, hsms=tuple(hsms))
+
+    def _zone(self, cluster_id, hsm_id):
+        return next(member.zone for member in self.held[cluster_id].hsms if member.hsm_id == hsm_id)
 
     def _read(self):
         self.call()

@@ -1,0 +1,17 @@
+"""A short run of the model: random faults, checks, changes and time, judged by what the HSMs really hold."""
+
+from __future__ import annotations
+
+from support.model.walk import ACTIONS, SITUATIONS, judge_walks
+
+SEEDS = (217, 227, 259, 260, 266, 291, 313, 324)
+"""Between them they take every kind of step, and reach each situation twice. Other weights need other seeds."""
+
+
+def test_no_walk_breaks_a_promise():
+    situations = judge_walks(SEEDS, monitors_every=40)
+    assert [name for name in (*SITUATIONS, *ACTIONS) if not situations[name]] == []
+
+
+def test_all_monitors_of_a_team_agree_after_every_step():
+    assert judge_walks([7])["two machines showed a problem"]
