@@ -96,6 +96,8 @@ async def test_what_cannot_be_undone_takes_the_reason_and_the_end_of_the_id(tmp_
 
 async def test_a_possible_last_copy_asks_for_a_reason_of_its_own(tmp_path: Path) -> None:
     world = World()
+    for users in world.consoles.cluster.users.values():
+        users["bob"] = users["crypto_user"]
     keep(world, said("keys", "bob", "Key db-kek is missing"))
     async with staged(world.hsmctl(folder=tmp_path), (100, 40)) as stage:
         await stage.press("2")
