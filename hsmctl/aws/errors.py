@@ -176,7 +176,9 @@ def refusal(action: str, error: ClientError, renewal: str) -> HsmctlError:
         return IamDenial(
             f"{action} denied",
             why,
-            f"allow {action} in IAM; " + Command("iam policy", Blank("ROLE"), cluster=None) + " prints a policy",
+            f"allow {action} in IAM, or ask the account's administrator to; "
+            + Command("iam policy", Blank("ROLE"), cluster=None)
+            + " prints a policy",
         )
     may_be_clock = code in (EXPIRED_OR_SKEWED, "AuthFailure")
     if code in _SKEWED or (may_be_clock and _clock_differs(error)) or why.startswith(_SKEWED_TEXTS):
@@ -206,7 +208,7 @@ def refusal(action: str, error: ClientError, renewal: str) -> HsmctlError:
         return UsageError(action, why or code, "do this on AWS")
     retries = metadata.get("RetryAttempts", 0)
     tries = f"{retries + 1} tries" if retries else "1 try"
-    hint = "try again in a minute"
+    hint = "try again in a minute; if it lasts, ask AWS Support"
     if not _may_pass(code, status):
         hint = f"AWS refuses this request as it is; look up {code} in the API reference of {action}"
     return Unreachable(f"{action} failed", f"{code} after {tries}: {why}", hint)

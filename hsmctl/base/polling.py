@@ -41,7 +41,9 @@ def until(
         if clock.monotonic() >= deadline:
             waited = timedelta(seconds=max(0, round(limit.total_seconds())))
             raise Unreachable(
-                says(value), f"timed out after {waited}", "AWS continues in the background; check again later"
+                says(value),
+                f"timed out after {waited}",
+                "AWS continues in the background; check again later, or ask AWS Support",
             )
         yield says(value)
         clock.sleep(max(0.0, min(pause, deadline - clock.monotonic())))

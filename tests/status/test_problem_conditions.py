@@ -73,7 +73,7 @@ def problems_of(finding, stored=(), **more):
     ("state", "cause", "next_step"),
     [
         ("initialized", "state", "hsmctl cluster activate"),
-        ("degraded", "state", "hsmctl hsm list"),
+        ("degraded", "state", "ask AWS Support"),
         ("uninitialized", "state", "hsmctl cluster init"),
         ("resting", "state", "does not know the state"),
         ("active", "none", ""),

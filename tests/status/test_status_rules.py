@@ -77,9 +77,7 @@ def test_a_healthy_cluster_has_an_ok_finding_for_every_topic() -> None:
     assert exit_code([found], []) is ExitCode.OK
 
 
-@pytest.mark.parametrize(
-    "name", [each.name for each in fields(Facts) if each.name not in ("cluster", "at", "clients", "comparison")]
-)
+@pytest.mark.parametrize("name", [each.name for each in fields(Facts) if each.type.startswith(("Outcome", "Failed"))])
 def test_a_fact_that_could_not_be_read_is_unknown_never_ok(name: str) -> None:
     denied: dict[str, Any] = {name: Failed(Denied("kms:X denied", "no policy", "have it allowed"))}
     found = judged(replace(WELL, **denied))

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from support.advice.follower import CHECKS, Follower
-from support.advice.truth import Truth
+from support.advice.truth import Truth, rule_of_app1
 from support.advice.two_clusters import TwoClusters
 from support.forked_runs import shell
+from support.lab.live_lab import until
 
 from hsmctl.lab.faults.fault import KINDS, Family, Parameter
 
@@ -68,5 +69,12 @@ def _inject(lab: TwoClusters, name: str, hsm_id: str) -> None:
         python.write_text("#!/bin/sh\nexit 127\n")
         python.chmod(0o700)
         return
+    if name == "net-group":  # the groups of this lab have only real rules
+        rule = rule_of_app1(lab)
+        options = f"--group-id {rule.group} --protocol tcp --port {rule.ports} --cidr {rule.peer}"
+        shell(f"aws ec2 revoke-security-group-ingress {options} --profile prod")
+        return
     values = {Parameter.HSM: hsm_id, Parameter.KEY: KEY}
     lab.inject(name, **{parameter: values[parameter] for parameter in KINDS[name].takes if parameter in values})
+    if name in ("hsm-replaced", "hsm-moved"):
+        until(lambda: [node["state"] for node in lab.nodes(lab.orders)] == ["running", "running"])

@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.sample_cluster import NOW, three_hsms
 from support.sync.counts import lasting
 
 from hsmctl.base.evidence import Grade
@@ -17,6 +18,8 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel, EvidenceSeverity
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
+from hsmctl.sync.rules.next_steps import with_next_steps
+from hsmctl.sync.rules.situation import Situation
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 USER = HsmUser(name="ops_cu", role="crypto-user", locked="false", coverage="full")
@@ -44,6 +47,7 @@ def test_a_healthy_cluster_is_no_difference_seen_and_never_in_sync() -> None:
 @pytest.mark.parametrize(("label", "name"), [("db-kek", "db-kek"), ("", "0x01")])
 def test_the_reason_of_a_hold_names_the_key_by_its_label(label: str, name: str) -> None:
     [finding] = judge(replace(HEALTHY, keys=(replace(KEY, label=label, coverage="inconsistent"),))).findings
+    [finding] = with_next_steps([finding], Situation(cluster=three_hsms(), now=NOW))
     assert finding.fix.command.endswith(f"--reason 'key {name} differs between HSMs'")
 
 
