@@ -39,10 +39,13 @@ class ExpectedClients(Service):
         command = ""
         if any(entry.name == host and entry.remote for entry in self.connection.context_of(cluster).clients):
             command = Command("client add", host, cluster=cluster.cluster_id)
-        targets = self._targets().get(host, frozenset())
-        if self._is_known_client(cluster, host, targets) or not self._others(cluster):
+        if not self.is_unassigned(cluster, host):
             return "", command
         return f"If {host} serves another cluster, do not allow it: list this one's hosts under {table}.", command
+
+    def is_unassigned(self, cluster: Cluster, host: str) -> bool:
+        """Whether there are other clusters, and neither the context nor a look says which one a host serves."""
+        return host not in self._targets() and not self.is_listed_for(cluster, host) and bool(self._others(cluster))
 
     def remember(self, state: ClientState) -> None:
         """Store where a host points."""

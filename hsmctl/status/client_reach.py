@@ -22,11 +22,9 @@ _WORST_FIRST = (NetVerdict.BLOCKED, NetVerdict.UNKNOWN, NetVerdict.DEGRADED, Net
 def reach(connection: Connection, cluster: Cluster) -> ClientReach:
     """The worst verdict of each client that the context names with a source; may be called in threads."""
     checked = without_absent_hsms(cluster)
-    clients = {
-        entry.name: named_client(entry.source, entry.name)
-        for entry in connection.use(ExpectedClients).entries(cluster)
-        if entry.source
-    }
+    expected = connection.use(ExpectedClients)
+    entries = expected.entries(cluster)
+    clients = {entry.name: named_client(entry.source, entry.name) for entry in entries if entry.source}
     if not (checked.hsms and clients):
         return ClientReach(verdicts={})
     families = dict.fromkeys(family for client in clients.values() for family in client.families or (4,))
@@ -42,12 +40,14 @@ def reach(connection: Connection, cluster: Cluster) -> ClientReach:
         worst_pairs[name] = min(own_pairs, key=lambda pair: _WORST_FIRST.index(pair.verdict))
         reached[name] = len(checked.hsms) - len(_hsms_with(own_pairs, NetVerdict.BLOCKED, NetVerdict.UNKNOWN))
         blocked[name] = _hsms_with(own_pairs, NetVerdict.BLOCKED)
+    cut_off_hosts = [entry.name for entry in entries if entry.remote and reached.get(entry.name) == 0]
     return ClientReach(
         verdicts={name: pair.verdict for name, pair in worst_pairs.items()},
         causes={name: cause for name, pair in worst_pairs.items() if (cause := _cause(pair))},
         hsms=len(checked.hsms),
         reached=reached,
         blocked=blocked,
+        unassigned=[host for host in cut_off_hosts if blocked[host] and expected.is_unassigned(cluster, host)],
         links={name: pair.link for name, pair in worst_pairs.items()},
         link_states={name: links[client.name] for name, client in clients.items()},
     )

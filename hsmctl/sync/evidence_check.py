@@ -448,10 +448,11 @@ def _joined(evidence: ClusterEvidence, parts: Mapping[EvidenceLevel, Outcome[Clu
             continue
         part = outcome.value
         failures = {**evidence.failures, **part.failures}
+        hints = {**evidence.hints, **part.hints}
         if level is EvidenceLevel.CONTROL:
-            evidence = replace(evidence, counts=part.counts, series=part.series, failures=failures)
+            evidence = replace(evidence, counts=part.counts, series=part.series, failures=failures, hints=hints)
         else:
-            evidence = replace(part, counts=evidence.counts, series=evidence.series, failures=failures)
+            evidence = replace(part, counts=evidence.counts, series=evidence.series, failures=failures, hints=hints)
     return evidence
 
 
@@ -517,4 +518,5 @@ def _with_keys(evidence: ClusterEvidence, user: str, keys: Sequence[ReportedKey]
 
 def _failed(evidence: ClusterEvidence, source: EvidenceLevel, error: HsmctlError) -> ClusterEvidence:
     """Add the reason why a level of evidence could not be read completely."""
-    return replace(evidence, failures={**evidence.failures, source: str(error)})
+    hints = {**evidence.hints, source: error.hint}
+    return replace(evidence, failures={**evidence.failures, source: str(error)}, hints=hints)

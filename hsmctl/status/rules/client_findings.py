@@ -49,6 +49,11 @@ def of_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
                 cause=Cause.PATH,
                 fix=Fix(command=Command("net explain", cluster=cluster_id, options={"--client": client})),
             )
+        if client in reach.unassigned:
+            check = Command("client check", client, cluster=cluster_id)
+            finding = replace(
+                finding, suggestion=Fix(command=check, says=f"see whether {client} serves another cluster")
+            )
         yield finding
         yield from _lost_links(reach, client, show_links)
 

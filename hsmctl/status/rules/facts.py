@@ -59,6 +59,8 @@ class ClientReach:
     """How many of these HSMs each client reaches."""
     blocked: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """The HSMs to which a path of each client is blocked."""
+    unassigned: Sequence[str] = ()
+    """The blocked hosts that may serve another cluster, for all that is known."""
     links: Mapping[str, str] = field(default_factory=dict)
     """What each client connects through, such as VPC peering."""
     link_states: Mapping[str, Sequence[Link]] = field(default_factory=dict)

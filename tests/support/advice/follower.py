@@ -10,7 +10,7 @@ from support.advice.two_clusters import TwoClusters
 
 CHECKS = ("status", "sync check orders")
 _LABEL = re.compile(r"(?i)^\s*(?:next|hint|fix)(?:: +|  +)(.+)$")
-_COMMAND = re.compile(r"(?:^|: )((?:hsmctl|aws) [a-z].*)$")
+_COMMAND = re.compile(r"(?:\n|: )((?:hsmctl|aws) [a-z].*)$")
 _WHO = re.compile(r"(?i)\bask (AWS Support|the [\w' ]*(owner|administrator))")
 _LATER = re.compile(r"(?i)\bwait\b|again at |\bin \d+ min")
 _CONTROL = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|[^\n]*\r")
@@ -31,7 +31,7 @@ def printed_steps(text: str) -> list[list[str]]:
         if match := _LABEL.match(line):
             if is_new_problem:
                 steps.append([])
-            steps[-1].append(f"{sentence}: {match[1].strip()}")
+            steps[-1].append(f"{sentence}\n{match[1].strip()}")
             is_new_problem = False
         sentence = line.strip() if is_indented and not match else ""
     return steps

@@ -322,6 +322,8 @@ class ClusterEvidence:
     """The number of keys that the user can see, as the service reports it."""
     failures: Mapping[EvidenceLevel, str] = field(default_factory=dict)
     """Why a level of evidence could not be read."""
+    hints: Mapping[EvidenceLevel, str] = field(default_factory=dict)
+    """What the errors behind these failures advise."""
     logs: Mapping[str, Sequence[AuditEntry]] = field(default_factory=dict)
     """The audit log of each HSM; read only if it can show which HSM causes a finding."""
     listed_at: tuple[datetime, ...] = ()

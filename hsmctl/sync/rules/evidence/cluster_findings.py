@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import LoginBlocked, PinRefused
+from hsmctl.base.fix import Fix
 from hsmctl.cluster.rules.audit_log import missed
 from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.host.rules.mtls import MtlsEnforcement
@@ -87,9 +88,14 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             if not stored.moved_to:
                 effect += " If the configured one is current, it differs between HSMs; see hsmctl help troubleshooting."
             finding = replace(finding, headline=headline, effect=effect, steps=steps, listed_by=user)
-        elif error.hint:
-            finding = replace(finding, effect=f"{finding.effect} Next: " + error.hint)
+        else:
+            finding = replace(finding, steps=_hint_steps(error.hint))
         yield finding
+
+
+def _hint_steps(hint: str) -> tuple[NextStep, ...]:
+    fix = Fix.of_hint(hint)
+    return (NextStep(StepAction.REPAIR, "", fix.says, fix.command),) if fix else ()
 
 
 def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
@@ -111,7 +117,8 @@ def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     for level, why in evidence.failures.items():
         if why not in map(str, evidence.failed_logins.values()):
             headline = f"{_UNREAD[level]}: {why}"
-            yield CoverageFinding(kind, level, why, EvidenceSeverity.UNSEEN, level, headline=headline)
+            steps = _hint_steps(evidence.hints.get(level, ""))
+            yield CoverageFinding(kind, level, why, EvidenceSeverity.UNSEEN, level, headline=headline, steps=steps)
     if connected is not None and connected < evidence.members - len(evidence.unhealthy):
         states = "ACTIVE" if evidence.members == active else "ACTIVE or DEGRADED"
         says = f"connected to {connected} of {evidence.members} {states} HSMs; its report covers only those"
