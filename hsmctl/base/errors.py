@@ -95,6 +95,10 @@ class LoginBlocked(Denied):
     """hsmctl did not try a PIN, because it was refused before."""
 
 
+class SourceBlocked(LoginBlocked):
+    """The shared state says that a password from the same source was refused."""
+
+
 class Conflict(HsmctlError):
     """The object was not found, exists already, or is in the wrong state."""
 

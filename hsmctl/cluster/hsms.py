@@ -102,7 +102,6 @@ class Hsms(Service):
             waits = tuple(
                 replace(wait_step(zone, count, "hsm"), says=f"wait until no HSM is being created in {zone}", usual=None)
                 for zone, count in wanted.items()
-                if count
             )
             return self._plan(
                 f"{cluster.cluster_id} already has {counted(sum(wanted.values()), 'HSM')}", cluster, waits

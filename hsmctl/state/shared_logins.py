@@ -20,7 +20,7 @@ from secrets import token_hex
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command
 from hsmctl.base.documents import json_document
-from hsmctl.base.errors import HsmctlError, PinRefused, Unreachable
+from hsmctl.base.errors import HsmctlError, PinRefused, SourceBlocked, Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings_loader import config_path
 from hsmctl.state.bucket_access import BucketAccess, BucketFailed
@@ -29,7 +29,7 @@ from hsmctl.state.io.state_copy import StateCopy
 from hsmctl.state.local_logins import LOCKOUT_RISK
 from hsmctl.state.rules.check_file import CHECKS
 from hsmctl.token.io.pin_breaker import FRESH_SECONDS, FileBreaker
-from hsmctl.token.login import Login, RefusedLogin, SourceBlocked
+from hsmctl.token.login import Login, RefusedLogin
 from hsmctl.token.rules.replica import Replica
 
 _FOLDER = f"{CHECKS}logins/"

@@ -5,12 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import datetime
 
-from hsmctl.base.errors import LoginBlocked
 from hsmctl.base.secret import Secret
-
-
-class SourceBlocked(LoginBlocked):
-    """A login was not tried, because the shared state says that a password from its source was refused."""
 
 
 @dataclass(frozen=True, slots=True)

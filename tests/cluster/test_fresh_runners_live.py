@@ -59,7 +59,7 @@ def test_a_release_job_brings_hsms_up_signs_and_parks_twice(lab):
         new_runner(lab)
         (lab.folder / release).write_text(release)
         hsmctl("cluster scale --to 2 --update-clients")
-        hsmctl(f"key sign release {release} --out {release}.sig")
+        hsmctl(f"key sign release {release} --der --out {release}.sig")
         hsmctl(park)
         assert data("hsm list") == []
         shell(f"openssl dgst -sha256 -verify release.pem -signature {release}.sig {release}")

@@ -364,6 +364,18 @@ def test_a_key_that_cannot_be_used_is_named_in_the_refusal(server: Sshd, tmp_pat
     assert f"other users can read {open_to_all}: chmod 600 {open_to_all}" in refusal.value.why
 
 
+def test_a_systemd_credential_is_used_with_the_mode_of_its_acl(server: Sshd, tmp_path: Path, monkeypatch) -> None:
+    key = tmp_path / "ssh-key"
+    key.write_bytes(server.user_key.read_bytes())
+    key.chmod(0o440)
+    config = server.client_config("app1").replace(str(server.user_key), str(key))
+    with ExitStack() as stack, pytest.raises(Denied, match="other users can read"):
+        connect(tmp_path, stack, {"app1": config})
+    monkeypatch.setenv("CREDENTIALS_DIRECTORY", str(tmp_path))
+    with ExitStack() as stack:
+        assert connect(tmp_path, stack, {"app1": config})
+
+
 def test_a_server_that_wants_more_than_a_key_is_not_retried(tmp_path: Path) -> None:
     server = prepared(tmp_path / "server", "AuthenticationMethods publickey,keyboard-interactive")
     server.extra += ("KbdInteractiveAuthentication yes",)

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 from support.command_run import hsmctl
+from support.host.memory_clients import MemorySession
 from support.status.scheduled_world import KEYS, ScheduledWorld
 from support.world import CLUSTER, HSMS, World, lab_context
 
@@ -83,3 +84,10 @@ def test_a_comparison_passes_a_joining_hsm_but_no_silent_one_and_no_unlisted_use
     assert hsmctl(world, *STRICT, *via, context=replace(lab_context(), crypto_users=("app_cu",))).code == 6
     world.tokens.errors[HSMS[0]] = Unreachable(HSMS[0], "timed out")
     assert hsmctl(world, *STRICT, *via).code == 6
+
+
+@pytest.mark.parametrize(("second_listing", "code"), [(KEYS, 0), (KEYS[1:], 6)])
+def test_a_listing_that_skipped_a_key_is_repeated_once(world, monkeypatch, second_listing, code):
+    listings = iter([KEYS[1:], second_listing])
+    monkeypatch.setattr(MemorySession, "keys", lambda _: (next(listings), len(KEYS)))
+    assert world.run(*STRICT).code == code

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import LoginBlocked, PinRefused
+from hsmctl.base.errors import LoginBlocked, PinRefused, SourceBlocked
 from hsmctl.base.fix import Fix
 from hsmctl.cluster.rules.audit_log import missed
 from hsmctl.cluster.rules.stored_password import StoredPassword
@@ -30,7 +30,6 @@ from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.key_findings import key_findings
 from hsmctl.sync.rules.evidence.key_location import KeyLocator
 from hsmctl.sync.rules.evidence.user_findings import missed_clue, user_findings
-from hsmctl.token.login import SourceBlocked
 
 _UNREAD = {
     EvidenceLevel.CONTROL: "The counts of the HSMs were not read",
