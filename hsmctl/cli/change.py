@@ -318,7 +318,7 @@ _OPTION_HELP: Mapping[str, str] = {
     "--allow-outage": "Allow fewer than two HSMs.",
     "--allow-single-az": "Allow all HSMs in one Availability Zone.",
     "--allow-unequal": "Allow although the HSMs hold different or unknown numbers of keys.",
-    "--allow-last-copy": "Allow although a removed HSM may hold the last copy of a key.",
+    "--allow-last-copy": "Allow although a removed HSM may hold the last copy of a key or user.",
     "--allow-degraded": "Allow although an HSM is degraded or unhealthy.",
     "--allow-old-backup": "Allow without a recent READY backup.",
     "--allow-no-backup": "Allow although no READY backup remains.",

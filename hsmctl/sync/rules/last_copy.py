@@ -30,6 +30,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.sightings import KeyIndex, seen_key
 
 UNCHECKED_WAIVER = "--allow-unequal"
@@ -158,7 +159,11 @@ def why_incomplete(report: CoverageReport) -> str:
     if not evidence.reaches_all:
         return f"{evidence.host} is connected to {evidence.connected} of {evidence.members} HSMs"
     for finding in report.findings:
-        if finding.kind is EvidenceKind.KEY and finding.severity is EvidenceSeverity.UNSEEN:
+        if (
+            finding.kind is EvidenceKind.KEY
+            and finding.severity is EvidenceSeverity.UNSEEN
+            and finding.cause != MISSING
+        ):
             return finding.sentence
     return ""
 

@@ -229,6 +229,7 @@ def test_the_installation_is_laid_out_like_the_real_one(lab: CliLab) -> None:
     installation: Installation = lab.installation
     names = {path.relative_to(installation.root).as_posix() for path in installation.root.rglob("*") if path.is_file()}
     assert names == {
+        "lib/libcloudhsm_pkcs11.so",
         "bin/cloudhsm-cli",
         "bin/configure-cli",
         "bin/configure-pkcs11",

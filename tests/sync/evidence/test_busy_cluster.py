@@ -9,7 +9,7 @@ from datetime import timedelta
 import pytest
 from support.command_run import hsmctl
 from support.host.memory_clients import MemoryCluster
-from support.sync.busy_days import CONTEXT, RATES, Timing, simulated
+from support.sync.busy_days import CONTEXT, RATES, BusyDay, Timing, simulated
 from support.world import HSMS, NOW, World, three_hsms
 
 from hsmctl.base.errors import ExitCode, Unreachable
@@ -273,3 +273,8 @@ def test_the_few_counts_of_a_new_hsm_do_not_make_a_busy_cluster_look_quiet(world
     log(world, HSMS[0], GENERATE, 1)
     world.estate.keys = {HSMS[0]: GROWING, HSMS[1]: [GROWING[-2], GROWING[-1] - 1], HSMS[2]: GROWING}
     assert check(world) == COPYING
+
+
+def test_a_slow_copy_that_was_reported_before_its_age_was_known_is_no_longer_critical():
+    day = BusyDay("0 6000 20", 6000, Timing.SLOW_COPIES, grows=False, hours=24)
+    assert day.checked(1, every_key=False)["false alarms"] == 0

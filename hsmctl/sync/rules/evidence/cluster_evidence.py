@@ -344,9 +344,13 @@ class ClusterEvidence:
         return tuple(key for key in self.keys or () if key.token and key.coverage not in (FULL, SESSION, UNKNOWN))
 
     def is_new(self, key: ReportedKey) -> bool:
+        """Whether a missing key is young, and no check has reported it."""
+        return self.is_young(key) and not self.ages[key.reference].was_reported
+
+    def is_young(self, key: ReportedKey) -> bool:
         """Whether a missing key is known to be younger than 15 minutes, and was not yet seen on every HSM."""
         age = self.ages.get(key.reference, KeyAge())
-        if age.was_everywhere or age.was_reported or age.earliest is None or self.at is None:
+        if age.was_everywhere or age.earliest is None or self.at is None:
             return False
         return self.at - age.earliest < SETTLED
 

@@ -125,6 +125,8 @@ def key_ages(
     for key in evidence.missing_keys:
         made_at = logged[key.reference].created_at
         was_reported = bool(reported.same_as(seen_key(key)))
+        if was_reported and earlier and _digest(key) in earlier.complete:  # also if an HSM has joined since
+            ages[key.reference] = KeyAge(was_everywhere=True)
         ages[key.reference] = replace(ages[key.reference], made_at=made_at, was_reported=was_reported)
     return ages
 

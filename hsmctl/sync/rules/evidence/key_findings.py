@@ -45,7 +45,7 @@ def key_findings(evidence: ClusterEvidence, locator: KeyLocator) -> Iterator[Cov
     for key in evidence.keys or ():
         finding: CoverageFinding | None
         if key.reference in missing:
-            finding = _missing(key, locator.locate(key), evidence)
+            finding = _missing(key, locator.locate(key), evidence, is_busy=locator.is_busy)
         else:
             finding = _present(key, evidence)
         if finding:
@@ -92,7 +92,7 @@ def _base_finding(
     )
 
 
-def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence) -> CoverageFinding:
+def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence, *, is_busy: bool) -> CoverageFinding:
     age = evidence.ages.get(key.reference, KeyAge())
     if evidence.is_new(key) and location.cause == MISSING and not _differing_value(key):
         return _being_copied(key, age, location, evidence)
@@ -103,7 +103,12 @@ def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence)
     may_be_new = location.cause == MISSING and not (age.was_everywhere or age.made_at)
     if may_be_new and not location.settled:
         says += "; AWS may still be copying it"
-    finding = _base_finding(key, evidence, says, EvidenceSeverity.DRIFT)
+    severity = EvidenceSeverity.DRIFT
+    if is_busy and evidence.is_young(key) and location.cause == MISSING and not material:
+        # It was reported before the audit log showed its age. That makes it unknown, never OK.
+        severity = EvidenceSeverity.UNSEEN
+        says = "is still not on every HSM, but it is new and AWS may be copying it"
+    finding = _base_finding(key, evidence, says, severity)
     caution = _KEEP
     if half_deleted:
         caution = "Ask who deleted the key before you delete the remaining copies."

@@ -119,7 +119,11 @@ def subjects_seen(report: CoverageReport) -> set[Subject]:
         subjects.update(map(keys_of, evidence.as_users))
         if EvidenceLevel.LOGIN not in evidence.failures:
             subjects.add(UNATTRIBUTED_KEYS)
-    unseen = (finding for finding in report.findings if finding.severity is EvidenceSeverity.UNSEEN)
+    unseen = (
+        finding
+        for finding in report.findings
+        if finding.severity is EvidenceSeverity.UNSEEN and finding.cause != MISSING
+    )
     return subjects.difference(map(subject_of, unseen))
 
 
@@ -140,7 +144,7 @@ def is_kept(finding: CoverageFinding) -> bool:
     """Whether a finding is a problem of its subject, and not only of the check."""
     is_wrong = finding.severity in (EvidenceSeverity.DRIFT, EvidenceSeverity.ATTRIBUTES)
     is_refused_password = finding.kind is EvidenceKind.CONNECTION and bool(finding.listed_by)
-    return subject_of(finding) is not None and (is_wrong or is_refused_password or finding.cause == COPYING)
+    return subject_of(finding) is not None and (is_wrong or is_refused_password or finding.cause in (COPYING, MISSING))
 
 
 def stored_finding(finding: CoverageFinding, subject: Subject, *, detailed: bool = True) -> Finding:
