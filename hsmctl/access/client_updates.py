@@ -38,6 +38,7 @@ from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientState, expected_addresses
 from hsmctl.host.rules.serving import hsm_addresses
+from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.observation import Subject, Topic
@@ -297,7 +298,7 @@ class ClientUpdates(Service):
 
     def _is_meant(self, cluster: Cluster, host: str) -> bool:
         """Whether the context lists the host for this cluster, or has no other."""
-        return self.use(ClientSetups).is_listed_for(cluster, host) or len(self.account.clusters()) == 1
+        return self.use(ExpectedClients).is_listed_for(cluster, host) or len(self.account.clusters()) == 1
 
     def _store_problems(
         self, cluster: Cluster, hsms: Sequence[Hsm], hosts: _Hosts, left_behind: Mapping[str, str]

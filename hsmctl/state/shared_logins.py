@@ -179,10 +179,10 @@ class SharedLogins:
 
     def _is_cleared(self, attempt: _Attempt) -> bool:
         """Whether the refusal that this machine has shared was reset since."""
+        last = None
         with self._bucket.optional(_NOT_SHARED):
             last = _parse(self._bucket.get(attempt.key))
-            return last is not None and last.result is not _Result.REFUSED and last.version in ("", attempt.version)
-        return False
+        return last is not None and last.result is not _Result.REFUSED and last.version in ("", attempt.version)
 
     def _write(self, attempt: _Attempt, result: _Result) -> None:
         for _ in range(_TRIES):

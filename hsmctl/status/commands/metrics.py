@@ -165,6 +165,7 @@ def serve_metrics(
                 log(logging.WARNING, text)
             try:
                 _publish(publishers, collection)
+                code = ExitCode.OK
             except HsmctlError as error:
                 log(logging.ERROR, f"metrics were not published: {error}; {error.hint}".removesuffix("; "))
                 code = error.exit_code
@@ -173,8 +174,7 @@ def serve_metrics(
                 checking.start()
         if checking:
             checking.join()
-        return code
-    return ExitCode.OK
+    return code
 
 
 @verb(
