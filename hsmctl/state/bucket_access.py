@@ -25,6 +25,7 @@ _OFFLINE_UNTIL = "offline until"
 _OFFLINE_HINT = "in an emergency tell your team, then: " + Command(
     "team offline", cluster=None, options={"--reason": Blank("TEXT")}
 )
+_INSISTING_TRIES = 4
 _BATCH = 200
 _BATCH_SECONDS = 120.0
 
@@ -52,6 +53,7 @@ class BucketAccess:
         self._copy = copy
         self._clock = clock
         self._silence: tuple[float, HsmctlError] | None = None
+        self._has_answered = False
         self._warned: set[str] = set()
 
     def encryption_key(self) -> str:
@@ -81,6 +83,17 @@ class BucketAccess:
                 if outcome.value:
                     found[key] = outcome.value
             yield found
+
+    def insist(self, request: Callable[[], T]) -> T:
+        """Repeat a request that must not fail for a slow moment; a bucket that has never answered is taken as down."""
+        for _ in range(_INSISTING_TRIES - 1):
+            try:
+                return request()
+            except BucketFailed:
+                if not (self._silence and self._has_answered):
+                    raise
+                self._silence = None
+        return request()
 
     def offline_until(self) -> datetime | None:
         """Until when this machine may make changes while the bucket fails; None if it may not."""
@@ -121,11 +134,13 @@ class BucketAccess:
         if self._silence and self._clock.monotonic() - self._silence[0] < PAUSE_SECONDS:
             raise BucketFailed(self.url, self._silence[1])
         try:
-            return request()
+            answer = request()
         except HsmctlError as error:
             if _silent(error):
                 self._silence = self._clock.monotonic(), error
             raise BucketFailed(self.url, error) from error
+        self._has_answered = True
+        return answer
 
 
 def _silent(error: HsmctlError) -> bool:

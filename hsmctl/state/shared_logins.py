@@ -13,6 +13,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from datetime import timedelta
 from enum import StrEnum
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from secrets import token_hex
@@ -122,7 +123,7 @@ class SharedLogins:
             finally:
                 if turn and result is not _Result.REFUSED:
                     with self._bucket.optional(_NOT_SHARED):
-                        self._bucket.put(attempt.key, attempt.body(result), turn)
+                        self._put(attempt, result, turn)
             if own_result != _Result.ACCEPTED:
                 self._note(attempt, _Result.ACCEPTED)
 
@@ -152,12 +153,12 @@ class SharedLogins:
         """Wait for the answer to another machine's login, and announce this one; returns the announcement's version."""
         while True:
             try:
-                stored = self._bucket.get(attempt.key)
+                stored = self._get(attempt)
                 result = _current_result(stored, attempt)
                 if result is _Result.ACCEPTED:
                     return None
                 replaces = stored.version if stored else None
-                if result is None and (turn := self._bucket.put(attempt.key, attempt.body(_Result.TRYING), replaces)):
+                if result is None and (turn := self._put(attempt, _Result.TRYING, replaces)):
                     return turn
             except BucketFailed as error:
                 self._bucket.warn(_NOT_SHARED, error)
@@ -186,10 +187,16 @@ class SharedLogins:
 
     def _write(self, attempt: _Attempt, result: _Result) -> None:
         for _ in range(_TRIES):
-            stored = self._bucket.get(attempt.key)
-            if self._bucket.put(attempt.key, attempt.body(result), stored.version if stored else None):
+            stored = self._get(attempt)
+            if self._put(attempt, result, stored.version if stored else None):
                 return
         raise Unreachable(f"{self._bucket.url}/{attempt.key}", "too many machines are writing to it", "try again")
+
+    def _get(self, attempt: _Attempt) -> BucketObject | None:
+        return self._bucket.insist(partial(self._bucket.get, attempt.key))
+
+    def _put(self, attempt: _Attempt, result: _Result, replaces: str | None) -> str | None:
+        return self._bucket.insist(partial(self._bucket.put, attempt.key, attempt.body(result), replaces))
 
     def _own_result(self, attempt: _Attempt) -> str:
         """Accepted if the source has ever worked here, else refused if this machine has blocked it, else empty."""

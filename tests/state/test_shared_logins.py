@@ -118,3 +118,14 @@ def test_a_refusal_that_is_not_shared_says_what_that_risks(team, state, caplog):
     finally:
         logger.removeHandler(caplog.handler)
     assert "five failed logins lock the user" in caplog.text
+
+
+def test_a_slow_moment_of_the_bucket_costs_no_second_login(team):
+    timeouts = [Unreachable("s3", "timed out")] * 2
+
+    def time_out(_):
+        if timeouts:
+            raise timeouts.pop()
+
+    team.bucket.before_put = time_out
+    assert [team.log_in("a"), team.log_in("b")] == ["refused", "blocked"]
