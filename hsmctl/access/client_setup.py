@@ -49,8 +49,11 @@ from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.serving import NotServed, hsm_addresses, serving
 from hsmctl.net.expected_clients import ExpectedClients
+from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.observation import Subject, Topic
+from hsmctl.sync.rules.next_steps import unconnected_step
+from hsmctl.sync.rules.situation import Situation
 
 if TYPE_CHECKING:
     from hsmctl.cluster.io.cluster_ca import CustomerCas
@@ -633,7 +636,15 @@ class ClientSetups(Service):
         if connected >= len(cluster.active_hsms):
             return finding(level=FindingLevel.OK, says=says)
         level = FindingLevel.WARN if connected else FindingLevel.BAD
-        return finding(level=level, says=says, fix=probe)
+        return finding(level=level, says=says, fix=self._unconnected_fix(cluster, host, probe))
+
+    def _unconnected_fix(self, cluster: Cluster, host: str, probe: Command) -> str:
+        now = self.clock.now()
+        looks = recall_if_readable(self.connection.history, cluster.cluster_id, now).observations
+        step = unconnected_step(host, probe, Situation(cluster=cluster, now=now, observations=looks))
+        if step.command == probe:
+            return probe
+        return f"{step.sentence.removesuffix('.')}: " + step.command
 
     def _ca_expiry(self, pem: str, cluster: Cluster) -> datetime | None:
         """When the CA expires; None if it is not the cluster's."""

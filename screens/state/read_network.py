@@ -15,6 +15,7 @@ from hsmctl.base.errors import UsageError
 from hsmctl.connection import Connection
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
+from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import explain, load
 from hsmctl.net.links import LinkHistories, client_links
 from hsmctl.net.rules.endpoint import Client, parse_client
@@ -32,7 +33,7 @@ async def read_paths(connection: Connection, cluster: Cluster, more: Sequence[st
 
 
 def _read(connection: Connection, cluster: Cluster, more: Sequence[str]) -> Reachability:
-    names = {entry.source: entry.name for entry in connection.context_of(cluster).clients if entry.source}
+    names = {entry.source: entry.name for entry in connection.use(ExpectedClients).entries(cluster) if entry.source}
     clients = tuple(map(checked_client, dict.fromkeys((*names, *more))))
     if not clients or not cluster.hsms:
         return Reachability()

@@ -171,6 +171,8 @@ def _lines(document: NetLinks, page: Page) -> Iterator[str]:
         yield ""
     for reason in reasons:
         yield from wrapped("", reason.split(" "), page.width, indent=2)
+    if document.verdict in (NetVerdict.BLOCKED, NetVerdict.DEGRADED):
+        yield "  next: ask the network's owner to repair the links that are down"
     for entry in document.unknown:
         yield from wrapped("", f"{entry.client}: {entry.why.sentence}".split(" "), page.width, indent=2)
         yield f"  next: {entry.why.fix}"

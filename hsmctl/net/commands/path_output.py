@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
+from hsmctl.base.command import AwsCommand
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, shortened
 from hsmctl.cli.table import USUAL_WIDTH, display_width, wrapped
@@ -54,7 +55,7 @@ class NetFindingRow:
     """The account in which the fix must be run."""
     region: str | None
     caution: str | None = None
-    """When the fix must not be run."""
+    """What to know before the fix is run."""
     plan: str | None = None
     """The command of hsmctl that can be run instead of the fix."""
 
@@ -115,7 +116,17 @@ def finding_row(finding: NetFinding) -> NetFindingRow:
         ranges=finding.ranges,
         account=finding.account or None,
         region=finding.region or None,
+        caution=_hand_over(finding),
     )
+
+
+def _hand_over(finding: NetFinding) -> str | None:
+    """Who must act if the fix of a known fault only shows its details."""
+    if finding.severity in (NetSeverity.BLOCK, NetSeverity.DEGRADED) and isinstance(finding.fix, AwsCommand):
+        operation = finding.fix.call.split()[1]
+        if operation.startswith(("describe-", "get-", "search-")):
+            return "No command repairs this: ask the network's owner. This one shows the details."
+    return None
 
 
 def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[str], *, wide: bool) -> Iterator[str]:

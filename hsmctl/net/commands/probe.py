@@ -127,7 +127,9 @@ def _lines(document: NetProbed, page: Page) -> Iterator[str]:
     for line in _sentences(explained_rows):
         yield from wrapped("", line.split(" "), page.width, indent=2)
     if any(row.codes for row in explained_rows):
-        yield "next: " + Command("net explain", cluster=SAME_CLUSTER) + " shows the cause and the fix"
+        yield "next: " + Command("net explain", cluster=SAME_CLUSTER)
+    elif explained_rows:
+        yield "next: unless an HSM has failed, ask the network's owner about firewalls and proxies"
     for error, hint in errors:
         yield f"{Mark.UNREADABLE.glyph} {error}"
         yield from (f"  {line}" for line in (hint or "").splitlines())

@@ -15,6 +15,8 @@ from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import brief, counted, printable
 from hsmctl.cluster.rules.count_gaps import SETTLED
+from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.past_probe import past_probes
 from hsmctl.state.rules.observation import RECENT, Topic
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
@@ -22,6 +24,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     LASTING_GAP,
     CoverageFinding,
     EvidenceKind,
+    EvidenceLevel,
     EvidenceSeverity,
     NextStep,
     StepAction,
@@ -70,6 +73,11 @@ def _steps(finding: CoverageFinding, situation: Situation) -> Steps:
     if finding.cause == COPYING:
         made_at = finding.made_after or finding.since or situation.now
         return _in_order(_check_at(made_at + SETTLED, situation, _COPIES))
+    is_cut_off = finding.kind is EvidenceKind.CONNECTION and finding.source is not EvidenceLevel.CONTROL
+    if is_cut_off and not finding.listed_by and situation.failed_hsms and len(situation.remaining(())) < 2:
+        return changing_cluster_steps(situation)
+    if isinstance(finding.repair, Command) and finding.repair.verb == "net probe":
+        return (unconnected_step(str(finding.repair.options["--client"]), finding.repair, situation),)
     own_steps = finding.steps
     is_wrong = finding.severity in (EvidenceSeverity.DRIFT, EvidenceSeverity.ATTRIBUTES)
     if (
@@ -235,6 +243,16 @@ def changing_cluster_steps(situation: Situation) -> Steps:
     for hsm in situation.failed_hsms:
         return tuple(step for step in failed_hsm_steps(hsm, situation) if not step.done)
     return ()
+
+
+def unconnected_step(host: str, probe: str, situation: Situation) -> NextStep:
+    """The step for a host that has the addresses of HSMs and does not connect to them."""
+    recent = [past for past in past_probes(situation.observations) if situation.now - past.at <= SETTLED]
+    reached_ids = {past.hsm_id for past in recent if past.client == host and past.verdict is NetVerdict.REACHABLE}
+    if not reached_ids.issuperset(hsm.hsm_id for hsm in situation.cluster.active_hsms):
+        return NextStep(StepAction.REPAIR, "Test the path to each HSM", "", probe, due=True)
+    why = f"Every path from {host} is open, so an HSM may have a wrong certificate or require one of the client."
+    return replace(_support(situation, why), due=True)
 
 
 def add_hsm_steps(situation: Situation) -> Steps:

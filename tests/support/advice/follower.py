@@ -37,6 +37,13 @@ def printed_steps(text: str) -> list[list[str]]:
     return steps
 
 
+def _reluctance(sides: list[str]) -> int:
+    """What the operator can run comes first, then asking somebody."""
+    if all(map(_WHO.search, sides)):
+        return 1
+    return 0 if any(map(_COMMAND.search, sides)) else 2
+
+
 @dataclass
 class Follower:
     lab: TwoClusters
@@ -57,8 +64,7 @@ class Follower:
         while alarm:
             steps = printed_steps(alarm)
             assert steps, f"a problem has no next step\n{self.transcript}"
-            own_steps = [sides for sides in steps if not all(map(_WHO.search, sides))]
-            sides = (own_steps or steps)[0]
+            sides = min(steps, key=_reluctance)
             self.saw_a_choice |= len(sides) > 1
             alarm = self._take(sides[self.side])
             if self.handed_on:
@@ -73,18 +79,18 @@ class Follower:
         command = _COMMAND.search(step)
         sentence = step[: command.start()] if command else step
         self._taken[step] += 1
-        assert self._taken[step] <= 2, f"a loop at: {step}\n{self.transcript}"
+        assert self._taken[step] <= 2, f"a loop at: {step!r}\n{self.transcript}"
         assert len(self.steps) < _MOST_STEPS, f"no end\n{self.transcript}"
         if _WHO.search(sentence):
-            self.handed_on = step
+            self.handed_on = " ".join(step.split())
         elif _LATER.search(sentence):
             self.lab.skip(16 * 60)
             self.changed_the_lab = True
         else:
-            assert command, f"neither a command nor somebody to ask: {step}\n{self.transcript}"
+            assert command, f"neither a command nor somebody to ask: {step!r}\n{self.transcript}"
         if not command:
             return ""
-        line = re.sub(r"\bFILE\b", "own.pem", command[1])  # the operator knows where a certificate or key is kept
+        line = re.sub(r"\bFILE\b", "own.pem", command[1])  # the operator knows where the certificate is kept
         self.steps.append(line)
         if not _READS.match(line):
             self.changed_the_lab = True

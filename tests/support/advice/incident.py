@@ -23,6 +23,7 @@ _BEFORE = {
 _AFTER = {"replication-cut": _NEW_KEY, "replication-slow": _NEW_KEY}
 """What a fault needs to have an effect."""
 _CHECKS = {
+    "net-certificate": "net probe orders",
     "trail-denied": "timeline orders",
     "logs-denied": "timeline orders",
 }
@@ -34,7 +35,11 @@ def follow_incident(lab: TwoClusters, faults: Sequence[str], side: int = -1) -> 
     lab.restore()
     hsm_ids = [node["hsm_id"] for node in lab.nodes(lab.orders)]
     names = [fault.removesuffix("@first") for fault in faults]
-    shell("openssl genrsa -out own.pem 2048" if "user-quorum" in names else "cp lab/ca/customer-ca.pem own.pem")
+    shell(
+        "umask 077; openssl genrsa -out ops_cu.pem 2048"
+        if "user-quorum" in names
+        else "cp lab/ca/customer-ca.pem own.pem"
+    )
     for name, fault in zip(names, faults, strict=True):
         _prepare(lab, _BEFORE.get(name))
         _inject(lab, name, hsm_ids[name == fault])

@@ -9,6 +9,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import LoginBlocked, PinRefused, SourceBlocked
 from hsmctl.base.fix import Fix
 from hsmctl.cluster.rules.audit_log import missed
+from hsmctl.cluster.rules.client_addresses import address_problems
 from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumValues, approvers, disputed, largest
@@ -31,6 +32,8 @@ from hsmctl.sync.rules.evidence.key_findings import key_findings
 from hsmctl.sync.rules.evidence.key_location import KeyLocator
 from hsmctl.sync.rules.evidence.user_findings import missed_clue, user_findings
 
+_FEWEST_APPROVERS = 3
+"""The smallest quorum, and one spare."""
 _UNREAD = {
     EvidenceLevel.CONTROL: "The counts of the HSMs were not read",
     EvidenceLevel.HOST: "The check through the client host is incomplete",
@@ -78,6 +81,8 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             repair = password_step(stored)
             if isinstance(error, SourceBlocked) and not (stored.moved_to or repair.command):
                 repair = replace(repair, says="Its source is blocked for the team: " + error.hint)
+            elif stored.change is None:
+                repair = replace(repair, title="Ask the user's owner for the current password")
             steps = (
                 repair,
                 NextStep(StepAction.CHECK, "Check again", "", Command("sync check", cluster=cluster)),
@@ -90,6 +95,15 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
         else:
             finding = replace(finding, steps=_hint_steps(error.hint))
         yield finding
+
+
+def _connection_repair(evidence: ClusterEvidence) -> str:
+    """The command for a client host that misses healthy HSMs; empty if it does not."""
+    if evidence.connected is None or evidence.connected >= evidence.members - len(evidence.unhealthy):
+        return ""
+    if evidence.configured is not None and address_problems(evidence.host, evidence.hsms, evidence.configured):
+        return Command("client configure", evidence.host, cluster=evidence.cluster_id)
+    return Command("net probe", cluster=evidence.cluster_id, options={"--client": evidence.host})
 
 
 def _hint_steps(hint: str) -> tuple[NextStep, ...]:
@@ -113,15 +127,18 @@ def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             headline=f"{evidence.cluster_id} has no ACTIVE HSM, so its keys and users cannot be checked",
             repair=Command("hsm list", cluster=evidence.cluster_id),
         )
+    repair = _connection_repair(evidence)
     for level, why in evidence.failures.items():
         if why not in map(str, evidence.failed_logins.values()):
             headline = f"{_UNREAD[level]}: {why}"
-            steps = _hint_steps(evidence.hints.get(level, ""))
-            yield CoverageFinding(kind, level, why, EvidenceSeverity.UNSEEN, level, headline=headline, steps=steps)
-    if connected is not None and connected < evidence.members - len(evidence.unhealthy):
+            finding = CoverageFinding(kind, level, why, EvidenceSeverity.UNSEEN, level, headline=headline)
+            if repair and level is EvidenceLevel.LOGIN:  # keys cannot be listed through a single HSM
+                yield replace(finding, repair=repair)
+            else:
+                yield replace(finding, steps=_hint_steps(evidence.hints.get(level, "")))
+    if repair:
         states = "ACTIVE" if evidence.members == active else "ACTIVE or DEGRADED"
         says = f"connected to {connected} of {evidence.members} {states} HSMs; its report covers only those"
-        repair = Command("net probe", cluster=SAME_CLUSTER, options={"--client": evidence.host})
         yield CoverageFinding(kind, evidence.host, says, EvidenceSeverity.UNSEEN, EvidenceLevel.HOST, repair=repair)
     for hsm_id in evidence.moving:
         says = "being added or removed; it may miss user and policy changes made now"
@@ -160,7 +177,13 @@ def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumV
         says = "the HSMs require different numbers of approvals"
         repair = Command("quorum set", service, Blank("NUMBER"), cluster=SAME_CLUSTER)
         clues = tuple(missed_clue(change) for change in missed(evidence.logs) if not change.user)
-        yield CoverageFinding(kind, service, says, EvidenceSeverity.DRIFT, level, repair=repair, clues=clues)
+        step = NextStep(StepAction.REPAIR, "Set the intended number on every HSM", "", repair)
+        if len(approvers(users)) < _FEWEST_APPROVERS:
+            task = f"{_FEWEST_APPROVERS} of them must register as approvers and set the number; see hsmctl help quorum"
+            step = NextStep(StepAction.EVIDENCE, "Ask the cluster's administrators", task)
+        yield CoverageFinding(
+            kind, service, says, EvidenceSeverity.DRIFT, level, repair=repair, clues=clues, steps=(step,)
+        )
     largest_value = largest(values)
     approver_count = len(approvers(users))
     if largest_value and approver_count <= largest_value:
@@ -184,7 +207,15 @@ def _mtls(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     if enforcement not in ("", *MtlsEnforcement):
         says = f"mTLS enforcement is {enforcement}"
         repair = Command("mtls enforce", cluster=SAME_CLUSTER) + " or " + Command("mtls release", cluster=SAME_CLUSTER)
-        yield CoverageFinding(kind, "enforcement", says, EvidenceSeverity.DRIFT, EvidenceLevel.LOGIN, repair=repair)
+        steps = (
+            NextStep(
+                StepAction.REPAIR, "Require client certificates", "", Command("mtls enforce", cluster=SAME_CLUSTER)
+            ),
+            NextStep(StepAction.REPAIR, "Or require none", "", Command("mtls release", cluster=SAME_CLUSTER)),
+        )
+        yield CoverageFinding(
+            kind, "enforcement", says, EvidenceSeverity.DRIFT, EvidenceLevel.LOGIN, repair=repair, steps=steps
+        )
     for anchor in evidence.anchors or ():
         if anchor.coverage != FULL:
             says = f"coverage {anchor.coverage}"

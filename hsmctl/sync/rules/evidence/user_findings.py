@@ -91,7 +91,7 @@ def _finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[MissedC
     )
     if troubles == (Trouble.UNKNOWN,):
         return finding
-    steps = tuple(_repairs(user, evidence.cluster_id))
+    steps = tuple(_repairs(user, evidence))
     return replace(
         finding, severity=EvidenceSeverity.DRIFT, repair=steps[0].command, effect=_effect(user, evidence), steps=steps
     )
@@ -178,12 +178,16 @@ def _locks(user: HsmUser, logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[s
     return locks
 
 
-def _repairs(user: HsmUser, cluster_id: str) -> Iterator[NextStep]:
+def _repairs(user: HsmUser, evidence: ClusterEvidence) -> Iterator[NextStep]:
+    cluster_id = evidence.cluster_id
     name = user.name
     troubles = set(user.troubles)
     repair = Command("user repair", name, cluster=cluster_id)
     if Trouble.ROLE in troubles:
-        for role in (Role.CRYPTO_USER, Role.ADMIN):
+        roles = [Role.CRYPTO_USER]
+        if name not in (*evidence.failed_logins, *map(str.lower, evidence.as_users)):  # the context's own have keys
+            roles.append(Role.ADMIN)
+        for role in roles:
             says = "If that is its intended role; the user with the other role is deleted."
             yield NextStep(StepAction.REPAIR, f"Keep the role {role}", says, repair.changed(options={"--role": role}))
     elif troubles <= {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE}:
