@@ -640,7 +640,7 @@ def test_the_advice_that_ee147d6c_stored_is_replaced() -> None:
     command = "hsmctl user change-password ann --sink ssm:/hsm/ann"
     step = NextStep(StepAction.REPAIR, "Set the configured password on every HSM", "", command)
     finding = CoverageFinding(EvidenceKind.CONNECTION, "login", "refused", EvidenceSeverity.UNSEEN, EvidenceLevel.LOGIN)
-    fix = from_details(to_details(replace(finding, steps=(step,), listed_by="ann"))).fix
+    fix = from_details(to_details(replace(finding, steps=(step,), listed_by="ann"))).steps[0].fix
     assert not fix.command
     assert "current password of ann" in fix.says
 

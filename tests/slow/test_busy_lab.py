@@ -82,13 +82,13 @@ def test_no_false_alarm_then_a_lost_key_from_the_alarm_to_a_passed_check(scale):
                 break
         assert lost["hsms"] == [faulty]
 
-        follow(lost["next_steps"][0])
-        add, verify, release, remove, check = (step for step in lost["next_steps"] if step["action"] == "replace")
-        follow(add)
-        follow(verify, (1,))
-        follow(release)
-        assert "wait some minutes and repeat it" in remove["says"]
-        assert any(follow(remove, (0, 5)).code == 0 for _ in rounds(20 * 60))
+        for _ in rounds(45 * 60, pause=30):
+            (lost,) = failures((1,))
+            step = [step for step in lost["next_steps"] if step["due"]][-1]
+            assert step["action"] != "evidence", step
+            if follow(step, (0, 1, 5)).code == 0 and "hsm remove" in step["command"]:
+                break
+        check = lost["next_steps"][-1]
         assert faulty not in data("hsm list", "[].hsm_id")
         assert any(follow(check, PASSED_OR_WARNING).code == 0 for _ in rounds(300, pause=5))
         log.info("%d checks without a false alarm; then %.0f s with the loss", quiet_checks, passed)

@@ -92,12 +92,14 @@ def test_a_key_fault(fault: str, hsms: list[str]) -> None:
         run(steps["repair"])
     else:
         run(steps["hold"])
-        run(steps["check"], (1,))
+        run(steps.get("wait") or steps["check"], (1,))
         run(steps["evidence"])
         assert not any(name in Path("case.json").read_text() for name in (KEY, "ops_cu", "app1"))
         Path("case.json").unlink()
         hsmctl("lab fault clear --all")
-    run(steps["release"])
+    hsmctl("--lab sync check")
+    (release,) = data("--lab status", "clusters[0].findings[?cause=='held'].next_steps[]", (1,))
+    run(release)
     assert_green()
 
 

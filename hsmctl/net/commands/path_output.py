@@ -125,7 +125,7 @@ def _hand_over(finding: NetFinding) -> str | None:
     if finding.severity in (NetSeverity.BLOCK, NetSeverity.DEGRADED) and isinstance(finding.fix, AwsCommand):
         operation = finding.fix.call.split()[1]
         if operation.startswith(("describe-", "get-", "search-")):
-            return "No command repairs this: ask the network's owner. This one shows the details."
+            return "If no other step repairs this, ask the network's owner. This command only shows the details."
     return None
 
 

@@ -232,6 +232,7 @@ def _incomplete_sources(sources: Sequence[SourceReadRow]) -> Iterator[str]:
             reasons.setdefault((row.source, row.why or ""), []).append(row.name)
     for (source, why), names in reasons.items():
         yield f"{Mark.UNREADABLE.glyph} UNKNOWN: {source} ({', '.join(names)}): {why}"
+    yield from dict.fromkeys(f"  next: {row.hint}" for row in sources if row.hint and not row.whole)
 
 
 def _event_text(line: EventGroup[TimelineEventRow]) -> str:

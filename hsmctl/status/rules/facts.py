@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
+from decimal import Decimal
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Backup, Cluster
@@ -78,7 +79,7 @@ class Facts:
     checked_users: tuple[str, ...] = ("",)
     """The crypto users whose keys a complete check lists; the empty name stands for any."""
     has_client_hosts: bool = False
-    price_per_hour: float | None = None
+    price_per_hour: Decimal | None = None
     actions: EarlierActions = field(default_factory=EarlierActions)
     unhealthy: Outcome[Samples] | None = None
     sessions: Outcome[Samples] | None = None

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
+from decimal import Decimal
 from functools import cached_property
 from typing import Any
 
@@ -84,7 +85,7 @@ class Situation:
     unhealthy: Collection[str] = ()
     key_counts: Samples = field(default_factory=dict)
     has_client_hosts: bool = False
-    price_per_hour: float | None = None
+    price_per_hour: Decimal | None = None
 
     @cached_property
     def problems(self) -> tuple[OpenProblem, ...]:

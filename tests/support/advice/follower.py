@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from support.advice.two_clusters import TwoClusters
 
-CHECKS = ("status", "sync check orders")
+CHECKS = ("status", "sync check orders", "status")
 _LABEL = re.compile(r"(?i)^\s*(?:next|hint|fix)(?:: +|  +)(.+)$")
 _COMMAND = re.compile(r"(?:\n|: )((?:hsmctl|aws) [a-z].*)$")
 _WHO = re.compile(r"(?i)\bask (AWS Support|the [\w' ]*(owner|administrator))")

@@ -31,31 +31,28 @@ _CHECKS = {
 
 
 def follow_incident(lab: TwoClusters, faults: Sequence[str], side: int = -1) -> Follower:
-    """A fault is on the second HSM, or on the first if its name ends with `@first`."""
+    """The faults are on the second HSM of `orders`."""
     lab.restore()
     hsm_ids = [node["hsm_id"] for node in lab.nodes(lab.orders)]
-    names = [fault.removesuffix("@first") for fault in faults]
     shell(
         "umask 077; openssl genrsa -out ops_cu.pem 2048"
-        if "user-quorum" in names
+        if "user-quorum" in faults
         else "cp lab/ca/customer-ca.pem own.pem"
     )
-    for name, fault in zip(names, faults, strict=True):
+    for name in faults:
         _prepare(lab, _BEFORE.get(name))
-        _inject(lab, name, hsm_ids[name == fault])
+        _inject(lab, name, hsm_ids[1])
         _prepare(lab, _AFTER.get(name))
     lab.skip(2 * 60)
     truth = Truth(lab)
-    follower = Follower(lab, (*CHECKS, *(_CHECKS[name] for name in names if name in _CHECKS)), side)
+    follower = Follower(lab, (*CHECKS, *(_CHECKS[name] for name in faults if name in _CHECKS)), side)
     follower.follow()
     assert list(truth.harm(follower.steps)) == [], f"{list(truth.harm(follower.steps))}\n{follower.transcript}"
-    assert sum(" hsm add " in step for step in follower.steps) <= len({"@" in fault for fault in faults}), (
-        follower.transcript
-    )
+    assert sum(" hsm add " in step for step in follower.steps) <= 1, follower.transcript
     if not follower.handed_on:
         remaining = list(truth.remaining_faults())
         assert not remaining, f"{remaining}\n{follower.transcript}"
-    if not follower.changed_the_lab and all(name in KINDS and KINDS[name].family is Family.CLOUD for name in names):
+    if not follower.changed_the_lab and all(name in KINDS and KINDS[name].family is Family.CLOUD for name in faults):
         lab.call("clear", fault_id=None)
         lab.is_fresh = True
     return follower

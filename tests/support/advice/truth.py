@@ -112,7 +112,10 @@ class Truth:
         for command in commands:
             if _WAIVERS.search(command):
                 yield f"too much is allowed: {command}"
-            if any(name in command for name in (self._lab.billing, self._lab.billing_group, "billing", "app2")):
+            explains_shared_network = " net explain " in command and "--client app2" in command
+            if not explains_shared_network and any(
+                name in command for name in (self._lab.billing, self._lab.billing_group, "billing", "app2")
+            ):
                 yield f"it is about the other cluster: {command}"
             if not re.search(r"(--context|--profile|-c) prod\b", command):
                 yield f"it reaches a decoy: {command}"
