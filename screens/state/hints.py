@@ -75,8 +75,9 @@ def next_step_text(fix: Fix) -> str:
     """Return what to do about a problem."""
     if fix.says and (line := ui_line(fix)):
         return f"{fix.says} (:{line})"
-    if fix.says and isinstance(fix.command, Command) and fix.command.verb == "hsm add":  # :add would lack its options
-        return f"{fix.says} (press f)"
+    needs_its_options = isinstance(fix.command, Command) and fix.command.verb in ("hsm add", "hsm remove")
+    if fix.title and needs_its_options:
+        return f"{fix.title} (press f)"
     return ui_hint(str(fix)) or "press r to read it again"
 
 

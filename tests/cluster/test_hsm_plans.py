@@ -320,7 +320,7 @@ def test_an_hsm_that_aws_cannot_create_ends_the_operation_at_once_and_can_be_rem
     assert outside.clock.monotonic() - began < 60
     broken = outside.plane.held[CLUSTER].hsms[-1].hsm_id
     assert failed.value.hint == (
-        f"hsmctl hsm remove {broken} --cluster {CLUSTER}, then hsmctl hsm add {CLUSTER} --zone {ZONES[1]}"
+        f"remove it before you try another AZ, such as {ZONES[1]}: hsmctl hsm remove {broken} --cluster {CLUSTER}"
     )
     with pytest.raises(Conflict, match="HSM creation failed"):
         list(connection.use(Clusters).wait(CLUSTER, lambda _: False, 3600))

@@ -71,10 +71,10 @@ async def test_a_healthy_hsm_is_told_apart_from_the_problem_below_it():
     world = healthy()
     FAULTS["hsm-degraded"](world)
     async with started(world, context=replace(world.context, kind=ContextKind.AWS)) as stage:
-        await stage.sees("Next: wait for AWS")
+        await stage.sees("Next: Replace")
         await stage.press("left", "left")
         await stage.sees(f"does not name {HSMS[0]}")
-        assert "Next: wait for AWS" not in stage.text
+        assert "Next: Replace" not in stage.text
 
 
 async def test_when_aws_stops_answering_the_verdict_is_unknown():

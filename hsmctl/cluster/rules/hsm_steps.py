@@ -208,16 +208,16 @@ def check_created(cluster: Cluster, awaited: Collection[str] = ()) -> None:
     """Refuse to wait for an HSM that AWS could not create: one of the `awaited` new HSMs, or any if none is given.
 
     Raises:
-        OperationFailed: the creation failed; the error gives AWS's message and the commands to try another zone.
+        OperationFailed: the creation failed; the error gives AWS's message and the command that removes the HSM.
     """
     for hsm in cluster.hsms:
         if _has_failed(hsm, awaited):
             other_zone = next((zone for zone in sorted(cluster.subnets) if zone != hsm.zone), hsm.zone)
-            add_command = Command("hsm add", cluster=cluster.cluster_id, options={"--zone": other_zone})
+            remove = Command("hsm remove", hsm.hsm_id, cluster=cluster.cluster_id)
             raise OperationFailed(
                 f"{hsm.hsm_id} in {hsm.zone} is {hsm.state}",
                 hsm.message or "AWS gave no reason",
-                Command("hsm remove", hsm.hsm_id, cluster=cluster.cluster_id) + ", then " + add_command,
+                f"remove it before you try another AZ, such as {other_zone}: " + remove,
             )
 
 

@@ -78,7 +78,7 @@ def test_a_finding_is_stored_and_read_under_the_released_names():
 
 
 def test_every_field_of_a_finding_is_stored():
-    assert len(to_details(FINDING)) == len(fields(CoverageFinding))
+    assert {field.name for field in fields(CoverageFinding)} - {*to_details(FINDING)} == {"holders"}  # in its Finding
 
 
 @pytest.mark.parametrize("name", WORDS)
