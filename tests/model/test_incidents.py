@@ -75,3 +75,25 @@ def test_without_s3_an_open_ui_shows_what_a_command_of_its_machine_left():
         scene.run("hsm add orders", Mishaps(lost=True))
         events.stop_s3(scene)
         assert "interrupted" in {problem.cause for problem in scene.machine.ui_problems()}
+
+
+def test_a_key_that_was_reported_an_hour_ago_is_not_said_to_be_on_its_way(scene):
+    first, second, _ = scene.cluster.hsms
+    scene.cloud.obstacles.add("metrics denied")
+    scene.cluster.lose("kek-1", [first])
+    assert "may still be copying" in scene.run("sync check orders -o json").out
+    scene.cloud.timeline.sleep(3600)
+    scene.cluster.lose("kek-2", [second])
+    assert "may still be copying" not in scene.run("sync check orders -o json").out
+
+
+def test_a_user_that_was_repaired_and_then_deleted_is_not_lost(scene):
+    first, *others = scene.cluster.hsms
+    scene.cluster.lose("cu_batch", others)
+    scene.run("sync check orders")
+    scene.cloud.timeline.sleep(3600)
+    scene.cluster.repair("cu_batch")
+    scene.cloud.start_deletion(scene.cluster.cluster_id, first)
+    scene.cluster.delete("cu_batch", others)
+    scene.run("sync check orders")
+    assert named_by_status(scene) == set()

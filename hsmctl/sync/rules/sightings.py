@@ -138,6 +138,8 @@ def _has_deletion(problem: OpenProblem, log: Sequence[AuditEntry]) -> bool:
     handle = handle_of(ReportedKey(reference=key.reference)) if key else 0
     about_key = [entry for entry in entries if handle and handle in entry.handles]
     about_owner = [entry for entry in entries if not entry.handles and entry.user.lower() == problem.finding.owner]
+    if key is None and about_owner:
+        return _ends_deleted(about_owner, about_owner[-1].at)  # a user is repaired by creating it again
     return _ends_deleted(about_key, last_seen) or _ends_deleted(about_owner, last_seen)
 
 

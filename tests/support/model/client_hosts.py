@@ -18,8 +18,9 @@ _LOGIN_SECONDS = 1
 class ClientHosts:
     """Stands in for CliConsoles on one machine. Logins pass its real breaker."""
 
-    def __init__(self, cloud, breaker, *, reads_each_hsm):
+    def __init__(self, cloud, clock, breaker, *, reads_each_hsm):
         self.cloud = cloud
+        self.clock = clock
         self.breaker = breaker
         self.reads_each_hsm = reads_each_hsm
         self.refusals = []
@@ -88,12 +89,15 @@ class _Session(MemorySession):
     def __init__(self, console, user):
         super().__init__(console.view, user)
         self._true = console.true
+        self._clock = console.hosts.clock
 
     def keys(self, only=None):
         hsm_ids = self._hsm_ids()
         shelves = [self._true.hsms[hsm_id].keys for hsm_id in hsm_ids]
         labels = {label for shelf in shelves for label, copy in shelf.items() if copy.owner == self._user}
         keys = [_reported(label, self._true.copies(label, hsm_ids).values(), len(hsm_ids)) for label in sorted(labels)]
+        local_time = self._clock.monotonic() + self._clock.ahead
+        self._true.seen_too_early |= {label for label in labels if self._true.made_at.get(label, 0) > local_time}
         for name, value in (only or {}).items():
             keys = [key for key in keys if {"key-reference": key.reference, **key.attributes}.get(name) == value]
         return tuple(keys), len(keys)

@@ -252,8 +252,13 @@ def wrong_items(cluster):
 
 
 def arguably_lost(cluster):
-    """What hsmctl may call lost, but need not: only another value is left, or the rest of a half deleted item went."""
+    """What hsmctl may call lost, but need not.
+
+    Only another value is left; or the rest of a half deleted item went; or a slow clock makes the logged creation and
+    deletion of a key look like those of a later key with its handle.
+    """
     names = {name for name in cluster.deleted_at.keys() - cluster.wholly_deleted if not cluster.copies(name)}
+    names |= cluster.seen_too_early & cluster.wholly_deleted
     for label in cluster.owners:
         if {copy.is_genuine for copy in cluster.copies(label).values()} == {False}:
             names.add(label)

@@ -39,7 +39,7 @@ class Machine(World):
         self.owners = owners
         self.has_damaged_breaker = False
         self.bucket = bucket if setting.shares_state else None
-        self.consoles = ClientHosts(cloud, FileBreaker(folder, clock), reads_each_hsm=setting.reads_each_hsm)
+        self.consoles = ClientHosts(cloud, clock, FileBreaker(folder, clock), reads_each_hsm=setting.reads_each_hsm)
         self._cloudwatch = CloudWatch(cloud, clock, is_late=setting.is_late)
         self.context = self._context()
 

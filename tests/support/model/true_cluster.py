@@ -67,6 +67,9 @@ class TrueCluster:
         self.former_hsms = {}
         self.owners = {label: copy.owner for label, copy in keys.items()}
         """Of every key that ever existed, apart from the short-lived ones of applications."""
+        self.made_at = {}
+        self.seen_too_early = set()
+        """The keys that a machine has listed before their creation, going by its slow clock."""
         self.deleted_at = {}
         """When somebody deleted an item on purpose, from some or all HSMs."""
         self.wholly_deleted = set()
@@ -136,6 +139,7 @@ class TrueCluster:
         self.hsms[hsm_id].keys[label] = KeyCopy(handle, owner)
         if prefix == "kek":
             self.owners[label] = owner
+            self.made_at[label] = self._timeline.now
             self.harmed_at[label] = self._timeline.now
         self.record(hsm_id, "CN_GENERATE_KEY", label, handle)
         return label

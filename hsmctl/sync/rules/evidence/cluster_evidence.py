@@ -262,6 +262,8 @@ class KeyAge:
     """Whether a check has listed it on all of these HSMs."""
     was_reported: bool = False
     """Whether it has an open problem other than being new."""
+    is_overdue: bool = False
+    """Whether that problem has lasted longer than a copy takes."""
 
     @property
     def earliest(self) -> datetime | None:

@@ -12,12 +12,14 @@ from datetime import datetime, timedelta
 
 from hsmctl.base.json_encoding import encoded
 from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
-from hsmctl.state.rules.observation import Memory, keys_of
+from hsmctl.state.rules.observation import Finding, Memory, keys_of
 from hsmctl.state.rules.open_problems import unclosed
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel, KeyAge
 from hsmctl.sync.rules.evidence.key_events import logged_keys
+from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.sightings import KeyIndex, seen_key
 
 _INVENTORY = "inventory"
@@ -121,14 +123,24 @@ def key_ages(
     made_after = {reference: age.made_after for reference, age in ages.items() if age.made_after}
     logged = logged_keys(evidence.missing_keys, logs, made_after)
     findings = (problem.finding for problem in unclosed(memory.observations))
-    reported = KeyIndex(finding.key for finding in findings if finding.key and not finding.is_new)
+    findings_by_key = {finding.key: finding for finding in findings if finding.key and not finding.is_new}
+    reported = KeyIndex(findings_by_key)
     for key in evidence.missing_keys:
         made_at = logged[key.reference].created_at
-        was_reported = bool(reported.same_as(seen_key(key)))
+        reported_keys = reported.same_as(seen_key(key))
+        was_reported = bool(reported_keys)
+        is_overdue = any(_has_lasted(findings_by_key[reported_key], evidence.at) for reported_key in reported_keys)
         if was_reported and earlier and _digest(key) in earlier.complete:  # also if an HSM has joined since
             ages[key.reference] = KeyAge(was_everywhere=True)
-        ages[key.reference] = replace(ages[key.reference], made_at=made_at, was_reported=was_reported)
+        ages[key.reference] = replace(
+            ages[key.reference], made_at=made_at, was_reported=was_reported, is_overdue=is_overdue
+        )
     return ages
+
+
+def _has_lasted(finding: Finding, now: datetime | None) -> bool:
+    stored = from_details(finding.details)
+    return bool(now and stored and stored.since and now - stored.since >= SETTLED)
 
 
 def _last_details(memory: Memory, name: str, evidence: ClusterEvidence) -> object:

@@ -100,7 +100,7 @@ def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence,
     says = _where_missing(location)
     if material := _differing_value(key):
         says += f", and its {material} differs"
-    may_be_new = location.cause == MISSING and not (age.was_everywhere or age.made_at)
+    may_be_new = location.cause == MISSING and not (age.was_everywhere or age.made_at or age.is_overdue)
     if may_be_new and not location.settled:
         says += "; AWS may still be copying it"
     severity = EvidenceSeverity.DRIFT
