@@ -6,7 +6,7 @@ It changes nothing, uses no key, does not log in and does not connect to an HSM.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import partial
 from typing import Any, NamedTuple
@@ -30,7 +30,9 @@ from hsmctl.connection import Service
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.observation import Memory
 from hsmctl.status.client_reach import reach
+from hsmctl.status.new_hsms import new_hsms
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
+from hsmctl.status.rules.starting import hsms_without_metrics
 from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus, cluster_status, worst_first
 from hsmctl.status.rules.unfinished import UnfinishedWork, beside, named_by, of_unread_work, once_each
 from hsmctl.status.unfinished import UnfinishedWorkFinder
@@ -151,8 +153,21 @@ class StatusChecks(Service):
                 **shared_facts,
                 **facts_by_cluster[cluster.cluster_id],
             )
-            statuses.append(cluster_status(facts, options.oldest_backup))
+            statuses.append(self._status(facts, options, deadline))
         return worst_first(statuses)
+
+    def _status(self, facts: Facts, options: StatusOptions, deadline: float) -> ClusterStatus:
+        """Evaluate the facts. Only of HSMs without metrics it is asked whether they are new."""
+        status = cluster_status(facts, options.oldest_backup)
+        silent = frozenset(hsm_id for problem in status.problems for hsm_id in hsms_without_metrics(problem, facts))
+        if not silent:
+            return status
+        read = partial(new_hsms, self.connection, silent)
+        try:
+            new_ids = within(read, "CloudTrail", clock=self.clock, deadline=deadline)
+        except Unreachable:
+            return status
+        return cluster_status(replace(facts, new_hsms=new_ids), options.oldest_backup)
 
     def stored(self, cluster_id: str) -> Outcome[Memory]:
         """What earlier commands stored about a cluster; AWS's other services are not asked."""

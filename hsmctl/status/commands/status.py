@@ -37,7 +37,15 @@ from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
 from hsmctl.status.status import RegionReader, RegionStatus, StatusChecks, StatusOptions, read_regions
 from hsmctl.status.unfinished import UnfinishedWorkFinder
 from hsmctl.sync.commands.finding_text import all_notes, current_steps, further_keys_note, short_notes
-from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceKind, EvidenceLevel, NextStep, minute
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    KEY_METRIC,
+    USER_METRIC,
+    Clue,
+    EvidenceKind,
+    EvidenceLevel,
+    NextStep,
+    minute,
+)
 
 _MAX_NAMED = 5
 """Most problems to name in a monitoring line, beside unfinished work."""
@@ -347,6 +355,8 @@ def _group_by_cause(cluster: ClusterStatusRow, *, wide: bool) -> list[list[Statu
             cause = finding.error
         elif failed_hsm and _follows_from_failed_hsm(finding):
             cause = failed_hsm
+        elif _lacks_metrics(finding):
+            cause = (Cause.NO_METRIC, finding.severity)
         elif _is_missing_key(finding) and not wide:
             cause = (finding.severity, finding.hsms, finding.certainty)
         groups.setdefault(cause, []).append(finding)
@@ -362,6 +372,11 @@ def _follows_from_failed_hsm(finding: StatusFindingRow) -> bool:
     if finding.topic == StatusTopic.STATE:
         return finding.brief == ClusterState.DEGRADED
     return finding.cause == Cause.TOO_FEW and finding.topic != StatusTopic.USERS
+
+
+def _lacks_metrics(finding: StatusFindingRow) -> bool:
+    lacks_count = finding.cause == Cause.NOT_SEEN and finding.about in (KEY_METRIC, USER_METRIC) and not finding.hsms
+    return lacks_count or finding.cause == Cause.NO_METRIC
 
 
 def _is_missing_key(finding: StatusFindingRow) -> bool:
@@ -380,9 +395,11 @@ def _problem(findings: Sequence[StatusFindingRow], page: Page) -> ProblemText:
     elif _is_missing_key(first):
         notes.append(further_keys_note([other.about or "" for other in others]))
     else:
-        notes += (f"Also, {other.says}." for other in others)
+        notes += (f"Also, {other.says}." for other in others if other.says != first.says)
     if page.wide:
         notes += all_notes(first.evidence, first.effect, first.caution, first.next_steps)
+    elif first.at and not first.hsms:  # stored evidence may be about an HSM that was removed since
+        notes += short_notes((), first.effect, first.caution)
     else:
         notes += short_notes(first.evidence, first.effect, first.caution)
     steps = current_steps(first.next_steps) or (_step(first.suggestion or first.way_out),)

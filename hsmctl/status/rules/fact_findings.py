@@ -136,6 +136,9 @@ def of_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]
         yield replace(problem, cause=Cause.TOO_OLD, says=f"{finding.says} (maximum {age(oldest_allowed)})")
     elif backup_check.freshness is Freshness.NONE:
         yield replace(problem, cause=Cause.MISSING, brief="no backup", says="there is no READY backup")
+    elif facts.cluster.source_backup_id and facts.cluster.active_hsms:
+        says = f"restored from {facts.cluster.source_backup_id}; AWS takes its first own backup within 24 hours"
+        yield replace(problem, severity=StatusSeverity.PENDING, cause=Cause.MISSING, brief="restored", says=says)
 
 
 def of_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]:

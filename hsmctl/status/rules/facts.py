@@ -82,6 +82,8 @@ class Facts:
     price_per_hour: Decimal | None = None
     actions: EarlierActions = field(default_factory=EarlierActions)
     unhealthy: Outcome[Samples] | None = None
+    new_hsms: frozenset[str] = frozenset()
+    """The HSMs without metrics that are known to have just joined."""
     sessions: Outcome[Samples] | None = None
     coverage: Outcome[CoverageReport] | None = None
     stores: Outcome[Sequence[KeyStore]] | None = None

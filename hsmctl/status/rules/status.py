@@ -41,6 +41,7 @@ from hsmctl.status.rules.fact_findings import (
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, of_error, ranked
 from hsmctl.status.rules.problem_steps import add_steps
+from hsmctl.status.rules.starting import allow_time_to_start
 from hsmctl.status.rules.sync_findings import LAST_CHECK, of_coverage, of_last_check, of_open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, EvidenceKind
 from hsmctl.sync.rules.evidence.cluster_verdict import HsmCounts
@@ -91,7 +92,9 @@ class ClusterStatus:
 
 def cluster_status(facts: Facts, oldest_backup: timedelta = OLDEST_BACKUP) -> ClusterStatus:
     """Evaluate the facts about a cluster; `oldest_backup` is the maximum age of its newest backup."""
-    findings = add_steps(_with_comparison(list(_findings(facts, oldest_backup)), facts), facts.situation)
+    findings = add_steps(
+        _with_comparison(list(allow_time_to_start(_findings(facts, oldest_backup), facts)), facts), facts.situation
+    )
     return ClusterStatus(
         cluster=facts.cluster,
         findings=ranked(replace(finding, cluster=facts.cluster) for finding in findings),

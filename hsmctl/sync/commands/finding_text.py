@@ -28,7 +28,7 @@ def all_notes(
     clues: Sequence[Clue], effect: str | None, caution: str | None, steps: Sequence[NextStep]
 ) -> Iterator[str]:
     """The effect, all evidence and all steps."""
-    sections = {
+    sections: dict[str, Sequence[str | None]] = {
         "Effect": [effect],
         "Evidence": [f"{clue.says} ({clue.source})" for clue in clues],
         "Steps": [line for step in steps for line in step.lines],

@@ -1,0 +1,41 @@
+"""Which HSMs have just joined their cluster. DescribeClusters does not say when an HSM was created."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import timedelta
+
+from hsmctl.base.errors import HsmctlError
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.connection import Connection
+from hsmctl.status.io.cloudtrail import AwsCloudTrail
+
+_FIRST_METRICS = timedelta(minutes=30)
+"""The time that an HSM gets from its request to its first values in CloudWatch."""
+
+
+def new_hsms(connection: Connection, hsm_ids: frozenset[str]) -> frozenset[str]:
+    """Those of these HSMs that are known to be new: from the journal, or else from CloudTrail, which is late."""
+    new_ids: set[str] = set()
+    for read in (_ids_in_journal, _ids_in_cloudtrail):
+        if not hsm_ids <= new_ids:
+            with suppress(HsmctlError):
+                new_ids.update(read(connection))
+    return hsm_ids & new_ids
+
+
+def _ids_in_journal(connection: Connection) -> Iterator[str]:
+    since = connection.clock.now() - _FIRST_METRICS
+    for operation in connection.operations.all():
+        if operation.started_at and operation.started_at >= since:
+            for record in operation.steps:
+                if record.step.action == ClusterAction.CREATE_HSM:
+                    yield from record.found.values()
+
+
+def _ids_in_cloudtrail(connection: Connection) -> Iterator[str]:
+    now = connection.clock.now()
+    for event in connection.use(AwsCloudTrail).of_operation("CreateHsm", now - _FIRST_METRICS, now).events:
+        if not event.error:
+            yield from event.mentions

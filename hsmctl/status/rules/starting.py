@@ -1,0 +1,63 @@
+"""What a new HSM or a restored cluster does not have yet is pending, and no alarm."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from datetime import timedelta
+
+from hsmctl.aws.cluster import HsmState
+from hsmctl.base.command import Command
+from hsmctl.base.evidence import Ok
+from hsmctl.base.fix import Fix
+from hsmctl.cluster.rules.backup import was_restored_within
+from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, some_hsms
+
+_FIRST_HSMS = timedelta(hours=1)
+"""The time that a restored cluster gets for its first HSMs."""
+
+
+def hsms_without_metrics(problem: Problem, facts: Facts) -> frozenset[str]:
+    """The HSMs of which CloudWatch has too few values, if that is the problem."""
+    if problem.cause is Cause.NO_METRIC:
+        return frozenset(problem.hsms)
+    is_count = problem.details is not None and problem.details.kind is EvidenceKind.COUNT
+    if not (is_count and problem.cause is Cause.NOT_SEEN and isinstance(facts.coverage, Ok)):
+        return frozenset()
+    evidence = facts.coverage.value.evidence
+    uncounted = set(evidence.active).difference(evidence.counts.get(problem.about, ()), evidence.unhealthy)
+    return frozenset(problem.hsms or uncounted)
+
+
+def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[Problem]:
+    """The problems; those that only need time are pending."""
+    cluster_id = facts.cluster.cluster_id
+    for problem in problems:
+        silent = hsms_without_metrics(problem, facts)
+        lacks_hsms = problem.cause is Cause.TOO_FEW and problem.topic is StatusTopic.HSM
+        if silent and silent <= facts.new_hsms:
+            yield Problem(
+                topic=problem.topic,
+                severity=StatusSeverity.PENDING,
+                cause=Cause.NO_METRIC,
+                brief="new HSM",
+                says=f"{some_hsms(sorted(facts.new_hsms))} just joined; health and counts are not known yet",
+                about=problem.about,
+                hsms=problem.hsms,
+                grade=None,
+                suggestion=Fix(command=Command("status", cluster=cluster_id), says="check again in 5 minutes"),
+            )
+        elif lacks_hsms and _awaits_first_hsms(facts):
+            yield replace(problem, severity=StatusSeverity.PENDING, says=f"just restored; {problem.says}")
+        else:
+            yield problem
+
+
+def _awaits_first_hsms(facts: Facts) -> bool:
+    if not was_restored_within(facts.cluster, facts.at, _FIRST_HSMS):
+        return False
+    if not facts.cluster.hsms:
+        return isinstance(facts.backups, Ok) and not facts.backups.value  # a deleted HSM would have left a backup
+    return {hsm.state for hsm in facts.cluster.hsms} - {HsmState.ACTIVE} == {HsmState.CREATE_IN_PROGRESS}
