@@ -157,7 +157,8 @@ def _in_ui(session: ContextSession) -> list[tuple[str, ...]]:
 def _in_status(world: FaultyWorld) -> list[tuple[str, ...]]:
     """The problems in JSON, each with the sign that the table prints before its topic."""
     data = ask(world, "status", "-o", "json").document["data"]
-    signs = iter(re.findall(rf"^(\S) +(?:{'|'.join(StatusTopic)}) ", ask(world, "status").out, re.MULTILINE))
+    table = ask(world, "status", "-o", "wide").out
+    signs = iter(re.findall(rf"^(\S) +(?:{'|'.join(StatusTopic)}) ", table, re.MULTILINE))
     findings = [each for row in data["clusters"] for each in row["findings"] if each["severity"] != "ok"]
     listed = [(next(signs), each["topic"], each["cause"], each["about"] or "", each["says"]) for each in findings]
     return listed + [("?", "state", "unread", "", region["why"]) for region in data["unread"]]
