@@ -9,6 +9,7 @@ from support.model.judge import Change
 from support.model.true_cluster import OWNERS, USERS, is_key
 from support.sample_cluster import ZONES, aes
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.settings_entries import TokenEntry
 
 SMALL_CLUSTER = "--allow-outage x --allow-single-az x"
@@ -39,7 +40,7 @@ def scale(scene, size=None):
     waivers = f"{SMALL_CLUSTER} --allow-degraded x {scene.chance.choice(_WAIVERS)}"
     ran = run_change(scene, f"cluster scale {scene.cluster.name} --to {size} {waivers}", _mishaps(scene))
     states = scene.cloud.states(scene.cluster.cluster_id)
-    staying = [state for state in states.values() if state != "DELETE_IN_PROGRESS"]
+    staying = [state for state in states.values() if state is not HsmState.DELETE_IN_PROGRESS]
     assert ran.code or len(staying) == size, f"scaling ends with another size: {size} is not {states}"
 
 
