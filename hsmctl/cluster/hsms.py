@@ -301,7 +301,7 @@ class Hsms(Service):
                 # While the new HSM is not listed yet, one that has failed is an earlier one.
                 check_created(cluster, {hsm_id})
                 missing_since.append(self.clock.monotonic())
-                self._check_missing(cluster, creation, results, missing_since[0])
+                self._check_missing(cluster, hsm_id or f"an HSM in {zone}", missing_since[0])
             return cluster
 
         cluster = yield from self._until(
@@ -314,12 +314,11 @@ class Hsms(Service):
             return {f"{creation.name}_address": addresses[hsm_id]}
         return {}
 
-    def _check_missing(self, cluster: Cluster, creation: HsmCreation, results: StepResults, since: float) -> None:
+    def _check_missing(self, cluster: Cluster, name: str, since: float) -> None:
         """Stop waiting if an HSM disappeared and was not replaced in time."""
         if self.clock.monotonic() - since > _REPLACED_WITHIN.total_seconds():
-            hsm_id = results.get(creation.name, f"an HSM in {creation.zone}")
             raise Conflict(
-                f"{hsm_id} no longer exists",
+                f"{name} no longer exists",
                 f"CloudHSM did not replace it within {_REPLACED_WITHIN.total_seconds() / 60:.0f} min",
                 Command("hsm list", cluster=cluster.cluster_id),
             )
@@ -368,10 +367,16 @@ class Hsms(Service):
         return {}
 
     def _wait_counts(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        last_seen = self.clock.monotonic()
+
         def compare() -> Precondition:
+            nonlocal last_seen
             cluster = self.account.cluster(results["cluster_id"])
             if "replaced" in step.inputs:
                 remaining = step.inputs["remaining"].split()
+                if {hsm.hsm_id for hsm in existing_hsms(cluster)} - {step.inputs["replaced"], *remaining}:
+                    last_seen = self.clock.monotonic()
+                self._check_missing(cluster, "the new HSM", last_seen)
                 return self.use(SafetyChecks).caught_up(cluster, step.inputs["replaced"], remaining)
             return self.use(SafetyChecks).counts(cluster)
 

@@ -95,3 +95,16 @@ def test_a_refused_pin_is_not_tried_again(harm):
             if harm != "disk":
                 (scene.machine.folder / harm).write_text("")
         assert len(scene.machine.consoles.refusals) <= 1
+
+
+def test_a_replacement_does_not_wait_for_the_counts_of_a_deleted_hsm(scene):
+    old_id, *_ = scene.cluster.hsms
+
+    def delete_new_hsm():
+        *_, new_id = scene.cluster.hsms
+        scene.cloud.start_deletion(scene.cluster.cluster_id, new_id)
+
+    scene.cloud.timeline.later(330, delete_new_hsm)
+    ran = run_change(scene, f"hsm replace {old_id} orders --allow-unequal x", Mishaps())
+    assert "the new HSM no longer exists" in ran.err
+    assert old_id in scene.cluster.hsms
