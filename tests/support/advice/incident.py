@@ -77,6 +77,8 @@ def _inject(lab: TwoClusters, name: str, hsm_id: str) -> None:
         shell(f"aws ec2 revoke-security-group-ingress {options} --profile prod")
         return
     values = {Parameter.HSM: hsm_id, Parameter.KEY: KEY}
+    if name == "replication-slow":
+        values[Parameter.SECONDS] = 2  # copies take real time, which the clock does not skip
     lab.inject(name, **{parameter: values[parameter] for parameter in KINDS[name].takes if parameter in values})
     if name in ("hsm-replaced", "hsm-moved"):
         until(lambda: [node["state"] for node in lab.nodes(lab.orders)] == ["running", "running"])
