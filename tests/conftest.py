@@ -10,6 +10,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 from support import fork_server
+from support.suggested_commands import watch_suggestions
 
 from hsmctl.lab_client.io import lab_program
 from hsmctl.token.io import agent_channel
@@ -24,6 +25,7 @@ gc.set_threshold(200_000, 20, 20)  # a terminal UI alone is some ten thousand ob
 os.environ["MOTO_EC2_LOAD_DEFAULT_AMIS"] = "false"  # seconds for each emulated EC2, and no test starts an image
 for name in ("HSMCTL_CONFIG", "HSMCTL_CONTEXT", "HSMCTL_LAB_HOME", "HSMCTL_SHARED_STATE", "AWS_PROFILE", "NO_COLOR"):
     os.environ.pop(name, None)  # the caller's choices are not those of the tests
+take_suggestion_faults = watch_suggestions()
 
 LONGEST = ("recorded/", "test_packaging", "test_every_", "_live.py", "tests/lab/", "screens/", "host/", "key/")
 """Parts of the paths of long files. Those that wait for other processes leave no core idle while others remain."""
@@ -62,6 +64,13 @@ def scale(pytestconfig):
 @pytest.fixture
 def seed(pytestconfig):
     return pytestconfig.getoption("seed")
+
+
+@pytest.fixture(autouse=True)
+def _check_suggested_commands():
+    yield
+    faults = take_suggestion_faults()
+    assert not faults, "\n".join(faults)
 
 
 def pytest_collection_finish():

@@ -96,7 +96,7 @@ def toml_hint(says: str, *settings: str, table: str = "context", context: str = 
     head = heads.get(table, f"[[context.{name}.{table}]]")
     examples = EXAMPLES[table]
     lines = (f"{each} = {examples[each]}" if each in examples else each for each in settings or ENTRIES[table])
-    return f"{says}: under {head} write {' and '.join(lines)}"
+    return says + f": under {head} write {' and '.join(lines)}"
 
 
 def access_hint(account: str) -> str:

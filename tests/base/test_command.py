@@ -3,7 +3,7 @@
 import subprocess
 
 import pytest
-from support.suggested_commands import parse_words, parsed
+from support.suggested_commands import output_faults, parse_words, parsed, syntax_faults
 
 from hsmctl.base.command import (
     CLUSTER_AS_ARGUMENT,
@@ -88,3 +88,23 @@ def test_the_listed_verbs_take_the_cluster_as_their_first_argument():
 )
 def test_a_stored_command_gets_the_context_of_its_reader(stored, written):
     assert in_context(stored_commands(stored), PROD) == written
+
+
+@pytest.mark.parametrize(
+    ("command", "fault"),
+    [
+        (Command("hsm add", cluster="a"), "plain text"),
+        (Command("hsm add", cluster="a", context=ShellContext()), "context is not that of the run"),
+        (Command("hsm add", cluster=SAME_CLUSTER, context=PROD), "names no cluster"),
+    ],
+)
+def test_the_shared_check_finds_a_missing_context_or_cluster(command, fault):
+    [reported] = output_faults(["-c", "prod", "status"], f"next: {command}", [command], cluster_count=2)
+    assert fault in reported
+
+
+def test_the_shared_check_finds_what_the_command_tree_refuses():
+    Command("hsm buy", cluster="a")
+    Command("operation list", cluster="a")
+    Command("operation resume", cluster=None, context=PROD)
+    assert len(syntax_faults()) == 3

@@ -16,16 +16,18 @@ RUN = {
     *(name for line in UNMADE.values() for name in commands(line)),
     *(name for names in IN_OWN_TESTS.values() for name in names.split(", ")),
 }
-MENTIONED = {"help client-hosts", "help posture", "help recovery", "help troubleshooting", "key copy", "knows no"}
+MENTIONED = {"help client-hosts", "help posture", "help recovery", "help troubleshooting", "knows no"}
 """Words after `hsmctl` that are part of a sentence."""
 
 
 def texts(path: Path) -> list[str]:
-    """The strings of a module, without its documentation."""
+    """The commands and strings of a module, without its documentation."""
     nodes = list(ast.walk(ast.parse(path.read_text())))
     documentation = {each.value for each in nodes if isinstance(each, ast.Expr)}
     found = (each for each in nodes if isinstance(each, ast.Constant) and each not in documentation)
-    return [each.value for each in found if isinstance(each.value, str)]
+    calls = [node for node in nodes if isinstance(node, ast.Call) and ast.unparse(node.func) == "Command"]
+    suggested = [f"hsmctl {call.args[0].value}" for call in calls]
+    return [*suggested, *(each.value for each in found if isinstance(each.value, str))]
 
 
 def test_a_slow_test_runs_every_command() -> None:

@@ -5,6 +5,7 @@ that run and, where there are several clusters, one of them; a command that has 
 neither, and fails too.
 """
 
+import atexit
 import os
 import re
 import shlex
@@ -44,6 +45,7 @@ class Parsed(NamedTuple):
 def watch_suggestions():
     """Check every command and every run from now on, also in forks. Returns a function that takes the new faults."""
     log = tempfile.TemporaryFile("a+b", buffering=0)  # noqa: SIM115 (open until the tests end)
+    atexit.register(log.close)
     real_run = hsmctl.app.root.run
     printed = []
 

@@ -132,7 +132,7 @@ def _tested(session: Session, name: str | None) -> tuple[Cluster | None, Mapping
         return None, {"all": Tested(FindingLevel.UNKNOWN, "not tested: no cluster was read", error.hint, str(error))}
     if not name:
         for warning in unmatched_tables(session.connection.context, clusters):
-            session.out.say(f"warning: {warning}")
+            session.out.say("warning: " + warning)
     usable = [each for each in clusters if each.active_hsms and each.state is ClusterState.ACTIVE]
     if not usable:
         return None, {

@@ -63,7 +63,7 @@ def check_access(choice: TokenChoice, access: KeyAccess, *, allow_duplicate: boo
 
     service = choice.session.connection.use(NewKeyAccess)
     for warning in service.check(choice.single_token()[0], access, allow_duplicate=allow_duplicate):
-        choice.session.out.say(f"warning: {warning}")
+        choice.session.out.say("warning: " + warning)
 
 
 def grant_access(choice: TokenChoice, key: Key, access: KeyAccess) -> KeySharing | None:
