@@ -112,7 +112,7 @@ class KeyRepair(Service):
             raise Conflict(
                 f"{name} of {_named(reported)}",
                 f"the HSMs agree: {str(current_value).lower()}",
-                Command("key set", Blank("KEY"), cluster=SAME_CLUSTER),
+                Command("key set", Blank("KEY"), Blank("NAME=VALUE"), cluster=SAME_CLUSTER),
             )
         says = f"set {name} of {_named(reported)} to {value} on every HSM"
         inputs = _AttributeInputs(

@@ -1,10 +1,13 @@
 """A suggested command is data: it keeps its values through a shell, and gets its context once."""
 
+import ast
 import subprocess
+from pathlib import Path
 
 import pytest
 from support.suggested_commands import output_faults, parse_words, parsed, syntax_faults
 
+import hsmctl
 from hsmctl.base.command import (
     CLUSTER_AS_ARGUMENT,
     SAME_CLUSTER,
@@ -108,3 +111,29 @@ def test_the_shared_check_finds_what_the_command_tree_refuses():
     Command("operation list", cluster="a")
     Command("operation resume", cluster=None, context=PROD)
     assert len(syntax_faults()) == 3
+
+
+def _word(node):
+    return node.value if isinstance(node, ast.Constant) else Blank("VALUE")
+
+
+def test_a_command_that_no_test_reaches_has_all_that_it_requires():
+    sources = (path.read_text() for path in Path(hsmctl.__file__).parent.rglob("*.py"))
+    nodes = (node for source in sources if "base.command import" in source for node in ast.walk(ast.parse(source)))
+    calls = [node for node in nodes if isinstance(node, ast.Call) and getattr(node.func, "id", "") == "Command"]
+    assert len(calls) > 500
+    for call in calls:
+        named = {keyword.arg: keyword.value for keyword in call.keywords}
+        listed = named.get("options", ast.Dict([], []))
+        is_literal = isinstance(listed, ast.Dict) and all(
+            isinstance(node, ast.Constant) for node in (call.args[0], *listed.keys)
+        )
+        if is_literal and "repeats" not in named:
+            verb = parse_words(call.args[0].value.split()).verb
+            flags = {name for option in verb.params if getattr(option, "is_flag", False) for name in option.opts}
+            options = {
+                key.value: key.value in flags or _word(value)
+                for key, value in zip(listed.keys, listed.values, strict=True)
+            }
+            Command(*map(_word, call.args), cluster=_word(named["cluster"]), options=options, context=PROD)
+    assert syntax_faults() == []

@@ -6,47 +6,10 @@ import re
 import shlex
 from pathlib import Path
 
-import click
 import pytest
 from support.key.key_token import working_in
 
-import hsmctl
 from hsmctl.base.errors import ExitCode
-from hsmctl.key.commands.key import noun
-
-PACKAGE = Path(hsmctl.__file__).parent
-SOURCES = (
-    *(
-        "key/io/*.py",
-        "key/certificates.py",
-        "key/encryption.py",
-        "key/*port*.py",
-        "key/rules/import_templates.py",
-        "key/key_pairs.py",
-    ),
-    *("key/refusals.py", "key/signatures.py", "key/wrapping.py", "token/*/*.py"),
-    *("key/copy.py", "key/rotation.py", "key/rules/copy_rules.py"),
-)
-ADVICE = {
-    advice
-    for pattern in SOURCES
-    for path in PACKAGE.glob(pattern)
-    for advice in re.findall(r'(?<!b")hsmctl key ([^"|;,\n]+)', path.read_text())
-    if "--help" not in advice
-}
-
-
-@pytest.mark.parametrize("advice", sorted(ADVICE))
-def test_an_advised_command_has_all_that_it_requires(advice):
-    command = noun
-    words = advice.split()
-    while isinstance(command, click.Group):
-        command = command.get_command(click.Context(command), words.pop(0))
-    context = click.Context(command)
-    values, _, _ = command.make_parser(context).parse_args(words)
-    assert [
-        option.name for option in command.params if option.required and not isinstance(values.get(option.name), str)
-    ] == []
 
 
 @pytest.fixture(scope="module")
