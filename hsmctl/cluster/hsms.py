@@ -327,6 +327,12 @@ class Hsms(Service):
         deletion = HsmDeletion.of(step.inputs)
         hsms = self._in_zone(deletion.zone, results)
         if len(hsms) <= deletion.keep:
+            if any(hsm.hsm_id == deletion.hsm for hsm in hsms):
+                raise Conflict(
+                    f"{deletion.hsm} was not deleted",
+                    f"another HSM in {deletion.zone} no longer exists, so fewer would remain than planned",
+                    "abandon the operation, and choose again: " + Command("hsm list", cluster=results["cluster_id"]),
+                )
             yield f"{deletion.zone} has {len(hsms)} HSMs already"
             return {}
         hsm = _to_delete(deletion, [hsm for hsm in hsms if hsm.hsm_id not in results.values()])
@@ -344,9 +350,10 @@ class Hsms(Service):
         return {"known_backups": " ".join(backup.backup_id for backup in self.plane.backups(results["cluster_id"]))}
 
     def _deleted(self, step: Step, results: StepResults) -> StepResults | None:
-        """Done if the zone has no more HSMs than it should keep."""
+        """Done if the HSM is leaving or gone, and the zone has no more HSMs than it should keep."""
         deletion = HsmDeletion.of(step.inputs)
-        if len(self._in_zone(deletion.zone, results)) > deletion.keep:
+        hsms = self._in_zone(deletion.zone, results)
+        if len(hsms) > deletion.keep or any(hsm.hsm_id == deletion.hsm for hsm in hsms):
             return None
         return {name: value for name, value in results.items() if name == "known_backups"}
 

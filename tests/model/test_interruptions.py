@@ -108,3 +108,15 @@ def test_a_replacement_does_not_wait_for_the_counts_of_a_deleted_hsm(scene):
     ran = run_change(scene, f"hsm replace {old_id} orders --allow-unequal x", Mishaps())
     assert "the new HSM no longer exists" in ran.err
     assert old_id in scene.cluster.hsms
+
+
+def test_a_resumed_removal_refuses_if_another_hsm_of_the_zone_was_deleted(scene):
+    run_change(scene, f"hsm add orders --zone {ZONES[0]}", Mishaps())
+    scene.cloud.timeline.sleep(HOUR)
+    old_id, *_, new_id = scene.cluster.hsms
+    run_change(scene, f"hsm remove {old_id} --cluster orders", Mishaps(lost=True))
+    scene.cloud.start_deletion(scene.cluster.cluster_id, new_id)
+    scene.cloud.timeline.sleep(HOUR)
+    (operation,) = open_operations(scene)
+    assert f"{old_id} was not deleted" in resume_operation(scene, operation, Mishaps()).err
+    assert old_id in scene.cluster.hsms
