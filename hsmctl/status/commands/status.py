@@ -13,7 +13,7 @@ import click
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.cluster_names import ClusterNames
-from hsmctl.base.command import SAME_CLUSTER, Command, parts_of
+from hsmctl.base.command import Command, parts_of
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.fix import Fix
@@ -56,7 +56,6 @@ _TITLES = {StatusTopic.REACH: "NETWORK"}
 _UNREAD_SUBJECTS = {"health": "HSM health", "control": "key counts", "reach": "network access"}
 T = TypeVar("T")
 _NOT_ASKED = "Skipped users, quorum and trust anchors (add --host)"
-_KEYS_NOT_ASKED = "Skipped key values and attributes (run " + Command("sync check", cluster=SAME_CLUSTER) + ")"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -184,8 +183,14 @@ def document(results: Sequence[RegionStatus], *, host: bool) -> StatusShown:
     if unread:
         severities.append(StatusSeverity.UNKNOWN)
     not_asked = None
-    if statuses:
-        not_asked = _KEYS_NOT_ASKED if host else _NOT_ASKED
+    if host and len(statuses) == 1:
+        ((region, status),) = statuses
+        check = _in_region(region, Command("sync check", cluster=status.cluster.cluster_id))
+        not_asked = "Skipped key values and attributes (run " + check + ")"
+    elif host and statuses:
+        not_asked = "Skipped key values and attributes (run a sync check of each cluster)"
+    elif statuses:
+        not_asked = _NOT_ASKED
     return StatusShown(
         severity=min(severities, key=lambda severity: severity.rank, default=StatusSeverity.OK),
         says=_summary(counts, len(statuses), [region.place for region in unread], errors),
