@@ -6,7 +6,6 @@ The id is chosen when the plan is made, so that a resumed operation finds the ke
 from __future__ import annotations
 
 import secrets
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -319,11 +318,11 @@ class KeyRotation(Service):
 
 
 def _name_to_type(token: Token, key: Key, name: KeyName) -> str:
-    """The key as a word for a shell: its label, or its URI if the label does not tell it from others."""
+    """The key's name in a command: its label, or its URI if the label does not tell it from others."""
     label = ""
     if key.identity.label:
         label = label_naming(key, token.objects.find({"label": key.identity.label}))
-    return shlex.quote(label or uri_to_type(key.identity, name.uri.fingerprint))
+    return label or uri_to_type(key.identity, name.uri.fingerprint)
 
 
 def _rename_step(create: Step, identity: Identity, label: bytes, bundle: str) -> Step:

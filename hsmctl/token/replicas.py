@@ -8,7 +8,7 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from hsmctl.aws.cluster import Cluster, HsmState
-from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.command import SAME_CLUSTER, Command, joined
 from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_clients import client_hint, has_client_host
@@ -118,9 +118,9 @@ def no_token_error(context: Context, cluster_id: str | None, missing: MissingSet
     if not cluster_id:
         if not (names_aws(context) or context.clients):
             reasons.append("for a token outside AWS, see hsmctl help keys")
-        return UsageError("cannot read keys", "; ".join(reasons), missing.fix)
+        return UsageError("cannot read keys", joined("; ", reasons), missing.fix)
     kind = Unreachable if context.tokens else UsageError
-    return kind(f"cannot read the keys of {cluster_id}", "; ".join(reasons), missing.fix)
+    return kind(f"cannot read the keys of {cluster_id}", joined("; ", reasons), missing.fix)
 
 
 def no_entry(cluster_id: str) -> MissingSetting:

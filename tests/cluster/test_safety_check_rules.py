@@ -14,7 +14,7 @@ from hsmctl.aws.cluster import Backup, BackupState, ClusterState, HsmState
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.cluster.rules.backup import Freshness, can_be_deleted, checked, is_ready
+from hsmctl.cluster.rules.backup import Freshness, can_be_deleted, checked, copy_can_be_deleted, is_ready
 from hsmctl.cluster.rules.creation_checks import ClusterSubnet, Quota, quota_check, subnet_checks
 from hsmctl.cluster.rules.safety_checks import (
     Removal,
@@ -80,9 +80,11 @@ def test_a_newer_backup_that_is_not_ready_does_not_free_the_older_one(state):
     assert not is_ready(newer).holds
 
 
-def test_a_copied_backup_without_a_cluster_can_be_deleted():
-    copied = replace(BACKUP, cluster_id="")
-    assert can_be_deleted(copied, [copied], None, (), "eu-central-1").holds
+def test_a_copied_backup_can_be_deleted_only_beside_another_of_its_cluster():
+    copied = replace(BACKUP, cluster_id="", source_cluster=BACKUP.cluster_id)
+    another = replace(copied, backup_id="backup-another")
+    assert not copy_can_be_deleted(copied, [copied], (), "eu-central-1").holds
+    assert copy_can_be_deleted(copied, [copied, another], (), "eu-central-1").holds
 
 
 @pytest.mark.parametrize(("created", "freshness"), [(NOW - SPAN, Freshness.FRESH), (None, Freshness.NONE)])

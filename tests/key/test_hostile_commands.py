@@ -121,8 +121,8 @@ def test_a_hostile_label_in_a_command_is_quoted() -> None:
     label = b"'$(reboot)'; #"
     ran = hsmctl(hostile(label), "key", "rotate", "id:00", "--label", "new", "--dry-run")
     (step,) = (line for line in ran.out.splitlines() if "hsmctl key disable" in line)
-    words = shlex.split(step.partition("hsmctl key disable ")[2])
-    assert [KeyName.parse(word).uri.label for word in words] == [label]
+    key, option, _ = shlex.split(step.partition("hsmctl key disable ")[2])
+    assert (KeyName.parse(key).uri.label, option) == (label, "--cluster")
 
 
 def test_a_wrong_pin_is_reported_once_and_not_tried_elsewhere() -> None:

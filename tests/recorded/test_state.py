@@ -198,7 +198,12 @@ def test_known_problems_are_read_whole_and_a_check_clears_them(stored: Player) -
     findings = [from_details(problem.details) for problem in problems]
     assert sorted((finding.kind, finding.name) for finding in findings) == [("key", "db-kek-000"), ("user", "sam")]
     for problem, finding in zip(problems, findings, strict=True):
-        assert to_details(finding).items() >= problem.details.items()
+        details = to_details(finding)
+        stored_details = dict(problem.details)
+        for step, stored_step in zip(details["steps"], stored_details.pop("steps"), strict=True):
+            assert sorted(step["command"].split()) == sorted(stored_step["command"].split())
+            assert step | {"command": ""} == stored_step | {"command": ""}
+        assert details.items() >= stored_details.items()
 
     answer(stored, "hsm wait lab")
     stored.run(Entry("HSMCTL_STATE_HOME=problems hsmctl sync check lab --via login"))

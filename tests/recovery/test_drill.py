@@ -187,7 +187,7 @@ def test_the_last_backup_of_the_keys_stays(world):
 
 def test_an_open_drill_is_reported_and_prevents_another(world):
     resume = f"hsmctl operation resume {crashed(world, BEFORE_COMPARISON)}"
-    assert f"1 {resume}" in world.run("recovery", "report").out
+    assert f"next: {resume}" in world.run("recovery", "report").out
     assert resume in world.drill().err
     assert resume in world.run("recovery", "clean").err
 
@@ -195,6 +195,6 @@ def test_an_open_drill_is_reported_and_prevents_another(world):
 def test_clean_deletes_only_a_temporary_cluster_also_without_its_journal(world):
     crashed(world, BEFORE_COMPARISON)
     world.journal.written.clear()
-    assert f"1 hsmctl recovery clean {TEMPORARY}" in world.run("recovery", "report").out
+    assert f"next: hsmctl recovery clean {TEMPORARY}" in world.run("recovery", "report").out
     assert world.run("recovery", "clean", CLUSTER, *CONFIRM).code == 5
     assert (world.run("recovery", "clean", "--confirm", TEMPORARY[-6:]).code, world.left()) == (0, set())

@@ -54,7 +54,10 @@ def test_each_host_is_checked_for_the_cluster_that_it_serves() -> None:
     world = with_restored_copy()
     rows = [row_of(world, APP1), row_of(world, APP2)]
     assert [row.cluster.cluster_id for row in rows] == [CLUSTER, COPY]
-    assert [row.configuration for row in rows] == [(Mark.REPORTED, "passed; connection not tested")] * 2
+    assert [row.configuration for row in rows] == [
+        (Mark.REPORTED, "passed; connection not tested"),
+        (Mark.BAD, "refuses keys with one HSM"),
+    ]
 
 
 def test_a_host_that_serves_another_cluster_than_the_context_says_fails_and_is_not_switched() -> None:

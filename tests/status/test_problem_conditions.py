@@ -12,6 +12,7 @@ from support.world import CLUSTER, HSMS, NOW, three_hsms
 from hsmctl.aws.cluster import ClusterState, HsmState
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Sample
+from hsmctl.base.command import Command
 from hsmctl.base.errors import TimedOut, Unreachable
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.fix import Fix
@@ -209,7 +210,7 @@ def test_a_difference_names_only_the_hsms_that_have_it():
     ("error", "reason", "fix"),
     [
         (TimedOut("y", "timed out"), "timed out", "hsmctl net probe"),
-        (Unreachable("gone", "", "hsmctl doctor"), "gone", "hsmctl doctor"),
+        (Unreachable("gone", "", Command("doctor", cluster=None)), "gone", "hsmctl doctor"),
     ],
 )
 def test_an_unreadable_hsm_is_a_problem_unless_it_is_absent(error, reason, fix):

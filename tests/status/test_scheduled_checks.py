@@ -107,7 +107,7 @@ def test_the_policy_gets_one_permission_for_the_namespace(world):
         "unit --cloudwatch --every 10m",
         f"rules --sns-topic {TOPIC}.fifo",
         f"rules --sns-topic arn:aws:sns:ap-south-2:{ACCOUNT}:pager",
-        f"rules --clusters {CLUSTER}",
+        f"rules --cluster {CLUSTER}",
         "cronjob \udcff",
     ],
 )

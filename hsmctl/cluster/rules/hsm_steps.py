@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
-from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationFailed
@@ -238,7 +238,9 @@ def find_hsm(cluster: Cluster, name: str) -> Hsm:
             return hsm
     hsm_ids = ", ".join(hsm.hsm_id for hsm in existing_hsms(cluster)) or "none"
     raise Conflict(
-        f"{cluster.cluster_id} has no HSM {name}", f"its HSMs: {hsm_ids}", Command("hsm list", cluster=SAME_CLUSTER)
+        f"{cluster.cluster_id} has no HSM {name}",
+        f"its HSMs: {hsm_ids}",
+        Command("hsm list", cluster=cluster.cluster_id),
     )
 
 

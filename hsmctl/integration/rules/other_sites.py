@@ -193,7 +193,7 @@ class OtherSites:
         elif not default.rejects and all(name in _PLACEHOLDERS for name in default.names):
             says = f"the default site in {default} serves every name on port {port}, also {self.one.server_names[0]}"
             names = "server_name" if nginx else "ServerName"
-            yield bad(TOPIC, says, f"if that site is for other names, give it its {names}; {self._moving(default)}")
+            yield bad(TOPIC, says, f"if that site is for other names, give it its {names}; " + self._moving(default))
         elif (
             not default.default
             and (later := [each for each in self._beside if self._is_later(each)])
@@ -238,7 +238,7 @@ class OtherSites:
             edit = f"give its connector in {file} the TLS settings of hsmctl's and restart {one.unit}"
         else:
             return self._elsewhere("")
-        return f"to give that site the HSM key, {self._elsewhere('127.0.0.1:')}, then {edit}"
+        return "to give that site the HSM key, " + self._elsewhere("127.0.0.1:") + f", then {edit}"
 
 
 def _may_match(expression: str, name: str) -> bool:

@@ -19,7 +19,7 @@ from hsmctl.base.json_encoding import indented
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.settings_loader import chosen, load
 from hsmctl.cli.parameters import Completed, OutputPath, Rare
-from hsmctl.cli.session import Session, split_names
+from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
@@ -156,25 +156,30 @@ class MonitoringFile:
     help="Alert if a cluster has had no sync check for this long.",
 )
 @click.option("--sns-topic", metavar="ARN", help="Print CloudWatch alarms that notify this topic instead.")
-@click.option("--clusters", metavar="C1,C2", help="With --sns-topic: only these clusters. Default: all of the context.")
+@click.argument("clusters", metavar="[CLUSTER]...", type=Completed("cluster"), nargs=-1)
 @OUT
 def print_rules(
     session: Session,
     runbook: str | None,
     sync_max_age: float,
     sns_topic: str | None,
-    clusters: str | None,
+    clusters: tuple[str, ...],
     out: Path | None,
 ) -> int:
-    """Print alert rules for Prometheus, or a CloudFormation template with alarms for CloudWatch."""
+    """Print alert rules for Prometheus, or a CloudFormation template with alarms for CloudWatch.
+
+    The alarms cover the clusters that you name, or all of the context.
+    """
     if runbook is not None and not _is_url_without_anchor(runbook):
         raise UsageError("--runbook", "not a URL without an anchor", "--runbook https://wiki.example.com/hsm")
     if sns_topic is not None:
-        cluster_ids = _alarmed_clusters(session, sns_topic, split_names(clusters))
+        cluster_ids = _alarmed_clusters(session, sns_topic, clusters)
         template = alarm_template(cluster_ids, sns_topic, sync_max_age, runbook or "hsmctl help runbook")
         return show_file(session, indented(template) + "\n", out)
     if clusters:
-        raise UsageError("--clusters", "the rules for Prometheus cover every cluster", "add --sns-topic ARN")
+        raise UsageError(
+            "cannot choose clusters", "the rules for Prometheus cover every cluster", "add --sns-topic ARN"
+        )
     return show_file(session, rules_file(runbook or OWN_RUNBOOK, sync_max_age), out)
 
 
@@ -193,7 +198,7 @@ def _alarmed_clusters(session: Session, topic_arn: str, names: Sequence[str]) ->
     if not cluster_ids:
         raise Conflict(f"no cluster in {account.region}", "each alarm names one", "check --context and --region")
     if len(cluster_ids) > MOST_CLUSTERS:
-        raise UsageError("too many clusters", f"a template holds {MOST_CLUSTERS}", "choose some with --clusters")
+        raise UsageError("too many clusters", f"a template holds {MOST_CLUSTERS}", "choose some with --cluster")
     return cluster_ids
 
 

@@ -179,7 +179,7 @@ def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumV
         clues = tuple(missed_clue(change) for change in missed(evidence.logs) if not change.user)
         step = NextStep(StepAction.REPAIR, "Set the intended number on every HSM", "", repair)
         if len(approvers(users)) < _FEWEST_APPROVERS:
-            task = f"{_FEWEST_APPROVERS} of them must register as approvers and set the number; see hsmctl help quorum"
+            task = f"{_FEWEST_APPROVERS} of them must register as approvers and set the number; see hsmctl help users"
             step = NextStep(StepAction.EVIDENCE, "Ask the cluster's administrators", task)
         yield CoverageFinding(
             kind, service, says, EvidenceSeverity.DRIFT, level, repair=repair, clues=clues, steps=(step,)
