@@ -17,6 +17,7 @@ from hsmctl.access.password_rotation import (
     allowed_suffix,
     dated_suffix,
     fingerprint,
+    has_password,
     holds,
     is_filled,
 )
@@ -171,7 +172,7 @@ class PasswordChanges(Service):
         setting_inputs = inputs.stored()
         steps = []
         warnings = list(storage.replacement_warnings())
-        if sharing.needs_copy(cluster, user.name, user.role, place):
+        if has_password(storage) or sharing.needs_copy(cluster, user.name, user.role, place):
             kept_suffix = allowed_suffix(storage, suffix)
             kept_in = storage.copy(kept_suffix).says
             says = f"copy the old password to {kept_in}, for backups and other clusters"
@@ -379,9 +380,9 @@ class PasswordChanges(Service):
         if not is_replaced:
             self._check_sole_use(step)
         if KEPT_IN not in earlier_results and not is_replaced:
-            # A clone may have been made since the plan, and earlier versions planned no copy.
+            # Earlier versions did not always plan a copy.
             cluster = self.account.cluster(AdminAccess.of(step.inputs).cluster_id)
-            if self.use(PasswordSharing).needs_copy(cluster, user.name, user.role, user.sink):
+            if has_password(storage) or self.use(PasswordSharing).needs_copy(cluster, user.name, user.role, user.sink):
                 results = yield from self._keep(step, earlier_results)
         yield from self.use(PasswordRotation).promote(storage, password)
         return results

@@ -1,4 +1,4 @@
-"""Replaces a stored password: the new one is pending beside it until the HSMs have it, and the old one can be kept.
+"""Replaces a stored password: the new one is pending beside it until the HSMs have it, and the old one is kept.
 
 A pending password belongs to the operation that saved it, which knows its fingerprint. Any other is never set: it may
 be an earlier password that has leaked.
@@ -148,6 +148,14 @@ def is_filled(storage: PasswordStorage) -> bool:
         return storage.read() is not None
     except UsageError:
         return True
+
+
+def has_password(storage: PasswordStorage) -> bool:
+    """Whether a usable password is stored, which every earlier backup needs."""
+    try:
+        return storage.read() is not None
+    except UsageError:
+        return False
 
 
 def holds(storage: PasswordStorage, password: Secret) -> bool:

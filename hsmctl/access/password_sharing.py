@@ -48,7 +48,7 @@ class PasswordSharing(Service):
         )
 
     def needs_copy(self, cluster: Cluster, user: str, role: Role, place: str) -> bool:
-        """Whether the old password may be needed after a change.
+        """Whether a stored value may be needed elsewhere, even if it is of no use for this cluster.
 
         Backups need an admin's. Any cluster can be a clone, also one in another region or outside the context.
         """

@@ -191,6 +191,13 @@ def test_an_admins_old_password_is_kept_and_a_restore_says_where(any_vault: Vaul
     assert "restores is in" not in " ".join(any_vault.run(RESTORE).out.split())
 
 
+def test_a_crypto_users_old_password_is_kept_for_the_backups_of_its_only_cluster(any_vault: Vault) -> None:
+    any_vault.change("crypto_user")
+    copy = any_vault.copy("crypto_user")
+    assert copy.read() == Secret(ADMIN_PASSWORD)
+    assert f"restores is in {copy.says}" in " ".join(any_vault.run(RESTORE).out.split())
+
+
 def test_refused_changes_leave_one_copy(vault: Vault) -> None:
     vault.storage("admin").replace(Secret("not the admin's"))
     vault.change("admin", code=4)
@@ -416,7 +423,7 @@ def test_the_advice_names_the_table_that_each_cluster_has(vault: Vault) -> None:
 def test_only_a_cluster_with_users_needs_a_password(vault: Vault, other: dict, code: int) -> None:
     vault.add_cluster(**other)
     vault.change("crypto_user", code=code)
-    assert not any("replaced" in name for name in vault.stored.parameters)
+    assert any("replaced" in name for name in vault.stored.parameters) is (code == 0)
 
 
 @pytest.mark.parametrize("how", ["outside the context", "a place of its own", "its original"])

@@ -98,7 +98,7 @@ def test_the_old_password_stays_until_every_hsm_has_the_new_one(tmp_path: Path, 
     outside.consoles.cluster.cut_after = None
     assert outside.run("operation", "resume", str(outside.journal.written[0]["operation"])).code == 0
     assert current() == f"crypto_user:{outside.password('crypto_user')}" != old
-    assert list(outside.stored.parameters) == ["cu"]
+    assert [name for name in outside.stored.parameters if ".replaced-" not in name] == ["cu"]
     assert ("AWSPENDING" in outside.stored.secrets["cu"]) == (kind != "secretsmanager")
 
 
