@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 from support.command_run import hsmctl
-from support.world import CLUSTER, HSMS, NOW, ZONES, World, hsm, three_hsms
+from support.world import CLUSTER, HSMS, NOW, ZONES, World, aws_context, hsm, three_hsms
 
 from hsmctl.aws.cluster import ClusterState, HsmState
 from hsmctl.base.errors import Denied, ExitCode
@@ -169,3 +169,13 @@ def test_an_hsm_that_somebody_else_added_excuses_no_other():
     assert hsmctl(world, "status").code == ExitCode.OK
     world.publishing.remove(HSMS[1])
     assert hsmctl(world, "status").code == ExitCode.PARTIAL
+
+
+def test_differing_counts_of_a_new_hsm_are_not_called_unknown():
+    world = Region()
+    world.trail.events.append(
+        CloudTrailEvent(event_id="1", at=NOW, name="CreateHsm", service="cloudhsm", who="", mentions={HSMS[0]})
+    )
+    world.estate.keys = {HSMS[0]: [4.0] * 3, HSMS[1]: [5.0] * 3, HSMS[2]: [5.0] * 3}
+    ran = hsmctl(world, "status", context=aws_context())
+    assert (ran.code, f"4 on {HSMS[0]}" in ran.out) == (ExitCode.OK, True), ran.out

@@ -44,8 +44,8 @@ class LastingGap:
     """The first minute of the gap."""
     steady_since: datetime
     """The gap has not been smaller than its size since then."""
-    is_single_minute: bool = False
-    """Whether the counts of one minute are all that can be compared."""
+    is_young: bool = False
+    """Whether the counts began less than 15 minutes ago, so that a slow copy can explain them all."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -224,7 +224,7 @@ class _Comparison:
             size=size,
             since=self._minutes[start],
             steady_since=self._minutes[steady_start],
-            is_single_minute=len(self._gaps) == 1,
+            is_young=self._is_all_there_is,
         )
 
     def present_gap(self, now: datetime) -> PresentGap:
@@ -311,7 +311,7 @@ class _NeighborComparison:
         size = median_low(self._run[:_NEIGHBORS])
         steady_run = list(takewhile(lambda gap: gap >= size, self._run))
         steady_since = self._minutes[-max(len(steady_run), 1)]
-        return LastingGap(size=size, since=since, steady_since=steady_since, is_single_minute=len(self._gaps) == 1)
+        return LastingGap(size=size, since=since, steady_since=steady_since, is_young=not has_lasted)
 
     def present_gap(self, now: datetime) -> PresentGap:
         """A lasting gap, or one that a count has to both of its neighbors; on a busy cluster, several counts."""

@@ -38,12 +38,15 @@ def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[P
         silent = hsms_without_metrics(problem, facts)
         lacks_hsms = problem.cause is Cause.TOO_FEW and problem.topic is StatusTopic.HSM
         if silent and silent <= facts.new_hsms:
+            says = f"{some_hsms(sorted(facts.new_hsms))} just joined; health and counts are not known yet"
+            if problem.cause is Cause.NOT_SEEN and _have_counts(silent, problem.about, facts):
+                says = problem.says
             yield Problem(
                 topic=problem.topic,
                 severity=StatusSeverity.PENDING,
                 cause=Cause.NO_METRIC,
                 brief="new HSM",
-                says=f"{some_hsms(sorted(facts.new_hsms))} just joined; health and counts are not known yet",
+                says=says,
                 about=problem.about,
                 hsms=problem.hsms,
                 grade=None,
@@ -53,6 +56,10 @@ def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[P
             yield replace(problem, severity=StatusSeverity.PENDING, says=f"just restored; {problem.says}")
         else:
             yield problem
+
+
+def _have_counts(hsm_ids: frozenset[str], metric: str, facts: Facts) -> bool:
+    return isinstance(facts.coverage, Ok) and hsm_ids.issubset(facts.coverage.value.evidence.counts.get(metric, ()))
 
 
 def _awaits_first_hsms(facts: Facts) -> bool:

@@ -103,7 +103,7 @@ def test_a_client_host_that_is_gone_leaves_the_counts() -> None:
     made.consoles.cluster.down["app1"] = Unreachable("app1", "no answer")
     ran = check(made)
     assert (ran.code, "Unknown. Keys, users and policies were not listed" in ran.out) == (ExitCode.UNKNOWN, True)
-    made.estate.keys = {HSMS[0]: [5.0, 5.0], HSMS[1]: [4.0, 4.0], HSMS[2]: [5.0, 5.0]}
+    made.estate.keys = {HSMS[0]: [5.0] * 30, HSMS[1]: [4.0] * 30, HSMS[2]: [5.0] * 30}
     assert check(made).code == ExitCode.NO
     assert check(made, "--via", "control").code == ExitCode.NO
 
@@ -111,7 +111,7 @@ def test_a_client_host_that_is_gone_leaves_the_counts() -> None:
 def test_a_client_host_that_hangs_leaves_the_counts_too() -> None:
     made, released = world(), threading.Event()
     made.consoles = HangingConsoles(made.consoles.cluster, released)
-    made.estate.keys = {HSMS[0]: [5.0, 5.0], HSMS[1]: [4.0, 4.0], HSMS[2]: [5.0, 5.0]}
+    made.estate.keys = {HSMS[0]: [5.0] * 30, HSMS[1]: [4.0] * 30, HSMS[2]: [5.0] * 30}
     ran = check(made, "--deadline", "1s")
     released.set()
     assert (ran.code, HSMS[1] in ran.out) == (ExitCode.NO, True)
@@ -305,9 +305,15 @@ def test_the_evidence_of_a_real_cluster_has_the_hsm_and_no_names(tmp_path: Path)
 
 @pytest.mark.parametrize(
     ("context", "minutes", "code"),
-    [(PROD, 1, ExitCode.PARTIAL), (PROD, 2, ExitCode.NO), (lab_context(), 1, ExitCode.NO)],
+    [
+        (PROD, 1, ExitCode.PARTIAL),
+        (PROD, 2, ExitCode.PARTIAL),
+        (PROD, 14, ExitCode.PARTIAL),
+        (PROD, 15, ExitCode.NO),
+        (lab_context(), 1, ExitCode.NO),
+    ],
 )
-def test_the_counts_of_one_minute_do_not_show_that_a_gap_lasts(context, minutes, code) -> None:
+def test_the_counts_of_a_clusters_first_minutes_do_not_show_that_a_gap_lasts(context, minutes, code) -> None:
     made = world()
     made.estate.keys = {HSMS[0]: [5.0] * minutes, HSMS[1]: [4.0] * minutes, HSMS[2]: [5.0] * minutes}
     ran = hsmctl(made, "sync", "check", "--via", "control", context=context)

@@ -57,15 +57,15 @@ def user_count_finding(evidence: ClusterEvidence) -> CoverageFinding | None:
 
 
 def _is_too_early(evidence: ClusterEvidence, gaps: Mapping[str, LastingGap]) -> bool:
-    """Whether there are gaps, but only the counts of one minute, which cannot show that they last."""
-    return bool(gaps) and evidence.copies_take_time and all(gap.is_single_minute for gap in gaps.values())
+    """Whether there are gaps, but too few minutes of counts to show that they last."""
+    return bool(gaps) and evidence.copies_take_time and all(gap.is_young for gap in gaps.values())
 
 
 def _undecided(evidence: ClusterEvidence, metric: str, gaps: Mapping[str, LastingGap]) -> CoverageFinding:
     finding = _finding(evidence, metric, odd_ones(evidence.counts[metric]), EvidenceSeverity.UNSEEN)
     return replace(
         finding,
-        headline=f"{finding.headline}; CloudWatch has only one minute of counts, so a copy may have been in progress",
+        headline=f"{finding.headline}; CloudWatch has less than 15 minutes of counts, so a copy may be in progress",
         hsms=tuple(sorted(gaps)),
         effect="It is not known yet whether the difference lasts. Check again in 15 minutes.",
     )
