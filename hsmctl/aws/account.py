@@ -9,7 +9,7 @@ from functools import cached_property
 from threading import Lock, Thread
 from typing import Any, TypeVar
 
-from hsmctl.aws.cluster import Backup, Cluster, ClusterState
+from hsmctl.aws.cluster import Backup, Cluster, ClusterState, ids_and_names
 from hsmctl.aws.session import Aws, Caller, StsIdentity
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.cluster_names import ClusterNames
@@ -153,8 +153,8 @@ class Account:
                 Command("cluster create", cluster=None) + ", or another --region",
             )
         if len(clusters) > 1:
-            found = ", ".join(cluster.cluster_id for cluster in clusters)
-            raise Conflict(f"{len(clusters)} clusters in {self.region}", found, "specify the cluster's ID or name")
+            fix = "choose one with --cluster, by its ID or name"
+            raise Conflict(f"{len(clusters)} clusters in {self.region}", ids_and_names(clusters), fix)
         return clusters[0]
 
     def with_hsm(self, hsm_name: str | None, cluster_id: str | None) -> Cluster:

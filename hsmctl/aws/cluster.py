@@ -249,9 +249,14 @@ def called(text: str, clusters: Sequence[Cluster]) -> Cluster:
     if found:
         ids = ", ".join(cluster.cluster_id for cluster in found)
         raise Conflict(f"{len(found)} clusters are named {text}", ids, "use the cluster ID")
-    known = ", ".join(f"{each.cluster_id} ({each.name})" if each.name else each.cluster_id for each in clusters)
-    raise Conflict(
-        f"no cluster {text}", f"available clusters: {known or 'none'}", Command("cluster list", cluster=None)
+    available = ids_and_names(clusters) or "none"
+    raise Conflict(f"no cluster {text}", f"available clusters: {available}", Command("cluster list", cluster=None))
+
+
+def ids_and_names(clusters: Sequence[Cluster]) -> str:
+    """The clusters to choose from: `cluster-a2b3c4d5e6f (orders), cluster-b3c4d5e6f7g`."""
+    return ", ".join(
+        f"{cluster.cluster_id} ({cluster.name})" if cluster.name else cluster.cluster_id for cluster in clusters
     )
 
 

@@ -119,7 +119,7 @@ class NetCollector(Service):
         """
         if not (ends.clients or ends.members):
             fix = f"give --client ID|IP|CIDR, or {client_hint(self.context, 'source')}"
-            raise UsageError("no client to collect data for", "none is given, and none has a source", fix)
+            raise UsageError("no client to check", "none is given, and no client of the context has a source", fix)
         selected_hsm = _selected_hsm(ends.cluster, hsm_id)
         caller = self.account.caller()
         network = self.use(AwsNetwork)

@@ -16,7 +16,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings_entries import ClusterEntry
 from hsmctl.base.settings_loader import read
 from hsmctl.cluster.rules.client_ownership import Ownership
-from hsmctl.initialization.io.ca_choice import passphrases
+from hsmctl.initialization.io.ca_choice import NamedAuthorities, passphrases
 
 
 @pytest.mark.parametrize(
@@ -61,6 +61,8 @@ def test_a_ca_key_without_a_passphrase_is_not_asked_for_one(tmp_path):
     (tmp_path / "ca.key").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     with pytest.raises(Conflict, match="not encrypted"):
         passphrases(lambda _: pytest.fail("asked"))({"ca": "file", "key": str(tmp_path / "ca.key")})
+    with pytest.raises(Conflict, match="not encrypted"):  # as the plan of cluster up does
+        World().hsmctl(folder=tmp_path).use(NamedAuthorities).open({"ca": "file", "key": str(tmp_path / "ca.key")})
 
 
 def test_updates_of_addresses_leave_out_a_tunnel():

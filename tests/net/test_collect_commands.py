@@ -104,7 +104,7 @@ def test_the_output_format_of_collect_stands_before_the_noun(tmp_path: Path) -> 
 @pytest.mark.parametrize("options", [(), ("--exposure",)])
 def test_a_snapshot_needs_a_client(options: tuple[str, ...], tmp_path: Path) -> None:
     ran = net(world_of(scenario("same-vpc")), tmp_path, "collect", *options, "-o", str(tmp_path / "net.json"))
-    assert (ran.code, "no client to collect data for" in ran.err) == (ExitCode.USAGE, True)
+    assert (ran.code, "no client to check" in ran.err) == (ExitCode.USAGE, True)
     assert not (tmp_path / "net.json").exists()
 
 

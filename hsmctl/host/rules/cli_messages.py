@@ -232,7 +232,7 @@ _CLI_MESSAGES = (
     KnownMessage(
         "must be available on at least 2 HSMs",
         Conflict,
-        "the key availability check failed: the key was found on fewer than two HSMs (reported after about 87 s)",
+        "the key availability check failed: the key was found on fewer than two HSMs",
         "add an HSM, wait until the key is copied, or configure the client with --disable-key-availability-check",
         "manage-key-sync",
     ),

@@ -110,6 +110,8 @@ class NamedAuthorities(Service):
         """
         if choice.get("ca") in _SOFTWARE:
             self._check_software(choice)
+        if choice.get("ca") == "file" and Path(choice["key"]).is_file():  # a plan can be made without the key
+            _check_encrypted(choice["key"])
         match choice.get("ca"):
             case "context" if (authority := self.use(lab_authority)) is not None:
                 return authority

@@ -106,7 +106,7 @@ def collect(
     if exposure and not ends.clients:
         why = "a snapshot names one, and none is given or registered"
         raise UsageError(
-            "no client to collect data for",
+            "no client to check",
             why,
             Command(
                 "net collect",
