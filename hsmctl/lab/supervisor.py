@@ -163,7 +163,7 @@ class _Parts:
             {
                 **group_rules.gaps(),
                 **changes.gaps(),
-                ("monitoring", "GetMetricData"): PastMetrics(lab.history, REGION, self.rest),
+                ("monitoring", "GetMetricData"): PastMetrics(lab.history, REGION, self.rest, active),
                 **network_gaps(
                     lambda: subnet.shown_in(self.network.document()),
                     REGION,

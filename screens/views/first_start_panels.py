@@ -228,6 +228,8 @@ class _Start(NamedTuple):
     fault: str = ""
     key: str | None = None
     """The seed key that the fault is about."""
+    seconds: float | None = None
+    """How long that has been missing: longer than AWS may take to copy a key."""
 
 
 _KEPT = "kept"
@@ -237,7 +239,11 @@ _STARTS = {
     _KEPT: _Start("The lab as you left it", "This machine has a lab already. Its keys and faults stay."),
     _HEALTHY: _Start("A healthy cluster", "3 HSMs in 3 AZs with 200 keys. In the lab, L injects faults."),
     "key": _Start(
-        "A missing key", "One HSM lacks a key. Find it, then follow the next steps.", "key-missing", "db-kek-000"
+        "A missing key",
+        "One HSM lacks a key. Find it, then follow the next steps.",
+        "key-missing",
+        "db-kek-000",
+        20 * 60,
     ),
     "client": _Start("A blocked client", "A client cannot reach the HSMs. Find the hop that blocks it.", "net-group"),
     _EMPTY: _Start("No cluster: create one", "Subnets and a client host. Press + there to create a cluster."),
@@ -315,7 +321,7 @@ class LabPanel(Panel):
                 hsm_number = None
                 if start.key:
                     hsm_number = min(2, options.hsms)
-                steps.append(Inject(LabFault(name=start.fault, key=start.key), hsm_number, None))
+                steps.append(Inject(LabFault(name=start.fault, key=start.key, seconds=start.seconds), hsm_number, None))
             for _ in lab.scenarios().play(Scenario(title=start.name, says="", steps=tuple(steps))):
                 yield "preparing the scenario"  # its own lines would give the answer away
 

@@ -17,6 +17,7 @@ from typing import Any
 
 from hsmctl.lab.aws.cloudwatch import NAMESPACE, metric_values
 from hsmctl.lab.aws.protocol import Answer, AwsService, Call
+from hsmctl.lab.faults.fault import ActiveFaults, Fault
 
 _MINUTE = 60
 _IDLE_SESSIONS = 2
@@ -61,11 +62,12 @@ class PastCounts:
 class PastMetrics:
     """Answers GetMetricData."""
 
-    def __init__(self, path: Path, region: str, rest: AwsService) -> None:
+    def __init__(self, path: Path, region: str, rest: AwsService, faults: ActiveFaults) -> None:
         """`path` is the file of the `PastCounts`, if the lab has a history."""
         self._path = path
         self._region = region
         self._rest = rest
+        self._faults = faults
 
     def __call__(self, call: Call) -> Answer:
         """Answer as moto does, with the past values before its own."""
@@ -82,17 +84,34 @@ class PastMetrics:
             if query := queries.get(result["Id"]):
                 values = dict(_past_values(past, query, int(request["StartTime"]), request["EndTime"]))
                 values.update(zip(result["Timestamps"], result["Values"], strict=True))
+                if _is_of_cluster(past, query) and query["Metric"]["MetricName"] == "HsmKeysTokenOccupied":
+                    for fault in self._faults.of("key-missing"):
+                        values.update(_backdated_values(values, fault, query["Period"], request["StartTime"]))
                 result["Timestamps"] = sorted(values, reverse=request.get("ScanBy") != "TimestampAscending")
                 result["Values"] = [values[moment] for moment in result["Timestamps"]]
         return replace(answer, body=json.dumps(document).encode())
+
+
+def _backdated_values(values: Mapping[float, float], fault: Fault, period: int, start: float) -> dict[float, float]:
+    """The count that was measured when a fault was injected, for the time that the fault is to have lasted by then."""
+    measured_at = max((moment for moment in values if moment <= fault.since), default=None)
+    if measured_at is None or not fault.seconds:
+        return {}
+    began = max(start, measured_at - fault.seconds)
+    return dict.fromkeys(range(int(measured_at), int(began) - 1, -period), values[measured_at])
+
+
+def _is_of_cluster(past: PastCounts, query: Mapping[str, Any]) -> bool:
+    metric = query["Metric"]
+    dimension = {"Name": "ClusterId", "Value": past.cluster_id}
+    return metric["Namespace"] == NAMESPACE and dimension in metric.get("Dimensions", ())
 
 
 def _past_values(past: PastCounts, query: Mapping[str, Any], start: int, end: float) -> Iterator[tuple[float, float]]:
     """The value of each period that a query asks for, by its beginning."""
     metric = query["Metric"]
     dimensions = {dimension["Name"]: dimension["Value"] for dimension in metric.get("Dimensions", ())}
-    is_of_cluster = metric["Namespace"] == NAMESPACE and dimensions.get("ClusterId") == past.cluster_id
-    if not is_of_cluster or query["Stat"] not in _STATISTICS:
+    if not _is_of_cluster(past, query) or query["Stat"] not in _STATISTICS:
         return
     hsm_ids = [hsm_id for hsm_id in past.hsm_ids if dimensions.get("HsmId") in (None, hsm_id)]
     by_period: defaultdict[float, list[float]] = defaultdict(list)

@@ -97,7 +97,7 @@ _KINDS = (
     FaultKind("hsm-degraded", Family.SERVICE, _HSM, "AWS shows the HSM as DEGRADED."),
     FaultKind("csr-swapped", Family.SERVICE, (), "An uninitialized cluster shows a CSR that is not from its HSM."),
     FaultKind("clone-source", Family.REPLICATION, _HSM, "New HSMs come from this HSM's backup, with its key faults."),
-    FaultKind("key-missing", _KEYS, _KEY, "The key is missing on the HSM."),
+    FaultKind("key-missing", _KEYS, (*_KEY, Parameter.SECONDS), "The key is missing on the HSM."),
     FaultKind("key-different", _KEYS, _KEY, "The HSM has a different key value under the same label."),
     FaultKind("key-attribute", _KEYS, _KEY, "The attribute extractable of the key differs on the HSM."),
     FaultKind("key-sole", _KEYS, _KEY, "The HSM has the only copy of the key."),
@@ -217,7 +217,7 @@ def new_fault(
     if seconds is not None and seconds <= 0:
         raise UsageError(f"--seconds {seconds:g} is not allowed", "it must be more than 0", "--seconds 5")
     if Parameter.SECONDS in kind.takes:
-        seconds = seconds or kind.seconds
+        seconds = seconds or kind.seconds or None
     return Fault(name=name, hsm=hsm, key=key, user=user, region=region, seconds=seconds)
 
 

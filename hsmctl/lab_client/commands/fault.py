@@ -69,7 +69,11 @@ def list_faults(session: Session) -> int:
 @click.option("--hsm", type=Completed("hsm"), metavar="ID", help="HSM to inject the fault into.")
 @click.option("--key", metavar="LABEL", help="Key to affect.")
 @click.option("--user", metavar="NAME", help="User to affect. Default: the lab's crypto user.")
-@click.option("--seconds", type=Seconds(), help="Delay that the fault causes.")
+@click.option(
+    "--seconds",
+    type=Seconds(),
+    help="Delay that the fault causes. For key-missing in a demo lab: how long it has lasted.",
+)
 @click.option("--heal", type=Seconds(), help="Clear the fault automatically after this time.")
 def inject_fault(
     session: Session,
