@@ -8,8 +8,6 @@ from collections.abc import Iterator
 import pytest
 import textual.screen
 from support.screens.idle import wait_only_for_work
-from support.screens.remembered_handlers import remember_handlers
-from support.screens.remembered_styles import remember_styles
 from textual._compositor import Compositor
 from textual.widgets import Input
 
@@ -32,12 +30,6 @@ def _collected_between_tests(request: pytest.FixtureRequest) -> Iterator[None]:
         gc.disable()
     yield
     gc.enable()
-
-
-@pytest.fixture(autouse=True)
-def _remembered(monkeypatch: pytest.MonkeyPatch) -> None:
-    remember_handlers(monkeypatch)
-    remember_styles(monkeypatch)
 
 
 @pytest.fixture(autouse=True)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 from support.screens.random_use import confine, use_at_random
-from support.screens.remembered_styles import remember_styles
 
 pytestmark = pytest.mark.slow
 
@@ -17,7 +16,6 @@ FRAME_SECONDS = 0.125
 @pytest.mark.parametrize("part", range(PARTS))
 async def test_the_ui_neither_crashes_nor_hangs(tmp_path, monkeypatch, seed, scale, part):
     confine(monkeypatch, tmp_path)
-    remember_styles(monkeypatch)
     monkeypatch.setattr("textual.screen.UPDATE_PERIOD", FRAME_SECONDS)
     user = await use_at_random(tmp_path, 1 + seed * PARTS + part, round(EVENTS * scale))
     print(f"{user.sent} events; on top: {dict(user.seen.most_common())}")  # noqa: T201
