@@ -23,8 +23,8 @@ from hsmctl.integration.rules.key_checks import coverage_finding, listed_keys, p
 from hsmctl.integration.rules.steps import IntegrationChange
 from hsmctl.integration.token_environment import configured_values
 from hsmctl.key.certificates import KeyCertificates
-from hsmctl.key.cluster_keys import ClusterKeys
 from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.key_references import KeyReferences
 from hsmctl.key.keys import Keys
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.token.io.agent_tokens import Token
@@ -143,7 +143,7 @@ class ServiceKeys:
 
     def key_name(self, text: str) -> KeyName:
         """Parse the name of a key, which may be a key-reference."""
-        return self._as_user.use(ClusterKeys).resolved(self.replicas, KeyName.parse(text), SECONDS)
+        return self._as_user.use(KeyReferences).resolve(self.replicas, KeyName.parse(text), SECONDS)
 
     def describe_token(self) -> TokenFacts:
         """What the token says about itself, after a login."""

@@ -19,13 +19,11 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
-from hsmctl.key.keys import Keys
-from hsmctl.key.rules.sharing import Reports, reported_identity, reports_of
+from hsmctl.key.rules.sharing import Reports, reports_of
 from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.rules.key import Key, Material, MaterialKind, ObjectClass
 from hsmctl.token.rules.key_name import KeyName
-from hsmctl.token.rules.pkcs11_uri import Uri, fingerprints_for_uris
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import find_one
 
@@ -69,52 +67,6 @@ class ClusterKeys(Service):
         with self.session(replica, seconds) as (_console, session):
             reports = reports_for(session, keys)
         return [_only_match(key, reports) for key in keys]
-
-    def resolved(self, replicas: Sequence[Replica], name: KeyName, seconds: float) -> KeyName:
-        """The name by which PKCS#11 finds the key with a key-reference; a label that looks like one comes first.
-
-        Raises:
-            Conflict: No key has this key-reference, or PKCS#11 cannot tell it from another key, or cloudhsm-cli
-                could not be asked.
-        """
-        if not name.reference or not replicas or not replicas[0].cluster_id:
-            return name
-        if replicas[0].is_cli_only:
-            replica = replicas[0]
-            keys = self.listed(replica, seconds)
-        else:
-            listing = self.use(Keys).list_or_ask_cli(replicas, seconds=seconds)
-            replica = listing.replica
-            keys = listing.inventory.keys
-        if any(map(name.fits, keys)):
-            return name
-        try:
-            with self.session(replica, seconds) as (_, session):
-                reported = session.keys({"key-reference": name.reference})[0]
-        except HsmctlError as error:
-            why = f"only cloudhsm-cli knows key-references: {error.what}: {error.why}"
-            raise Conflict(f"cannot look up {name.text}", why, error.hint) from error
-        identity = reported_identity(reported[0]) if reported else None
-        if identity is None:
-            why = f"no key with this key-reference or label is visible to this user on {replica.cluster_id}"
-            raise Conflict(
-                f"no key {name.text}", why, Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"})
-            )
-        namesakes = [key for key in keys if key.identity == identity]
-        matches = [key for key in namesakes if len(namesakes) == 1 or _has_fingerprint(reported[0], key.material)]
-        if len(matches) != 1:
-            count = len(matches)
-            why = f"it is {identity}, and {replica.name} has {count} keys with its class, id, label and fingerprint"
-            raise Conflict(
-                f"cannot find {name.text} over PKCS#11",
-                why,
-                Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
-            )
-        fingerprint = fingerprints_for_uris(namesakes).get((identity, matches[0].material), "")
-        uri = Uri(
-            label=identity.label, key_id=identity.key_id, object_class=identity.object_class, fingerprint=fingerprint
-        )
-        return KeyName(text=name.text, uri=uri)
 
     def explain_quorum(self, replicas: Sequence[Replica], name: KeyName, error: DeviceError, seconds: float) -> None:
         """Raise a refusal of the library again with its likely cause, if the named key has a quorum."""
@@ -175,7 +127,7 @@ def matching(key: Key, reports: Reports) -> Sequence[ReportedKey]:
     """The reports that may be about a key."""
     candidates = reports.get(key.identity, ())
     if len(candidates) > 1:
-        return [report for report in candidates if _has_fingerprint(report, key.material)]
+        return [report for report in candidates if has_fingerprint(report, key.material)]
     return candidates
 
 
@@ -186,7 +138,8 @@ def _only_match(key: Key, reports: Reports) -> ReportedKey | None:
     return None
 
 
-def _has_fingerprint(key: ReportedKey, material: Material | None) -> bool:
+def has_fingerprint(key: ReportedKey, material: Material | None) -> bool:
+    """Whether the reported key has this fingerprint; True if none is known."""
     if material is None:
         return True
     if material.kind is MaterialKind.CHECK_VALUE:

@@ -11,11 +11,11 @@ from dataclasses import replace
 from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
-from hsmctl.key.keys import Listing
 from hsmctl.key.rules.key_age import KeyOrigins, check_origins, journal_origins
 from hsmctl.key.rules.lint import KeyRecords, LintOptions, LintResult, judge
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports, reports_of
+from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Replica
 
 _NO_CLUSTER = {"KY-09": "keys on a token have a single user, and PKCS#11 has no approvals"}
@@ -24,10 +24,10 @@ _NO_CLUSTER = {"KY-09": "keys on a token have a single user, and PKCS#11 has no 
 class KeyLinter(Service):
     """Checks keys against the rules."""
 
-    def judge(self, listing: Listing, replicas: Sequence[Replica], wanted: LintOptions) -> LintResult:
-        """Check the keys in a listing; `replicas` are those on which they may have been created."""
-        replica = listing.replica
-        keys = listing.inventory.keys
+    def judge(
+        self, replica: Replica, keys: Sequence[Key], replicas: Sequence[Replica], wanted: LintOptions
+    ) -> LintResult:
+        """Check the keys of a replica; `replicas` are those on which they may have been created."""
         origins = self.origins(replica, [other.name for other in replicas])
         inapplicable = {} if replica.cluster_id else _NO_CLUSTER
         records = KeyRecords(now=self.clock.now(), births=origins, beyond=inapplicable)

@@ -309,7 +309,7 @@ class PostureChecks(Service):
                 toml_hint("run " + Command("key lint", cluster=SAME_CLUSTER) + ", or store the password", "password"),
             )
         listing = self.use(Keys).list(mine, seconds=_KEY_SECONDS)
-        return self.use(KeyLinter).judge(listing, mine, LintOptions())
+        return self.use(KeyLinter).judge(listing.replica, listing.inventory.keys, mine, LintOptions())
 
 
 def _known(facts: type[AccountFacts | ClusterFacts], read: Mapping[str, Outcome[Any]]) -> dict[str, Outcome[Any]]:

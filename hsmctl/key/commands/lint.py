@@ -354,7 +354,7 @@ def lint_keys(
     listing = session.connection.use(Keys).list(replicas, seconds=choice.seconds)
     choice.note_answer(listing.replica)
     with ended_after(choice.seconds):
-        verdict = session.connection.use(KeyLinter).judge(listing, replicas, wanted)
+        verdict = session.connection.use(KeyLinter).judge(listing.replica, listing.inventory.keys, replicas, wanted)
     context = session.connection.context
     token_count = len(context.tokens)
     if context.conveniences.hsms_are_tokens:

@@ -57,9 +57,9 @@ class TokenChoice:
         """Parse the name of a key; a key-reference is looked up with cloudhsm-cli."""
         name = KeyName.parse(text)
         if name.reference:
-            from hsmctl.key.cluster_keys import ClusterKeys  # slow to import, and rarely needed
+            from hsmctl.key.key_references import KeyReferences  # slow to import, and rarely needed
 
-            name = self.session.connection.use(ClusterKeys).resolved(self.replicas(), name, self.seconds)
+            name = self.session.connection.use(KeyReferences).resolve(self.replicas(), name, self.seconds)
         self.names.append(name)
         return name
 

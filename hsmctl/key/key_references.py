@@ -1,0 +1,65 @@
+"""Finds the key that a key-reference of cloudhsm-cli names."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.connection import Service
+from hsmctl.key.cluster_keys import ClusterKeys, has_fingerprint
+from hsmctl.key.keys import Keys
+from hsmctl.key.rules.sharing import reported_identity
+from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.pkcs11_uri import Uri, fingerprints_for_uris
+from hsmctl.token.rules.replica import Replica
+
+
+class KeyReferences(Service):
+    """Translates key-references for PKCS#11, which does not know them."""
+
+    def resolve(self, replicas: Sequence[Replica], name: KeyName, seconds: float) -> KeyName:
+        """The name by which PKCS#11 finds the key with a key-reference; a label that looks like one comes first.
+
+        Raises:
+            Conflict: No key has this key-reference, or PKCS#11 cannot tell it from another key, or cloudhsm-cli
+                could not be asked.
+        """
+        if not name.reference or not replicas or not replicas[0].cluster_id:
+            return name
+        if replicas[0].is_cli_only:
+            replica = replicas[0]
+            keys = self.use(ClusterKeys).listed(replica, seconds)
+        else:
+            listing = self.use(Keys).list_or_ask_cli(replicas, seconds=seconds)
+            replica = listing.replica
+            keys = listing.inventory.keys
+        if any(map(name.fits, keys)):
+            return name
+        try:
+            with self.use(ClusterKeys).session(replica, seconds) as (_, session):
+                reported = session.keys({"key-reference": name.reference})[0]
+        except HsmctlError as error:
+            why = f"only cloudhsm-cli knows key-references: {error.what}: {error.why}"
+            raise Conflict(f"cannot look up {name.text}", why, error.hint) from error
+        identity = reported_identity(reported[0]) if reported else None
+        if identity is None:
+            why = f"no key with this key-reference or label is visible to this user on {replica.cluster_id}"
+            raise Conflict(
+                f"no key {name.text}", why, Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"})
+            )
+        namesakes = [key for key in keys if key.identity == identity]
+        matches = [key for key in namesakes if len(namesakes) == 1 or has_fingerprint(reported[0], key.material)]
+        if len(matches) != 1:
+            count = len(matches)
+            why = f"it is {identity}, and {replica.name} has {count} keys with its class, id, label and fingerprint"
+            raise Conflict(
+                f"cannot find {name.text} over PKCS#11",
+                why,
+                Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
+            )
+        fingerprint = fingerprints_for_uris(namesakes).get((identity, matches[0].material), "")
+        uri = Uri(
+            label=identity.label, key_id=identity.key_id, object_class=identity.object_class, fingerprint=fingerprint
+        )
+        return KeyName(text=name.text, uri=uri)
