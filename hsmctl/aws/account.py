@@ -205,10 +205,6 @@ class Account:
         if ("clusters",) not in (self._kept or ()):
             self.ahead(("clusters", *asked), lambda: self._aws.plane.clusters(asked))
 
-    def caller_ahead(self) -> None:
-        """Start to ask for the caller."""
-        self.ahead("caller", self._identity.caller)
-
     def _answer(self, question: Hashable, read: Callable[[], T], *, background: bool) -> Future[T]:
         mine = Future[T]()
         with self._lock:

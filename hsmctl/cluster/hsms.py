@@ -117,10 +117,6 @@ class Hsms(Service):
         title = f"scale {cluster.cluster_id} from {len(existing_hsms(cluster))} to {sum(wanted.values())} HSMs"
         return self._plan(title, cluster, steps, joining=len(change.add), leaving=change.remove)
 
-    def plan_scale_to(self, cluster: Cluster, total: int, waivers: Waivers) -> Plan:
-        """Scale to this total, balanced over the zones; see `plan_scale`."""
-        return self.plan_scale(cluster, balanced_counts(cluster, total, self.old_addresses(cluster)), waivers)
-
     def old_addresses(self, cluster: Cluster) -> Mapping[str, Sequence[str]]:
         """By zone, the addresses from before the cluster was parked that new HSMs ask for."""
         return old_addresses(cluster, self.connection.operations.all())

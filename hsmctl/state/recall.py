@@ -7,11 +7,10 @@ from contextlib import suppress
 from datetime import datetime
 from typing import TYPE_CHECKING
 
-from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.state.rules.earlier_releases import with_earlier_releases
 from hsmctl.state.rules.observation import RECENT, Memory
-from hsmctl.state.rules.open_problems import OpenProblem, compact, open_problems
+from hsmctl.state.rules.open_problems import compact
 
 if TYPE_CHECKING:
     from hsmctl.state.io.history_file import History
@@ -35,11 +34,6 @@ def recall(history: History, cluster_id: str, now: datetime) -> Memory:
         with suppress(Unreachable):  # a folder that is read-only is converted each time
             history.change_memory(cluster_id, lambda current: compact(with_earlier_releases(current, rows, checks)))
     return memory
-
-
-def recall_problems(history: History, cluster: Cluster, now: datetime) -> tuple[OpenProblem, ...]:
-    """The open problems of a cluster; raises the errors of `recall`."""
-    return open_problems(recall(history, cluster.cluster_id, now).observations, cluster, now)
 
 
 def recall_if_readable(history: History, cluster_id: str, now: datetime) -> Memory:

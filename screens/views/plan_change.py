@@ -44,11 +44,6 @@ _OPERATIONS = "operation"
 """The group of the workers that wait for operations and commands."""
 
 
-def plan_and_apply(screen: BaseScreen, make: Callable[[], Plan]) -> None:
-    """Make a plan in the background, ask for confirmation, and apply it."""
-    cover_and_run(screen, lambda window: confirm_and_apply(screen, window, make))
-
-
 def confirm_and_resume(screen: BaseScreen, operation: Operation) -> WaitWindow:
     """Show the plan of an interrupted operation and resume it if confirmed. Only unfinished steps count."""
     return cover_and_run(screen, lambda window: _confirm_and_resume(screen, window, operation))

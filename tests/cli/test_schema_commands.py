@@ -15,6 +15,7 @@ import jsonschema
 import pytest
 from support.access.approval_files import write_bundle, write_key
 from support.command_run import hsmctl
+from support.json_schema import view_schema
 from support.schema_check import validate
 from support.screens.operation_world import BEGUN, with_operation
 from support.state.remembered import keep, said
@@ -24,7 +25,6 @@ import hsmctl as package
 from hsmctl.app.commands import help as help_command
 from hsmctl.base.errors import Unreachable
 from hsmctl.change.storage import Hold
-from hsmctl.cli.json_schema import view_schema
 from hsmctl.cli.view import View
 from hsmctl.token.rules.key import Proof, ProofKind
 

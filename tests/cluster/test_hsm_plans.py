@@ -385,7 +385,8 @@ def test_scaling_replaces_an_hsm_that_aws_could_not_create(tmp_path: Path) -> No
     failed = replace(cluster.hsms[2], state=HsmState.DEGRADED, message=CREATION_FAILED)
     outside, connection = opened(replace(cluster, hsms=(*cluster.hsms[:2], failed)), tmp_path)
     outside.estate.keys[failed.hsm_id] = ()
-    plan = connection.use(Hsms).plan_scale_to(connection.account.only(None), 3, {})
+    cluster = connection.account.only(None)
+    plan = connection.use(Hsms).plan_scale(cluster, wanted_counts(cluster, 3, None), {})
     assert plan.unmet == ()
     run(connection, plan)
     assert [hsm.state for hsm in outside.plane.held[CLUSTER].hsms] == [HsmState.ACTIVE] * 3

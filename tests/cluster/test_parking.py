@@ -16,6 +16,7 @@ from hsmctl.base.errors import Unreachable
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.parking import parking_backup
+from hsmctl.cluster.rules.scale import balanced_counts
 from hsmctl.connection import Connection
 from hsmctl.status.status import StatusChecks, StatusOptions
 
@@ -43,7 +44,9 @@ class ParkingPlane(FakePlane):
 
 
 def scale(connection: Connection, total: int) -> dict[str, str]:
-    run(connection, connection.use(Hsms).plan_scale_to(connection.account.only(None), total, NIGHT))
+    cluster = connection.account.only(None)
+    hsms = connection.use(Hsms)
+    run(connection, hsms.plan_scale(cluster, balanced_counts(cluster, total, hsms.old_addresses(cluster)), NIGHT))
     return connection.operations.all()[-1].found
 
 
@@ -96,7 +99,9 @@ def test_a_cluster_is_parked_only_on_purpose_and_with_its_backup(tmp_path: Path)
 def test_status_calls_it_parked_unless_the_journal_does_not_know(tmp_path: Path) -> None:
     world, connection = parked(tmp_path)
     (status,) = connection.use(StatusChecks).look(StatusOptions())
-    assert (status.parked, status.problems) == (True, ())
+    assert "parked" in [finding.cause for finding in status.findings]
+    assert status.problems == ()
     world.journal.written.clear()
     (status,) = connection.use(StatusChecks).look(StatusOptions())
-    assert (status.parked, status.severity) == (False, "critical")
+    assert "parked" not in [finding.cause for finding in status.findings]
+    assert status.severity == "critical"

@@ -12,7 +12,7 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.findings import Severity
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.rules.key_age import KeyOrigin, check_origins, journal_origins, parse_periods
-from hsmctl.key.rules.lint import KeyRecords, LintOptions, LintResult, judge, lint
+from hsmctl.key.rules.lint import KeyRecords, LintOptions, LintResult, judge
 from hsmctl.key.rules.lint_rules import RULES, Doubt
 from hsmctl.key.rules.sharing import reports_of
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
@@ -37,6 +37,10 @@ def reported(key: Key, **told: object) -> ReportedKey:
         object_class=identity.object_class.value,
         **{"attributes": {"id": f"0x{identity.key_id.hex()}"}, "use_quorum": 0, **told},  # type: ignore[arg-type]
     )
+
+
+def lint(keys):
+    return judge(keys, LintOptions(), KeyRecords(now=NOW)).findings
 
 
 def asked(key: Key, *rules: str, beside: KeyRecords | None = None, **wanted: object) -> LintResult:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from hsmctl.screens.views.initialization_steps import count_line
-from hsmctl.screens.views.plan_change import _show_result, plan_and_apply
+from hsmctl.screens.views.plan_change import _show_result, confirm_and_apply, cover_and_run
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 from support.screens.stage import Stage, opened, staged
 from support.world import CLUSTER, World, lab_context, three_hsms
@@ -168,7 +168,9 @@ async def test_a_read_only_context_and_a_plan_without_steps_say_why_nothing_happ
         await stage.sees("●  4 Verify hardware")
         await stage.pilot.press("enter")
         await stage.sees("the context is read-only")
-        plan_and_apply(stage.app.current_screen, lambda: stage.app.session.connection.plan(NOUN, "bring up", None, ()))
+        screen = stage.app.current_screen
+        plan = stage.app.session.connection.plan(NOUN, "bring up", None, ())
+        cover_and_run(screen, lambda window: confirm_and_apply(screen, window, lambda: plan))
         await stage.sees("Nothing to change")
 
 

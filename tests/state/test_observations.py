@@ -17,7 +17,7 @@ from hsmctl.base.errors import Conflict, ExitCode, Unreachable
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import NotServed
-from hsmctl.state.recall import recall, recall_problems
+from hsmctl.state.recall import recall
 from hsmctl.state.remember import remember, store
 from hsmctl.state.rules.check_file import packed
 from hsmctl.state.rules.memory_file import memory_key, pack_memory, unpack_memory
@@ -31,6 +31,10 @@ AS_BOB = replace(TEAM, user="bob")
 KEY = ReportedKey(reference="0x07", label="kek", check_value="0xaa", coverage="full", owners={"crypto_user": "full"})
 MISSING = replace(KEY, coverage="inconsistent")
 MINUTE = timedelta(minutes=1)
+
+
+def recall_problems(history, cluster, now):
+    return open_problems(recall(history, cluster.cluster_id, now).observations, cluster, now)
 
 
 class Office(TeamWorld):

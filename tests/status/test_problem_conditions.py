@@ -182,7 +182,8 @@ def test_a_comparison_leaves_equal_counts_and_a_running_one_replaces_nothing():
 
 
 def test_unread_backups_park_nothing_and_counts_are_no_list_of_users():
-    assert not cluster_status(replace(FACTS, cluster=NO_HSMS, operations=Ok([]), backups=Failed(ERROR))).parked
+    status = cluster_status(replace(FACTS, cluster=NO_HSMS, operations=Ok([]), backups=Failed(ERROR)))
+    assert "parked" not in [finding.cause for finding in status.findings]
     assert "users" in cluster_status(replace(FACTS, coverage=Ok(judge(evidence(5, 5, 5))))).not_asked
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hsmctl.agent.ckr import RETURN_VALUES, ckr_name
-from hsmctl.token.rules.return_values import CATALOGUE, Ckr, explain, hint
+from hsmctl.token.rules.return_values import CATALOGUE, Ckr, explain
 
 
 @pytest.mark.parametrize(("name", "number"), RETURN_VALUES.items())
@@ -31,4 +31,3 @@ def test_a_busy_hsm_is_explained_by_name_and_number() -> None:
 
 def test_unknown_return_values_are_not_explained() -> None:
     assert explain("CKR_NONSENSE") is explain("CKR_0Xzz") is explain(0x7FFFFFFF) is None
-    assert hint("CKR_NONSENSE") == "hsmctl token doctor"

@@ -83,11 +83,6 @@ class LintResult:
     rules: tuple[RuleResult, ...]
 
 
-def lint(keys: Sequence[Key]) -> tuple[Violation, ...]:
-    """Violations that a listing alone shows, the most severe first."""
-    return _violations(keys, list(_results(keys, {**RULE_CHECKS, "KY-08": label_check(keys)}, LintOptions())))
-
-
 def judge(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> LintResult:
     """Check the keys against the selected rules."""
     if not isinstance(records.reports, Doubt):

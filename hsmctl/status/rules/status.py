@@ -39,7 +39,7 @@ from hsmctl.status.rules.fact_findings import (
     of_sessions,
 )
 from hsmctl.status.rules.facts import Comparison, Facts
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, of_error, ranked
+from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic, of_error, ranked
 from hsmctl.status.rules.problem_steps import add_steps
 from hsmctl.status.rules.starting import allow_time_to_start
 from hsmctl.status.rules.sync_findings import LAST_CHECK, of_coverage, of_last_check, of_open_problems
@@ -79,11 +79,6 @@ class ClusterStatus:
     def problems(self) -> tuple[Problem, ...]:
         """Findings that are not ok."""
         return tuple(finding for finding in self.findings if finding.severity is not StatusSeverity.OK)
-
-    @property
-    def parked(self) -> bool:
-        """Whether the cluster was scaled to zero on purpose, and the backup of that is READY."""
-        return any(finding.cause is Cause.PARKED for finding in self.findings)
 
     def on(self, topic: StatusTopic) -> Problem | None:
         """The worst finding about a topic."""

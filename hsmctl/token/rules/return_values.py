@@ -53,12 +53,6 @@ def explain(name_or_number: str | int) -> Ckr | None:
     return CATALOGUE.get(f"CKR_{name}")
 
 
-def hint(ckr: str) -> str:
-    """The next step after this return value."""
-    known = explain(ckr)
-    return known.next_step if known else Command("token doctor", cluster=SAME_CLUSTER)
-
-
 RETRIED = frozenset({"CKR_FUNCTION_FAILED", "CKR_DEVICE_ERROR", "CKR_BUSY_187"})
 """Return values of a busy HSM (server code 187, 0xBB); calls that change nothing are repeated (user guide)."""
 LOST = frozenset({"CKR_SESSION_HANDLE_INVALID", "CKR_SESSION_CLOSED", "CKR_DEVICE_REMOVED", "CKR_USER_NOT_LOGGED_IN"})

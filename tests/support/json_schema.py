@@ -36,7 +36,7 @@ def view_schema(view: View[Any]) -> dict[str, object]:
     return {"$schema": "https://json-schema.org/draft/2020-12/schema", "title": view.schema, **_object(envelope)}
 
 
-def _schema(hint: Any) -> Mapping[str, object]:  # noqa: ANN401 - a type, of any kind
+def _schema(hint: Any) -> Mapping[str, object]:
     """The schema of one type.
 
     Raises:
