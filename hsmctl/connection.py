@@ -17,6 +17,7 @@ from hsmctl.base.clock import SystemClock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.loopback import check_endpoint
+from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind
 from hsmctl.base.settings import Context, ContextKind, Settings, check_may_write
 from hsmctl.base.settings_clients import has_client_host
@@ -191,11 +192,14 @@ class Connection:
 
         Raises:
             UsageError: a lab context names another machine, or an AWS context names this one.
+            Conflict: the context uses a lab that another version of hsmctl has started.
         """
         from hsmctl.aws.session import Aws
 
         context = self.context
         check_endpoint(context)
+        if context.endpoint_url and (outdated := outdated_lab_error(self.settings.lab_home, context.endpoint_url)):
+            raise outdated
         secret_access_key = None
         if context.secret_access_key is not None:
             prompt = Prompt(PromptKind.PASSWORD, context.access_key_id or "AWS")

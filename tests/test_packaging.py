@@ -111,7 +111,7 @@ def test_windows_gets_one_line_that_names_wsl(installed: Path, tmp_path: Path, w
 
 def test_macos_has_the_folders_of_the_manual_and_hints_for_homebrew(installed: Path, tmp_path: Path) -> None:
     python, folder = installed / "bin" / "python", "Library/Application Support/hsmctl"
-    no_softhsm = "import os; os.environ['HSMCTL_SOFTHSM'] = 'none.so'"
+    no_softhsm = "from hsmctl.base import softhsm; softhsm._FOLDERS = ()"
     assert run(python, tmp_path, "-c", ON_SYSTEM, "darwin", "config", "init").returncode == 0
     ran = run(python, tmp_path, "-c", no_softhsm + ON_SYSTEM, "darwin", "doctor", "-o", "json")
     assert ran.returncode == 0, ran.stderr

@@ -8,14 +8,17 @@ from __future__ import annotations
 
 import re
 import shlex
+import shutil
 import sys
 from pathlib import Path
 
 
-def system_install_command(*, apt: str, brew: str) -> str:
-    """A command that installs packages of the system: with Homebrew on macOS, otherwise with apt."""
+def system_install_command(*, apt: str, dnf: str, brew: str) -> str:
+    """A command that installs packages of the system: with Homebrew on macOS, otherwise with apt or dnf."""
     if sys.platform == "darwin":
         return f"brew install {brew}"
+    if shutil.which("dnf") and not shutil.which("apt-get"):
+        return f"dnf install {dnf}"
     return f"apt install {apt}"
 
 

@@ -18,7 +18,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.lab import commands as command
 from hsmctl.lab.configuration import Options
 from hsmctl.lab.faults.fault import Parameter, new_fault
-from hsmctl.lab.folder import LabFolder
+from hsmctl.lab.folder import LabFolder, keep_new_files_private
 
 _COMMANDS = (
     *("start", "serve", "status", "activate", "seed", "equip", "stop", "reset"),
@@ -28,7 +28,7 @@ _COMMANDS = (
 
 def main(words: list[str]) -> int:
     """Run one command; returns its exit code."""
-    os.umask(0o077)
+    keep_new_files_private()
     arguments = _parser().parse_args(words)
     lab = LabFolder(Path(arguments.home).absolute())
     try:

@@ -20,6 +20,7 @@ from typing import Any
 
 from hsmctl.base.errors import Conflict, Unreachable, described
 from hsmctl.base.extras import install_command
+from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.lab.client.host import check_available, client_hosts
 from hsmctl.lab.configuration import LabConfiguration, Options
 from hsmctl.lab.context import environment, ordinary_context, write_profile
@@ -42,6 +43,8 @@ _GIVEN_BY_THE_LAB = ("fault_id", "since", "heals")
 def start(lab: LabFolder, options: Options) -> Mapping[str, Any]:
     """Start the lab or, if it runs, restart its dead HSMs; returns the status.
 
+    A lab that another version of hsmctl has started is restarted as a whole.
+
     Raises:
         UsageError: the options are not valid.
         Conflict: a lab with other options exists in this folder, or a required program is not installed.
@@ -56,6 +59,8 @@ def start(lab: LabFolder, options: Options) -> Mapping[str, Any]:
     with exclusive_lock(lab.start_lock):
         if known := LabConfiguration.read(lab):
             known.check(options)
+        if outdated_lab_error(lab.path):
+            stop(lab)
         if running := find(lab):
             running.call("repair")
         else:
@@ -70,7 +75,9 @@ def check_machine() -> None:
         Conflict: SoftHSM or the extra `lab` is missing.
     """
     if platform.system() != "Linux":
-        raise Conflict("the lab needs Linux", f"this is {platform.system()}", "run it in a Linux virtual machine")
+        raise Conflict(
+            "the lab needs Linux", f"this is {platform.system()}", "use a container: hsmctl help installation"
+        )
     from hsmctl.lab.hsm.softhsm import module_path
 
     module_path()
@@ -84,7 +91,7 @@ def status(lab: LabFolder) -> Mapping[str, Any]:
     """The state of the lab, from its supervisor or, if that is not running, from its folder; changes nothing.
 
     Raises:
-        Conflict: another version of hsmctl created the lab.
+        Conflict: the lab is stored in a newer format.
     """
     configuration = LabConfiguration.read(lab)
     running = find(lab)
@@ -93,9 +100,10 @@ def status(lab: LabFolder) -> Mapping[str, Any]:
     hosts = said.get("client_hosts") or _stopped_hosts(lab, configuration)
     if "client_host" in said:  # the supervisor was started by an earlier release
         hosts = [{**hosts[0], **said["client_host"]}]
+    is_broken = any(part["state"] in _BROKEN for part in (*nodes, *hosts))
     return {
         "running": running is not None,
-        "healthy": running is not None and not _BROKEN & {part["state"] for part in (*nodes, *hosts)},
+        "healthy": running is not None and not is_broken and not outdated_lab_error(lab.path),
         "folder": str(lab.path),
         "endpoint_url": configuration.endpoint_url if configuration and running else None,
         "env": dict(environment(lab, configuration)) if configuration and running else {},
@@ -305,4 +313,6 @@ def _supervisor(lab: LabFolder) -> SupervisorClient:
     running = find(lab)
     if running is None:
         raise Conflict("the lab is not running", "this command needs its HSMs", "hsmctl lab up")
+    if outdated := outdated_lab_error(lab.path):
+        raise outdated
     return running

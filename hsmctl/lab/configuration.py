@@ -1,7 +1,4 @@
-"""The configuration of one lab, in its lab.json: options, network, subnets and keys.
-
-It is created with the lab. A lab created by another version of hsmctl is refused, not converted.
-"""
+"""The configuration of one lab, in its lab.json: options, network, subnets and keys."""
 
 from __future__ import annotations
 
@@ -20,6 +17,8 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.lab.folder import LabFolder, write_private
 from hsmctl.lab.network.address_plan import NetworkPlan, Topology
 
+FORMAT = 1
+"""The format of the lab's whole folder."""
 REGION = "us-east-1"
 SECRET_KEY_FILE = "aws_secret_access_key"  # noqa: S105 - a file's name
 _ZONES = "abcdef"
@@ -71,7 +70,6 @@ class Options:
 class LabConfiguration:
     """One lab."""
 
-    version: str
     options: Options
     network: int
     """X of the lab's network 127.X.0.0/16."""
@@ -123,14 +121,17 @@ class LabConfiguration:
         if not lab.configuration.exists():
             return None
         loaded = json.loads(lab.configuration.read_text())
-        if loaded["version"] != __version__:
-            why = f"it was created by hsmctl {loaded['version']}, this is {__version__}"
-            raise Conflict("the lab belongs to another version", why, "hsmctl lab reset --yes")
+        version = loaded.pop("version")
+        stored_format = loaded.pop("format", 1)  # 0.1.0 wrote no number
+        if stored_format != FORMAT:
+            why = f"hsmctl {version} stored it in format {stored_format}, and {__version__} reads format {FORMAT}"
+            raise Conflict("cannot open the lab", why, "upgrade hsmctl, or set HSMCTL_LAB_HOME to another folder")
         return cls(options=Options(**loaded.pop("options")), **loaded)
 
     def write(self, lab: LabFolder) -> None:
         """Write the configuration, and the secret access key to the file named in the lab's context."""
-        write_private(lab.configuration, json.dumps(asdict(self), indent=1).encode())
+        stored = {"format": FORMAT, "version": __version__, **asdict(self)}
+        write_private(lab.configuration, json.dumps(stored, indent=1).encode())
         write_private(lab.secret(SECRET_KEY_FILE), self.secret_access_key.encode())
 
     @property
@@ -176,7 +177,6 @@ def _reserve(network: int) -> socket.socket | None:
 
 def _new(options: Options, network: int) -> LabConfiguration:
     return LabConfiguration(
-        version=__version__,
         options=options,
         network=network,
         account_id=str(10**11 + secrets.randbelow(9 * 10**11)),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -121,7 +122,7 @@ class LabFolder:
 
     @property
     def supervisor(self) -> Path:
-        """Process id and port of the supervisor; exists while it runs."""
+        """Process id, port and version of the supervisor; exists while it runs."""
         return self.path / "supervisor.json"
 
     @property
@@ -245,6 +246,15 @@ def copy_administration(source: NodeFolder, destination: NodeFolder) -> None:
     shutil.copyfile(source.users, destination.users)
     if source.policies.exists():
         shutil.copyfile(source.policies, destination.policies)
+
+
+def keep_new_files_private() -> None:
+    """Let only this user read the files that this process and its children create."""
+    os.umask(0o077)
+    if os.geteuid() == 0:
+        # Root can write to a shared installation, and moto fails for a user who cannot read one of its __pycache__.
+        sys.dont_write_bytecode = True
+        os.environ["PYTHONDONTWRITEBYTECODE"] = "1"
 
 
 def write_private(path: Path, data: bytes) -> None:

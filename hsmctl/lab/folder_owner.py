@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import fcntl
 import os
-import select
 import signal
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -91,7 +90,7 @@ def end_owner(path: Path) -> Owner | None:
         os.close(_locked(path))
     except AlreadyLocked as owned:
         if owned.owner:
-            _end_process(owned.owner)
+            _end_process(owned.owner, path)
         return owned.owner
     return None
 
@@ -118,28 +117,17 @@ def _started(pid: int) -> int | None:
     return int(stat.rpartition(")")[2].split()[19])
 
 
-def _end_process(owner: Owner) -> None:
-    """End a process, but not a later one with the same pid."""
-    try:
-        process = os.pidfd_open(owner.pid)
-    except ProcessLookupError:
-        return
-    try:
-        if _started(owner.pid) != owner.started:
-            return
-        for number in (signal.SIGCONT, signal.SIGTERM):
-            signal.pidfd_send_signal(process, number)
-        if not _wait_ended(process, _PATIENCE_SECONDS):
-            signal.pidfd_send_signal(process, signal.SIGKILL)
-            _wait_ended(process, _PATIENCE_SECONDS)
-    except ProcessLookupError:
-        return
-    finally:
-        os.close(process)
+def _end_process(owner: Owner, lock: Path) -> None:
+    """End a process, and wait until its lock is free."""
+    _send_signal(owner, signal.SIGCONT)
+    _send_signal(owner, signal.SIGTERM)
+    if not wait_free(lock, _PATIENCE_SECONDS):
+        _send_signal(owner, signal.SIGKILL)
+        wait_free(lock, _PATIENCE_SECONDS)
 
 
-def _wait_ended(process: int, seconds: float) -> bool:
-    """Wait until a process has ended, which makes its pidfd readable; False after `seconds`."""
-    poll = select.poll()
-    poll.register(process, select.POLLIN)
-    return bool(poll.poll(seconds * 1000))
+def _send_signal(owner: Owner, number: int) -> None:
+    """Signal a process, but not a later one with the same pid. Some kernels and builds of Python have no pidfd."""
+    if _started(owner.pid) == owner.started:
+        with suppress(ProcessLookupError):
+            os.kill(owner.pid, number)

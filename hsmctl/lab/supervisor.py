@@ -15,6 +15,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING
 
+from hsmctl import __version__
 from hsmctl.lab.aws.cloudhsm import CloudHsm
 from hsmctl.lab.aws.cloudhsm_request import LabSubnet, LabVpc
 from hsmctl.lab.aws.cluster_certificates import create_roots
@@ -73,7 +74,7 @@ def run(lab: LabFolder, options: Options, announce: Callable[[], None]) -> None:
     `announce` is called when the lab is ready.
 
     Raises:
-        Conflict: the lab was created with other options or by another version, or its network is in use.
+        Conflict: the lab was created with other options or in a newer format, or its network is in use.
     """
     held = _lock_folder(lab)
     configuration, claimed = _open_configuration(lab, options)
@@ -278,7 +279,8 @@ def _serve(
         parts.fleet.wait_started(SETTLE_SECONDS)
         parts.network.update_hsms()
         parts.injector.resume()
-        write_private(lab.supervisor, json.dumps({"pid": os.getpid(), "port": server.port}).encode())
+        process = {"pid": os.getpid(), "port": server.port, "version": __version__}
+        write_private(lab.supervisor, json.dumps(process).encode())
         _log.info("the lab is ready at port %d", server.port)
         announce()
         import_moto_when_idle(parts.rest, lambda: gateway.last_call, stopping)

@@ -20,6 +20,8 @@ sys.path += [str(ROOT / "tests")]
 from slow.scratch_host import PROGRAM, lab_with_ca, libraries
 from support.forked_runs import hsmctl, shell
 
+from hsmctl.lab.hsm.softhsm import module_path
+
 KEYS = {"rsa": ("rsa:2048", "rsa2048"), "ec": ("ec -pkeyopt ec_paramgen_curve:P-256", "ecdsap256")}
 WITH_FILE = """pid /run/file.pid; events {} http { server { listen 127.0.0.1:9443 ssl; ssl_protocols TLSv1.3;
 ssl_ecdh_curve X25519; ssl_certificate /run/file.crt; ssl_certificate_key /run/file.key; } }"""
@@ -76,7 +78,7 @@ def in_softhsm(kind: str) -> float:
     import pkcs11
 
     os.environ["SOFTHSM2_CONF"] = "/var/lib/hsmctl/web/softhsm2.conf"
-    token = pkcs11.lib("/usr/lib/softhsm/libsofthsm2.so").get_token(token_label="web")  # noqa: S106
+    token = pkcs11.lib(str(module_path())).get_token(token_label="web")  # noqa: S106
     mechanism = pkcs11.Mechanism.ECDSA if kind == "ec" else pkcs11.Mechanism.RSA_PKCS
     with token.open(user_pin=Path("/var/lib/hsmctl/web/pin").read_text()) as session:
         key, before = session.get_key(pkcs11.ObjectClass.PRIVATE_KEY, label=f"web-{kind}"), time.process_time()

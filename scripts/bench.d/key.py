@@ -21,7 +21,7 @@ from pathlib import Path
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.secret import Secret
 from hsmctl.lab.hsm.new_objects import new_objects
-from hsmctl.lab.hsm.softhsm import TOKEN_KEY_BYTES, make_token, token_object, write_object
+from hsmctl.lab.hsm.softhsm import TOKEN_KEY_BYTES, make_token, module_path, token_object, write_object
 from hsmctl.token.io.agent_tokens import Token, Tokens
 from hsmctl.token.login import Login
 from hsmctl.token.rules.benchmarks import BENCHES, together
@@ -29,7 +29,7 @@ from hsmctl.token.rules.key import KeyKind, KeySpec
 from hsmctl.token.rules.replica import Replica
 
 ROOT = Path(__file__).resolve().parents[2]
-MODULE = "/usr/lib/softhsm/libsofthsm2.so"
+MODULE = str(module_path())
 PIN, OBJECTS, ROUNDS = "ops_cu:bench", 10_000, 9
 SECONDS, PAIRS = 0.2, 40
 """Short turns and many: the machine is noisy, and what disturbs one turn is to disturb its neighbour as well."""

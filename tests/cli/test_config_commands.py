@@ -9,13 +9,12 @@ import pytest
 from support.command_run import hsmctl
 from support.world import HSMS, World, aws_context, customer_ca, lab_context
 
-from hsmctl.app.commands import config, doctor
+from hsmctl.app.commands import config
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings_check import problems
 from hsmctl.base.settings_loader import read
-from hsmctl.lab.hsm import softhsm
 
 
 def test_path_is_printed_without_a_file(tmp_path: Path) -> None:
@@ -191,7 +190,7 @@ def test_doctor_exits_1_and_names_the_next_step(tmp_path: Path) -> None:
 
     assert ran.code == ExitCode.NO
     found = {each["what"]: (each["level"], each["next_step"]) for each in ran.document["data"]}
-    assert found["softhsm"] == ("warn", "apt install softhsm2")
+    assert found["softhsm"] == ("warn", "correct HSMCTL_SOFTHSM, or unset it")
     assert found["state folder"] == ("bad", f"chmod 700 {tmp_path}")
     assert found["context"] == ("bad", "aws sso login")
     assert found["lab"] == ("bad", "hsmctl lab up")
@@ -206,10 +205,6 @@ def test_doctor_reports_a_configuration_that_is_invalid_or_writable_by_others(tm
     path.chmod(0o600)
     path.write_text("[context.prod]\nregoin = 1\n")
     assert "configuration" in hsmctl(World(), "doctor", "-o", "name", folder=tmp_path).out.splitlines()
-
-
-def test_doctor_looks_for_softhsm_where_the_lab_does() -> None:
-    assert doctor.SOFTHSM_FOLDERS == softhsm._LIBRARIES
 
 
 def test_files_that_cluster_up_writes_are_notes_only_before_a_cluster_is_created(tmp_path: Path) -> None:

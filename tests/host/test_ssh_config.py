@@ -149,7 +149,7 @@ def test_without_the_program_defaults_are_those_of_the_manual(tmp_path: Path) ->
 def test_without_the_program_a_file_that_would_be_read_wrongly_is_refused(tmp_path: Path, line: str) -> None:
     with pytest.raises(UsageError, match="OpenSSH's ssh program") as refusal:
         read(tmp_path, f"{line}\nHost app1\n  Port 23\n", program=NO_SSH)
-    assert refusal.value.hint == "apt-get install openssh-client"
+    assert refusal.value.hint == "apt install openssh-client"
 
 
 @pytest.mark.parametrize(

@@ -14,9 +14,11 @@ import pytest
 from support.lab.live_lab import LiveLab, until
 
 from hsmctl.base.errors import Conflict, Denied, UsageError
+from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Flags
 from hsmctl.base.settings_loader import load
+from hsmctl.connection import Connection
 from hsmctl.lab.configuration import Options
 from hsmctl.lab.hsm import softhsm
 from hsmctl.lab_client.io.lab_program import LabProgram
@@ -201,6 +203,33 @@ def test_stop_leaves_no_process_and_start_finds_the_same_keys(lab: LiveLab) -> N
         lab.program.activate("cluster-x")
     lab.start()
     assert {frozenset(lab.inventory(hsm).keys) for hsm in lab.hsms()} == {frozenset(keys)}
+
+
+def test_a_lab_that_another_version_started_asks_for_a_restart_which_keeps_its_keys(lab: LiveLab) -> None:
+    keys = set(lab.inventory(lab.hsms()[0]).keys)
+    file = lab.folder / "supervisor.json"
+    supervisor = json.loads(file.read_text())
+    del supervisor["version"]
+    file.write_text(json.dumps(supervisor))
+    settings = load(Flags(), {"HSMCTL_LAB_HOME": str(lab.folder), "HSMCTL_STATE_HOME": str(lab.folder)})
+
+    assert not lab.program.status().healthy
+    with pytest.raises(Conflict, match="needs a restart"):
+        lab.program.clear(None)
+    with pytest.raises(Conflict, match="needs a restart"):
+        Connection(settings, input).account.clusters()
+    assert outdated_lab_error(lab.folder, "http://127.0.0.1:9") is None
+
+    assert lab.start().healthy
+    assert not _alive(supervisor["pid"])
+    assert set(lab.inventory(lab.hsms()[0]).keys) == keys
+
+
+def test_a_lab_in_a_newer_format_is_refused_without_advice_to_delete_it(tmp_path: Path) -> None:
+    (tmp_path / "lab.json").write_text('{"format": 2, "version": "9.0.0"}')
+    with pytest.raises(Conflict, match="format 2") as refusal:
+        LabProgram(tmp_path).start(OPTIONS)
+    assert refusal.value.hint.startswith("upgrade hsmctl")
 
 
 def test_two_labs_have_separate_networks_and_reset_deletes_everything(lab: LiveLab, tmp_path: Path) -> None:

@@ -21,12 +21,14 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import ExitCode, HsmctlError
-from hsmctl.base.extras import install_command, packages, system_install_command
+from hsmctl.base.extras import install_command, packages
 from hsmctl.base.findings import FindingLevel
+from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings_hints import hint_lines
 from hsmctl.base.settings_loader import config_path, read
+from hsmctl.base.softhsm import explain_missing_softhsm, find_softhsm
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath
 from hsmctl.cli.problem_text import with_next_steps
@@ -41,16 +43,6 @@ if TYPE_CHECKING:
     from hsmctl.app.assumptions import Tested
     from hsmctl.state.io.state_check import StateProblem
 
-SOFTHSM_FOLDERS = (
-    "/usr/lib",
-    "/usr/lib64",
-    "/usr/lib/x86_64-linux-gnu",
-    "/usr/lib/aarch64-linux-gnu",
-    "/usr/local/lib",
-)
-"""Folders in which distributions install SoftHSM; the lab searches the same ones."""
-_HOMEBREW = "/opt/homebrew/lib"
-"""Homebrew's folder on Apple silicon; on Intel it is /usr/local/lib."""
 _REPORT = FileKind(earlier=rb'\{\s*"hsmctl_doctor":')
 _ASSUMPTION = "assumption "
 _OUTCOMES = {
@@ -199,16 +191,11 @@ def _python() -> CheckResult:
 
 
 def _softhsm(environ: Mapping[str, str]) -> CheckResult:
-    named = environ.get("HSMCTL_SOFTHSM")
-    folders = SOFTHSM_FOLDERS if _has_lab() else (_HOMEBREW, *SOFTHSM_FOLDERS)
-    places = [Path(named)] if named else [Path(folder, "softhsm", "libsofthsm2.so") for folder in folders]
-    found = next((path for path in places if path.is_file()), None)
-    if found:
-        return CheckResult(level=FindingLevel.OK, what="softhsm", says=str(found))
+    if library := find_softhsm(environ):
+        return CheckResult(level=FindingLevel.OK, what="softhsm", says=str(library))
     use = "only the lab needs it" if _has_lab() else "needed only to try the key commands on a software token"
-    says = f"no file {named} (HSMCTL_SOFTHSM)" if named else f"not installed; {use}"
-    step = system_install_command(apt="softhsm2", brew="softhsm")
-    return CheckResult(level=FindingLevel.WARN, what="softhsm", says=says, next_step=step)
+    why, step = explain_missing_softhsm(environ)
+    return CheckResult(level=FindingLevel.WARN, what="softhsm", says=f"{why}; {use}", next_step=step)
 
 
 def _lab_extra() -> CheckResult:
@@ -313,6 +300,8 @@ def _context(session: Session) -> CheckResult:
 def _lab(session: Session) -> CheckResult:
     if not _has_lab():
         return CheckResult(level=FindingLevel.OK, what="lab", says="not available; it needs Linux")
+    if outdated := outdated_lab_error(session.without_context.settings.lab_home):
+        raise outdated
     status = session.without_context.use(LabRunner).status()
     if status.healthy:
         says = f"running in {status.folder} with {len(status.nodes)} HSMs"

@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from hsmctl.base.errors import Denied, Unreachable, UsageError
+from hsmctl.base.extras import system_install_command
 from hsmctl.base.home_paths import at_home
 from hsmctl.base.text_format import shell_word
 
@@ -206,7 +207,7 @@ class SshConfig:
         text = _read_or_empty(self._file or Path.home() / ".ssh" / "config")
         if re.search(r"^\s*(include|match)\b", text, re.IGNORECASE | re.MULTILINE):
             why = "Include and Match need OpenSSH's ssh program, which is not installed"
-            fix = "apt-get install openssh-client"
+            fix = system_install_command(apt="openssh-client", dnf="openssh-clients", brew="openssh")
             if shutil.which(self._program):
                 why = f"Include and Match need OpenSSH's ssh program, which refuses the nameless user id {os.getuid()}"
                 fix = "use an SSH configuration without them, or add the user to /etc/passwd"

@@ -32,6 +32,7 @@ from hsmctl.lab.client.hsm_connections import Dial
 from hsmctl.lab.client.prompt import Prompt, standard
 from hsmctl.lab.client.release import as_printed_by
 from hsmctl.lab.client.session import ToolSession
+from hsmctl.lab.folder import keep_new_files_private
 
 PROMPT = "aws-cloudhsm > "
 USAGE = 2
@@ -215,7 +216,7 @@ def _start_log(installation: Installation) -> None:
 def main(words: list[str]) -> int:
     """Run the tool; `words` are the installation folder and the command line."""
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # this process holds passwords
-    os.umask(0o077)
+    keep_new_files_private()
     installation = Installation(Path(words[0]))
     _start_log(installation)
     try:

@@ -7,7 +7,6 @@ with the given addresses or those from DescribeClusters, which it calls with the
 from __future__ import annotations
 
 import argparse
-import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -22,6 +21,7 @@ from hsmctl.lab.client.configuration_file import (
     server_entries,
     write,
 )
+from hsmctl.lab.folder import keep_new_files_private
 
 Entry = dict[str, Any]
 _MUTUAL = {"client_cert_hsm_tls_file": "client_cert_hsm_tls_path", "client_key_hsm_tls_file": "client_key_hsm_tls_path"}
@@ -38,7 +38,7 @@ class _Parser(argparse.ArgumentParser):
 
 def main(words: Sequence[str]) -> int:
     """Configure a component; `words` are the installation folder, the component and its options."""
-    os.umask(0o077)
+    keep_new_files_private()
     installation = Installation(Path(words[0]))
     component = words[1]
     arguments = _parser(component).parse_args(words[2:])

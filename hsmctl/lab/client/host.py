@@ -11,6 +11,7 @@ import os
 import signal
 import socket
 import subprocess
+import sys
 import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -18,6 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hsmctl.base.errors import Conflict
+from hsmctl.base.extras import system_install_command
 from hsmctl.lab.client.configuration_file import Installation
 from hsmctl.lab.client.host_of_connection import PID_FILE, descendants
 from hsmctl.lab.client.software import PYTHON_FOLDER, SYSTEM_PATH
@@ -41,7 +43,8 @@ def available() -> bool:
 def check_available() -> None:
     """Check that sshd is installed."""
     if not available():
-        raise Conflict("no client host", f"{_SSHD} is not installed", "apt-get install openssh-server")
+        fix = system_install_command(apt="openssh-server", dnf="openssh-server", brew="openssh")
+        raise Conflict("no client host", f"{_SSHD} is not installed", fix)
 
 
 class EmulatedHost:
@@ -148,13 +151,16 @@ class EmulatedHost:
         user = getpass.getuser()
         public = (folder / "host_key.pub").read_text()
         write_private(folder / "known_hosts", f"[{ADDRESS}]:{self.port} {public}".encode())
+        # With a home of its own, the shell does not read the user's start-up files.
+        variables = f'HOME="{folder}/home" PATH="{folder}/home/bin:{folder}/{PYTHON_FOLDER}:{SYSTEM_PATH}"'
+        if sys.dont_write_bytecode:  # sessions inherit the lab's umask
+            variables += " PYTHONDONTWRITEBYTECODE=1"
         server = (
             f"ListenAddress {ADDRESS}:{self.port}",
             f'HostKey "{folder}/host_key"',
             f'AuthorizedKeysFile "{folder}/user_key.pub"',
             f"AllowUsers {user}",
-            # With a home of its own, the shell does not read the user's start-up files.
-            f'SetEnv HOME="{folder}/home" PATH="{folder}/home/bin:{folder}/{PYTHON_FOLDER}:{SYSTEM_PATH}"',
+            f"SetEnv {variables}",
             "AuthenticationMethods publickey",
             "PidFile none",
             "UsePAM no",

@@ -19,6 +19,7 @@ from io import FileIO
 from pathlib import Path
 
 from hsmctl.base.errors import Conflict
+from hsmctl.base.softhsm import explain_missing_softhsm, find_softhsm
 from hsmctl.lab.hsm.object_file import (
     FLAGS,
     LABEL,
@@ -33,7 +34,6 @@ from hsmctl.lab.hsm.object_file import (
     serialize,
 )
 
-_LIBRARIES = ("/usr/lib", "/usr/lib64", "/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/local/lib")
 TOKEN_OBJECT = "token.object"  # noqa: S105 - a file's name
 TOKEN_KEY_BYTES = 32
 
@@ -45,13 +45,10 @@ _BUSY_SECONDS = 0.5
 
 def module_path() -> Path:
     """The path of SoftHSM's PKCS#11 library, from HSMCTL_SOFTHSM or the usual folders."""
-    named = os.environ.get("HSMCTL_SOFTHSM")
-    usual = [f"{folder}/softhsm/libsofthsm2.so" for folder in _LIBRARIES]
-    for path in map(Path, [named] if named else usual):
-        if path.is_file():
-            return path
-    where = f"HSMCTL_SOFTHSM names {named}, which is not a file" if named else "the package softhsm2 is not installed"
-    raise Conflict("SoftHSM not found", where, "apt install softhsm2")
+    path = find_softhsm(os.environ)
+    if path is None:
+        raise Conflict("SoftHSM not found", *explain_missing_softhsm(os.environ))
+    return path
 
 
 def token_object(*, label: str, serial: str, token_key: bytes, pin: str) -> bytes:

@@ -11,6 +11,7 @@ import click
 
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.marks import Mark
+from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import Rare
@@ -63,6 +64,8 @@ def down(session: Session) -> int:
 def status(session: Session) -> int:
     """Show the state of the lab; exit code 1 if a part is not running."""
     found = session.without_context.use(LabRunner).status()
+    if outdated := outdated_lab_error(session.without_context.settings.lab_home):
+        session.out.say(f"{outdated}: {outdated.hint}")
     return session.show_local(STATUS, _report(found), ContextKind.LAB, ExitCode.OK if found.healthy else ExitCode.NO)
 
 
@@ -166,7 +169,7 @@ def _status_lines(lab: LabReport, page: Page) -> Iterator[str]:
         mark = Mark.BAD
     else:
         mark = Mark.ATTENTION
-    running = "running" if lab.healthy else "running, but some components are down"
+    running = "running" if lab.healthy else "running, but some components need a restart"
     yield f"{mark.glyph} the lab is {running if lab.running else 'not running'}"
     yield ""
     yield from details(
@@ -189,7 +192,7 @@ def _status_lines(lab: LabReport, page: Page) -> Iterator[str]:
 
 def _client_words(client: LabClientHost) -> str:
     where = f"ssh -F {shlex.quote(client.ssh_config)} {shlex.quote(client.name)}"
-    known = {"running": where, "missing": "no sshd on this machine; install it: apt-get install openssh-server"}
+    known = {"running": where, "missing": "no sshd on this machine; install the package openssh-server"}
     return known.get(client.state, client.state)
 
 

@@ -19,7 +19,9 @@ def pdf(html: str) -> bytes:
     except ImportError as error:
         raise UsageError("a PDF", "WeasyPrint is not installed", install_command("report")) from error
     except OSError as error:
-        fix = system_install_command(apt="libpango-1.0-0 libpangoft2-1.0-0 libharfbuzz-subset0", brew="pango")
+        fix = system_install_command(
+            apt="libpango-1.0-0 libpangoft2-1.0-0 libharfbuzz-subset0", dnf="pango", brew="pango"
+        )
         raise UsageError("a PDF", "WeasyPrint needs the library Pango", fix) from error
     # It warns about each property that it does not know; the page is made for browsers too.
     logging.getLogger("weasyprint").setLevel(logging.ERROR)

@@ -205,7 +205,7 @@ def test_softhsm_that_is_not_there_is_named_with_the_way_out(monkeypatch: pytest
     monkeypatch.setenv("HSMCTL_SOFTHSM", "/nonexistent/libsofthsm2.so")
     with pytest.raises(Conflict) as caught:
         softhsm.module_path()
-    assert "apt install softhsm2" in caught.value.hint
+    assert "HSMCTL_SOFTHSM" in caught.value.hint
 
 
 def _without_material(data: bytes) -> bytes:

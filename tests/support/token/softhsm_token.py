@@ -5,7 +5,9 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-MODULE = "/usr/lib/softhsm/libsofthsm2.so"
+from hsmctl.lab.hsm.softhsm import module_path
+
+MODULE = str(module_path())
 USER = "ops_cu"
 PASSWORD = "a password"
 LABEL = "replica"

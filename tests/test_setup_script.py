@@ -1,0 +1,81 @@
+"""scripts/setup and scripts/demo on machines that lack something, with stand-ins for the system's programs."""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[1]
+APT = 'echo "ran apt-get $*" >&2'
+SUDO = 'echo "ran sudo" >&2; exec "$@"'
+
+
+@pytest.fixture
+def run(tmp_path):
+    """Runs a script as an ordinary user without SoftHSM, in a checkout whose .venv does nothing."""
+    shutil.copytree(ROOT / "scripts", tmp_path / "scripts")
+    shutil.copytree(ROOT / "hsmctl/base", tmp_path / "hsmctl/base")
+    (tmp_path / "hsmctl/__init__.py").touch()
+    (tmp_path / "pyproject.toml").touch()
+    with (tmp_path / "hsmctl/base/softhsm.py").open("a") as file:
+        file.write("_FOLDERS = ()\n")
+    programs = tmp_path / ".venv/bin"
+    programs.mkdir(parents=True)
+    for name in ("bash", "cat", "cksum", "cut", "dirname", "env", "paste"):
+        (programs / name).symlink_to(shutil.which(name))
+
+    def run_script(script, stand_ins, **variables):
+        for name, body in {"id": "echo 1000", "uname": "echo Linux", "pip": "", "python": "", **stand_ins}.items():
+            (programs / name).write_text(f"#!/bin/sh\n{body}\n")
+            (programs / name).chmod(0o700)
+        environ = {"PATH": str(programs), "PYTHON": sys.executable, **variables}
+        return subprocess.run([tmp_path / "scripts" / script], env=environ, capture_output=True, text=True, check=False)
+
+    return run_script
+
+
+def test_a_user_is_told_what_sudo_will_install(run):
+    ran = run("setup", {"apt-get": APT, "sudo": SUDO})
+    assert ran.returncode == 0, ran.stderr
+    assert ran.stderr.startswith("setup: installing softhsm2 with sudo apt-get\nran sudo\n")
+    assert "ran apt-get install -y -q --no-install-recommends softhsm2\n" in ran.stderr
+
+
+def test_root_needs_no_sudo(run):
+    ran = run("setup", {"apt-get": APT, "sudo": SUDO, "id": "echo 0"})
+    assert ran.returncode == 0, ran.stderr
+    assert "ran apt-get install" in ran.stderr
+    assert "sudo" not in ran.stderr
+
+
+@pytest.mark.parametrize(
+    ("stand_ins", "advice"),
+    [
+        ({"apt-get": APT}, "as root, run: apt-get install softhsm2"),
+        ({"apt-get": APT, "sudo": "exit 1"}, "as root, run: apt-get install softhsm2"),
+        ({"dnf": "", "sudo": SUDO}, "as root, run: dnf install softhsm"),
+        ({"uname": "echo Darwin"}, "brew install softhsm"),
+        ({}, "which Fedora calls: softhsm"),
+    ],
+)
+def test_what_cannot_be_installed_is_named(run, stand_ins, advice):
+    ran = run("setup", stand_ins)
+    assert ran.returncode == 1
+    assert f"{advice}\n" in ran.stderr
+    assert "HSMCTL_SOFTHSM" in ran.stderr
+    assert "ran " not in ran.stderr
+
+
+def test_nothing_is_installed_for_a_wrong_path_of_softhsm(run):
+    ran = run("setup", {"apt-get": APT, "sudo": SUDO}, HSMCTL_SOFTHSM="/nowhere.so")
+    assert ran.returncode == 1
+    assert ran.stderr.startswith("setup: HSMCTL_SOFTHSM names /nowhere.so")
+
+
+def test_on_macos_the_demo_prints_the_container_of_the_manual(run):
+    ran = run("demo", {"uname": "echo Darwin"})
+    assert ran.returncode == 1
+    command = ran.stderr.partition("docker run")[2].splitlines()[0]
+    assert command in (ROOT / "hsmctl/manual/installation.md").read_text()
