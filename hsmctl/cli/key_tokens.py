@@ -26,9 +26,9 @@ def key_replicas(session: Session, cluster_id: str | None, user: str = "") -> tu
 def token_or_cluster(session: Session, name: str) -> str:
     """The id of the cluster with this name, unless a token has the name; any other name is returned unchanged."""
     context = session.connection.context
-    is_entry = any(entry.name == name for entry in context.tokens)
+    is_token = "=" in name or any(entry.name == name for entry in context.tokens)
     has_cluster_user = context.user or context.cluster or context.passwords
-    if is_entry or name.startswith(("hsm-", "cluster-")) or not (context.clients and has_cluster_user):
+    if is_token or name.startswith(("hsm-", "cluster-")) or not (context.clients and has_cluster_user):
         return name
     if any(cluster.name == name for cluster in session.account().clusters()):
         return session.cluster_id(name)

@@ -306,7 +306,7 @@ class Session:
     def replicas(self, cluster_id: str | None, names: Sequence[str] = ()) -> tuple[Replica, ...]:
         """The replicas of the cluster, or the tokens of the context; with `names`, only those.
 
-        A name is that of an HSM, a token or a lab cluster (all its HSMs), or `NAME=ADDRESS` for any other token.
+        A name is that of an HSM, a token or a cluster (in a lab all its HSMs), or `NAME=ADDRESS` for any other token.
 
         Raises:
             Conflict: there is no replica of this name.
@@ -332,6 +332,10 @@ class Session:
             else:
                 for cluster in connection.account.clusters():
                     replicas += connection.replicas(cluster)
+        elif cluster_ids := {name for name in missing_names if name.startswith("cluster-")}:
+            for name in sorted(cluster_ids - {replica.cluster_id for replica in replicas}):
+                tokens = connection.key_replicas(connection.account.anywhere(name))
+                replicas += [token for token in tokens if token.cluster_id]
         elif plain_names and not replicas:
             raise Conflict(
                 f"no token {plain_names[0]}",

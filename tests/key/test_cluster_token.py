@@ -134,3 +134,10 @@ def test_without_the_library_keys_are_listed_and_shown_and_the_rest_names_the_pa
         ran = hsmctl(world, *line.split(), context=WITH_HOST)
         assert ran.code != ExitCode.OK
         assert "install cloudhsm-pkcs11" in ran.err
+
+
+@pytest.mark.parametrize("cluster", [CLUSTER, "lab"])
+@pytest.mark.parametrize(("entries", "token"), [((DEV,), CLUSTER), ((DEV, ENTRY), "entry")])
+def test_a_diff_reads_a_cluster_through_its_token(world, cluster, entries, token) -> None:
+    ran = hsmctl(world, "sync", "diff", cluster, "dev", "-o", "name", context=replace(WITH_HOST, tokens=entries))
+    assert set(ran.out.split()) == {f"on-{token}", "on-dev"}, ran.err

@@ -9,12 +9,14 @@ from dataclasses import dataclass
 
 import click
 
+from hsmctl.aws.cluster import is_id
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import brief, counted, some
+from hsmctl.cli.key_tokens import token_or_cluster
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -33,7 +35,7 @@ from hsmctl.sync.rules.evidence.cluster_settings import (
 )
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.difference import Difference, compare_sides, grade
-from hsmctl.sync.rules.time_limits import COMPARISON_HELP, DEEP_HELP
+from hsmctl.sync.rules.time_limits import COMPARISON_HELP, DEEP_HELP, EVIDENCE_SECONDS
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.replica import Reading
 
@@ -126,7 +128,7 @@ class SyncDiff:
 )
 @click.argument("first", type=Completed("replica"))
 @click.argument("second", type=Completed("replica"))
-@timeout_option("10s", show_default=f"{COMPARISON_HELP}; {DEEP_HELP}")
+@timeout_option("10s", show_default=f"3m for a cluster; else {COMPARISON_HELP}; {DEEP_HELP}")
 @click.option("--deep", is_flag=True, help="Compare each key by using it once on both sides.")
 @click.option(
     "--yes", cls=Rare, is_flag=True, help="Confirm --deep outside the lab; it uses the keys that deep_allow names."
@@ -142,7 +144,7 @@ def diff_sync(session: Session, first: str, second: str, deadline: float, *, dee
 
     For the HSMs of one cluster use `sync check`.
     """
-    names = (session.place(first), session.place(second))
+    names = (token_or_cluster(session, session.place(first)), token_or_cluster(session, session.place(second)))
     command = shlex.join(("sync", "diff", first, second))
 
     def nonce() -> bytes | None:
@@ -150,11 +152,15 @@ def diff_sync(session: Session, first: str, second: str, deadline: float, *, dee
             return None
         return deep_nonce(session.connection, command, yes=yes)
 
-    typed_seconds = deadline if typed("deadline") else None
-    report = checked(session, None, names, typed_seconds, nonce, session.age())
+    seconds = None
+    if typed("deadline"):
+        seconds = deadline
+    elif any(map(is_id, names)) and not session.connection.context.conveniences.hsms_are_tokens:
+        seconds = EVIDENCE_SECONDS
+    report = checked(session, None, names, seconds, nonce, session.age())
     sides = tuple([reading for reading in report.readings if _of_side(reading, name)] for name in names)
     difference = compare_sides(names, (sides[0], sides[1]))
-    settings, warnings = _facts(session, names, sides, typed_seconds or session.age() + deadline)
+    settings, warnings = _facts(session, names, sides, seconds or session.age() + deadline)
     answer = _document(difference, sides, settings, deep=deep)
     return session.show(DIFF, answer, warnings=tuple(warnings), code=answer.exit)
 
