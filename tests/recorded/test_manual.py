@@ -27,7 +27,7 @@ MANUAL = Path(hsmctl.__file__).parent / "manual"
 PAGES = {path.stem: path.read_text() for path in sorted(MANUAL.glob("*.md"))}
 TEXTS = PAGES | {"README": (Path(__file__).parents[2] / "README.md").read_text()}
 TAKES_DOWN = re.compile(r"lab (down|reset)")
-ADD_KEYS = ("lab", "keys", "key-tasks")
+ADD_KEYS = ("README", "lab", "keys", "key-tasks")
 """These run last, because the others show the number of keys in a new lab."""
 HAS_OWN_CONTEXT = "key-tasks"
 """The last page makes an ordinary context. Its lab has no keys, so that its many commands take half the time."""
@@ -99,6 +99,13 @@ def test_every_command_and_option_is_documented(name: str, command: click.Comman
 def test_a_page_names_all_that_there_is(page: str, words: list[str]) -> None:
     named = set(re.findall(r"[\w-]+", PAGES[page]))
     assert not [word for word in words if word not in named]
+
+
+@pytest.mark.parametrize("name", sorted(TEXTS.keys() - {"maintaining"}))
+def test_a_page_for_users_names_no_commit(name: str) -> None:
+    releases = [path.name for path in (Path(__file__).parents[1] / "data" / "recorded").iterdir() if path.is_dir()]
+    assert releases
+    assert not [release for release in releases if release in TEXTS[name]]
 
 
 def test_help_lists_every_page() -> None:
@@ -192,7 +199,8 @@ def environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, 
 @pytest.mark.parametrize("name", [*(name for name in TEXTS if name not in ("commands", *ADD_KEYS)), *ADD_KEYS])
 def test_examples_of_the_lab_run_as_printed(name: str, environment: dict[str, str], tmp_path: Path) -> None:
     blocks = examples(TEXTS[name])
-    skipped = [block for block in blocks if not (runs(block) or name == HAS_OWN_CONTEXT)]
+    in_own_context = examples(TEXTS["README"].split("\n## ")[1]) + examples(TEXTS[HAS_OWN_CONTEXT])
+    skipped = [block for block in blocks if not (runs(block) or block in in_own_context)]
     assert not [line for block in skipped for line, shown in block if shown], "output is not checked"
     steps = [step for block in blocks if block not in skipped for step in block]
     script = "".join(f"{{ {line}\n}} >{n}.printed 2>&1; echo $? >{n}.code\n" for n, (line, _) in enumerate(steps))
