@@ -220,7 +220,12 @@ class HsmctlApp(SessionApp):
 
     async def action_quit(self) -> None:
         """Quit; ask first if changes are still running."""
-        runs = [run for session in self.sessions.members for run in session.fleet.runs if run.running]
+        runs = [
+            (run, session.connection.context)
+            for session in self.sessions.members
+            for run in session.fleet.runs
+            if run.running
+        ]
         if not (runs or self.background_commands.titles):
             self.exit()
             return

@@ -217,7 +217,8 @@ class UserAccounts(AdminPlans):
             Conflict: there is no such user.
             Denied: it is the user of KMS, which can never have had MFA (KMS developer guide, create-keystore).
         """
-        user = self._find(cluster, access, name)
+        users = self.list(cluster, access.host).users
+        user = find(users, name)
         if user.name == KMS_USER:
             raise Denied(f"user {KMS_USER}", "KMS cannot use a user who ever had MFA", "enable MFA for other users")
         key = planned_key(key)
@@ -226,7 +227,8 @@ class UserAccounts(AdminPlans):
             AccessAction.ENROL_MFA, f"register {key} as the MFA key of {user.name}", Effect.CHANGE, inputs
         )
         steps = (enrol, _check_step(access, user.name))
-        return self._user_plan(cluster, access, f"enable MFA for {user.name}", steps, _effects_on_approver(user))
+        plan = self._user_plan(cluster, access, f"enable MFA for {user.name}", steps, _effects_on_approver(user))
+        return replace(plan, warnings=(*_mfa_warnings(user, users), *plan.warnings))
 
     def plan_disenrol(self, cluster: Cluster, access: AdminAccess, name: str) -> Plan:
         """Plan to disable MFA for a user. This also ends a quorum registration.
@@ -510,6 +512,18 @@ def _effects_on_approver(user: HsmUser) -> ChangeEffects:
     if user.quorum:
         return ChangeEffects(user=user.name, loses=user.name)
     return ChangeEffects(user=user.name)
+
+
+def _mfa_warnings(user: HsmUser, users: Sequence[HsmUser]) -> tuple[str, ...]:
+    """Only another admin can disable the MFA of an admin who has lost the key."""
+    other_admins = [other for other in users if other.role == Role.ADMIN and other.name != user.name]
+    if user.role != Role.ADMIN or any(admin.healthy for admin in other_admins):
+        return ()
+    only_admin = "the only working admin" if other_admins else "the only admin"
+    return (
+        f"user {user.name} is {only_admin}: if the MFA key is lost, nobody can manage this cluster's users again, "
+        "and AWS cannot reset it. Back up the key, or create a second admin first",
+    )
 
 
 def _login_warnings(steps: Sequence[Step]) -> list[str]:

@@ -26,6 +26,14 @@ def instant(moment: datetime | None) -> str:
     return f"{moment.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
+def clock_time(now: datetime, moment: datetime) -> str:
+    """A time in UTC to the minute, with its date unless that is today: `08:22`, `12-26 23:50`."""
+    moment = moment.astimezone(UTC)
+    if moment.date() == now.astimezone(UTC).date():
+        return f"{moment:%H:%M}"
+    return f"{moment:%m-%d %H:%M}"
+
+
 def counted(number: int, noun: str) -> str:
     """The number and its noun: `1 key`, `1,204 keys`."""
     return f"{number:,} {noun}{'' if number == 1 else 's'}"

@@ -13,6 +13,7 @@ from hsmctl.screens.state.capitals import capital
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.pem import from_hex
+from hsmctl.base.text_format import clock_time
 from hsmctl.change.rules.operation import operations
 from hsmctl.connection import Connection
 from hsmctl.state.rules.past_check import PastCheck
@@ -78,7 +79,7 @@ def _checks(checks: Sequence[PastCheck], cluster_id: str) -> Iterator[TimelineEv
     for _, same_result in groupby(events, key=lambda event: event.says):
         first, *later = same_result
         if later:
-            title = f"{first.says} ({len(later) + 1:,} times, last at {later[-1].at:%H:%M})"
+            title = f"{first.says} ({len(later) + 1:,} times, last at {clock_time(first.at, later[-1].at)})"
             yield with_parts(replace(first, title=title, failed=later[-1].failed), (first, *later))
         else:
             yield first

@@ -67,7 +67,7 @@ class AttentionScreen(OverallScreen):
         problems = self._sessions.problems
         fleet = self.fleet
         self.verdict.draw(lambda room: fleet_verdict(fleet, problems, room.width))
-        columns = problem_columns(problems, self.session.connection.clock.now, of_several=True)
+        columns = problem_columns(self.problems, problems, self.session.connection.clock.now, of_several=True)
         show_problems(self.problems, problems, columns)
 
     def describe(self, width: int) -> Description | None:

@@ -17,6 +17,7 @@ from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.views.session_app import SessionApp
 from hsmctl.screens.widgets.banner import Banner
+from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import ROLES, Spans
 from hsmctl.screens.widgets.panel import Panel, Split
 from hsmctl.screens.widgets.table import Table
@@ -303,8 +304,7 @@ class DataScreen(Screen[None]):
     def action_copy(self) -> None:
         """Copy the id of the selected item."""
         if self.selected_id:
-            self.app.copy_to_clipboard(self.runnable(self.selected_id))
-            self.notify(f"copied {self.selected_id}", markup=False)
+            copy_text(self.app, self.runnable(self.selected_id))
 
     def action_detail_down(self) -> None:
         """Scroll the details down."""

@@ -14,6 +14,7 @@ from hsmctl.screens.state.command import ArgumentKind
 from hsmctl.screens.state.hints import error_text, ui_line
 from hsmctl.screens.state.stopped_lab import LAB_STOPPED, start_lab
 from hsmctl.screens.views.unavailable_command import OWN_WAYS, read_line, why_refused
+from hsmctl.screens.widgets.clipboard import copy_text
 
 from hsmctl.base.command import Blank, Command, begins_with_aws, option_values, parts_of
 from hsmctl.base.errors import HsmctlError
@@ -114,9 +115,7 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
         await runner.perform(command, arguments, suggested=True)
         screen.hsmctl_app.show_client(action.client)
     elif action.copied:
-        copied = screen.runnable(action.copied)
-        screen.app.copy_to_clipboard(copied)
-        screen.notify(f"Copied: {copied}", title=refusal, markup=False)
+        copy_text(screen.app, screen.runnable(action.copied), title=refusal)
     elif refusal:
         screen.warn(refusal)
     else:

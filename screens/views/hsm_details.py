@@ -23,7 +23,7 @@ from textual.geometry import Size
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age
+from hsmctl.base.text_format import age, clock_time
 
 _NAME = 15
 _VALUE = 7
@@ -64,7 +64,8 @@ def health_lines(history: HsmHistory, width: int) -> Iterator[Spans]:
             yield name, (series.absent, TextRole.MUTED)
         elif not has_plot:
             note = "unchanged" if len({sample.value for sample in series.samples}) == 1 else "changed"
-            yield name, _latest(series), (f"{note}, last value at {series.samples[-1].at:%H:%M}", TextRole.MUTED)
+            note += f", last value at {clock_time(history.until, series.samples[-1].at)}"
+            yield name, _latest(series), (note, TextRole.MUTED)
         else:
             bars = over_time(series.samples, history.since, history.until, max(1, width - _NAME - _VALUE))
             yield name, _latest(series), *bar_line(bars, alarm=series.alarm)

@@ -42,7 +42,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.row_filter import Condition, Filter
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import clock_time, counted
 from hsmctl.key.keys import Listing
 from hsmctl.key.rules.key_conditions import (
     PROPERTIES,
@@ -591,5 +591,5 @@ class KeyScreen(ClusterOrTokenScreen):
                 no_report = "Unknown: cloudhsm-cli does not list this key"
         checked = ""
         if at:
-            checked = f"{at:%H:%M} UTC"
+            checked = f"{clock_time(self.session.connection.clock.now(), at)} UTC"
         return key_lines(row, room.width, checked=checked, no_report=no_report)

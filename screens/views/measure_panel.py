@@ -15,7 +15,7 @@ from textual.widgets import Sparkline
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age
+from hsmctl.base.text_format import age, clock_time
 
 _COLUMNS = 480
 """Number of values given to the plot; more than any terminal has room for."""
@@ -58,7 +58,7 @@ class MeasurePanel(Panel):
         self._plot.data = [floor, *(floor if value is None else value for value in bars)]
         latest = (
             (f" {samples[-1].value:,.0f}", TextRole.STRONG),
-            (f" at {samples[-1].at:%H:%M}{beside}", TextRole.PLAIN),
+            (f" at {clock_time(until, samples[-1].at)}{beside}", TextRole.PLAIN),
         )
         span = f"{low:,.0f} to {high:,.0f}"
         self._head.draw(lambda room: [apart(latest, ((span, TextRole.MUTED),), room.width)])

@@ -21,6 +21,7 @@ from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.net_links import link_lines
 from hsmctl.screens.views.net_path import cause_lines, hop_lines, path_lines, probe_words
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.column import TableColumn, fit_spans, wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.facts import error_details, error_lines
@@ -328,8 +329,7 @@ class NetScreen(ClusterBaseScreen):
     async def action_fix(self) -> None:
         """Copy the command that fixes the path. It is never run automatically."""
         if command := self._fix:
-            self.app.copy_to_clipboard(command)
-            self.notify(f"Copied: {command}", title=self._reachability.more_fixes(command), markup=False)
+            copy_text(self.app, command, title=self._reachability.more_fixes(command))
         elif self._at is None and self._activity:
             self.notify("The network is still being read")
         else:

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from difflib import SequenceMatcher
 from functools import lru_cache
-from textwrap import wrap
 from typing import NamedTuple
 
 from hsmctl.screens.state.capitals import capital
@@ -14,7 +12,7 @@ from hsmctl.screens.state.hints import ui_hint
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import ClientPaths, Reachability
 from hsmctl.screens.state.short_names import listed
-from hsmctl.screens.widgets.column import fit_spans, share_room
+from hsmctl.screens.widgets.column import fit_spans, share_room, wrap_text
 from hsmctl.screens.widgets.detail import heading
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
 from hsmctl.screens.widgets.tinted import tinted
@@ -306,7 +304,7 @@ def _sentence(finding: NetFinding) -> str:
 
 def _labelled(label: str, text: str, text_role: TextRole, width: int) -> list[Spans]:
     lines: list[Spans] = []
-    for line in wrap(text, max(20, width - _MARGIN), break_on_hyphens=False):
+    for line in wrap_text(text, max(20, width - _MARGIN)):
         lines.append(((f" {label:<{_MARGIN - 1}}", TextRole.MUTED), (line, text_role)))
         label = ""
     return lines
@@ -316,9 +314,11 @@ def _fix(fix: str, width: int) -> list[Spans]:
     """Show a fix; a command is wrapped as in a shell."""
     if not begins_with_aws(fix):
         return _labelled("Fix", ui_hint(fix), TextRole.ACCENT, width)
-    # NUL stands for the space between an option and its value, so that no line ends there.
-    *first, last = _labelled("Fix", re.sub(r"(--[\w-]+) (?!-)", "\\1\0", fix), TextRole.ACCENT, width - 2)
-    lines = [*((*line, (" \\", TextRole.ACCENT)) for line in first), last]
-    return tinted(
-        (tuple((text.replace("\0", " "), text_role) for text, text_role in line) for line in lines), TextRole.ACCENT
-    )
+    lines = _labelled("Fix", fix, TextRole.ACCENT, width - 2)
+    is_in_quotes = False
+    for index, (label, (text, text_role)) in enumerate(lines[:-1]):
+        if text.count("'") % 2:
+            is_in_quotes = not is_in_quotes
+        if not is_in_quotes:  # there a backslash would be part of the value
+            lines[index] = label, (f"{text} \\", text_role)
+    return tinted(lines, TextRole.ACCENT)

@@ -9,19 +9,20 @@ from typing import TYPE_CHECKING
 
 from hsmctl.screens.state.hints import next_step_text
 from hsmctl.screens.state.short_names import cluster_name
-from hsmctl.screens.widgets.column import TableColumn, wrap_spans
+from hsmctl.screens.widgets.column import TableColumn, wrap_spans, wrap_text
 from hsmctl.screens.widgets.explained_table import ExplainedTable
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.panel import Panel
 from hsmctl.screens.widgets.table import Table
 
-from hsmctl.base.text_format import age
+from hsmctl.base.text_format import age, clock_time
 
 if TYPE_CHECKING:
     from hsmctl.status.rules.problem import Problem
 
 _ROOMY = 96
 """Width from which times and keys are shown in full."""
+_SHORTEST_TITLE = 16
 _GONE = "The problem that was selected is gone."
 
 
@@ -61,24 +62,26 @@ class ProblemPanel(Panel):
         self.display = bool(problems)
         self.entitle(f"Problems ({len(problems)})")
         self.note("! lists all" if len(problems) > 2 else "")
-        show_problems(self.table, problems, problem_columns(problems, self._now, of_several=self._of_several))
+        show_problems(
+            self.table, problems, problem_columns(self.table, problems, self._now, of_several=self._of_several)
+        )
 
     def _explanation(self, problem: Problem, width: int) -> list[Spans]:
-        """The effect, or else the cause if the row is cut, or else the next step; then the keys."""
+        """What the title leaves out and the effect, or else the next step; then the keys."""
         if self._instead and (says := self._instead(problem)):
             return [((f"   {says}", TextRole.MUTED),)]
         if self.is_attached and self.screen.has_class("-tall"):
-            most_lines = 3
+            most_lines = 5
         elif self.table.counts[0] == 1:
-            most_lines = 2
+            most_lines = 3
         else:
-            most_lines = 1
-        explanation = ""
+            most_lines = 2
+        _, explanation = split_title(problem.says, self.table.filling_width)
         if problem.details:
-            explanation = f"{problem.details.effect} {problem.details.caution}".strip()
-        beside_width = 24 if self._of_several else 4
-        if not explanation and len(problem.says) > width - beside_width:
-            explanation = sentence(_cause(problem.says, most_lines * (width - 3)))
+            for remark in (problem.details.effect, problem.details.caution):
+                longer = f"{explanation} {remark}".strip()
+                if not explanation or len(wrap_text(longer, width - 3)) <= most_lines:
+                    explanation = longer
         explanation = explanation or f"Next: {next_step_text(problem.next_step)}"
         lines = wrap_spans((("   ", TextRole.PLAIN), (explanation, TextRole.MUTED)), width, most_lines)
         if self.table.is_selection_gone:
@@ -86,12 +89,18 @@ class ProblemPanel(Panel):
         return [*lines, self._keys(problem, width)]
 
 
-def _cause(says: str, room: int) -> str:
-    """What follows the first colon; if that is too long, what follows the next."""
-    cause = says.partition(": ")[2] or says
-    while len(cause) > room and ": " in cause:
-        cause = cause.partition(": ")[2]
-    return cause
+def split_title(says: str, width: int) -> tuple[str, str]:
+    """Return the clauses that fit beside a sign in a row of this width, and the rest of the sentence."""
+    says = sentence(says)
+    room = max(_SHORTEST_TITLE, width - 2)
+    if len(says) <= room:
+        return says, ""
+    says = says.removesuffix(".") + "."
+    end = max(says.rfind(f"{mark} ", 0, room + 2) for mark in ":;.")
+    if end >= _SHORTEST_TITLE:
+        return says[:end], sentence(says[end + 2 :])
+    beginning = wrap_text(says, room - 2)[0]
+    return f"{beginning} …", says[len(beginning) :].lstrip()
 
 
 def show_problems(table: Table[Problem], problems: Sequence[Problem], columns: Sequence[TableColumn[Problem]]) -> None:
@@ -131,7 +140,7 @@ def problem_keys(problem: Problem, width: int, *, opens: bool = True) -> Spans:
 
 
 def problem_columns(
-    problems: Sequence[Problem], now: Callable[[], datetime], *, of_several: bool
+    table: Table[Problem], problems: Sequence[Problem], now: Callable[[], datetime], *, of_several: bool
 ) -> tuple[TableColumn[Problem], ...]:
     """Return the columns for problems. A cluster's name is dimmed if the line above has the same."""
     same_cluster_as_above = {
@@ -143,7 +152,7 @@ def problem_columns(
         return sign(problem.mark), (f" {_whose(problem)}", name_role)
 
     def what(problem: Problem) -> Spans:
-        words = sentence(problem.says)
+        words, _ = split_title(problem.says, table.filling_width)
         if of_several:
             return ((words, TextRole.PLAIN),)
         return (sign(problem.mark), (f" {words}", TextRole.STRONG))
@@ -153,7 +162,7 @@ def problem_columns(
 
     def began(problem: Problem) -> str:
         if moment := since(problem):
-            return f"since {moment:%H:%M} UTC"
+            return f"since {clock_time(now(), moment)} UTC"
         return ""
 
     def lasts(problem: Problem) -> str:
@@ -163,7 +172,7 @@ def problem_columns(
 
     whose = TableColumn(heading=(), text=_whose, draw=origin, width=5, grows=True)
     times: tuple[TableColumn[Problem], ...] = (
-        TableColumn(heading=(), text=began, role=TextRole.MUTED, width=15, from_width=_ROOMY + 20),
+        TableColumn(heading=(), text=began, role=TextRole.MUTED, width=15, grows=True, from_width=_ROOMY + 20),
         TableColumn(heading=(), text=lasts, role=TextRole.MUTED, width=6, align_right=True),
     )
     text = TableColumn(heading=(), text=lambda problem: problem.says, draw=what, width=20, fills=True)

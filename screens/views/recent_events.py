@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Sequence
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from hsmctl.screens.state.capitals import capital
@@ -14,6 +14,7 @@ from textual.geometry import Size
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import clock_time
 from hsmctl.connection import Connection
 from hsmctl.status.rules.event_groups import EventGroup
 from hsmctl.status.rules.timeline import EventSource, Importance, Timeline, TimelineEvent
@@ -34,6 +35,7 @@ class RecentEvents(NamedTuple):
     groups: Sequence[EventGroup[TimelineEvent]]
     unread: Sequence[str]
     """The sources that could not be read."""
+    read_at: datetime
 
 
 def read_recent_events(connection: Connection, cluster_id: str) -> Timeline:
@@ -70,7 +72,7 @@ def recent(timeline: Timeline) -> RecentEvents:
             by_kind[kind].append(event)
     groups = [EventGroup(tuple(members)) for members in reversed(by_kind.values())]
     unread = dict.fromkeys(SOURCES[gap.source] for gap in timeline.unread)
-    return RecentEvents(timeline.cluster_id, groups, list(unread))
+    return RecentEvents(timeline.cluster_id, groups, list(unread), timeline.until)
 
 
 def event_lines(events: RecentEvents | HsmctlError, room: Size) -> Iterator[Spans]:
@@ -82,10 +84,12 @@ def event_lines(events: RecentEvents | HsmctlError, room: Size) -> Iterator[Span
         yield SPACE, sign(Mark.UNREADABLE), (f" Could not read {', '.join(events.unread)}; 8 shows why", TextRole.PLAIN)
     elif not events.groups:
         yield ((" Nothing changed in the last 24 hours", TextRole.MUTED),)
-    for group in events.groups[: room.height]:
+    times = [clock_time(events.read_at, group.members[-1].at) for group in events.groups[: room.height]]
+    time_width = max(map(len, times), default=0)
+    for group, time in zip(events.groups, times, strict=False):
         event = group.members[-1]
         what = _what(group, names_resource=room.width >= _ROOMY).replace(events.cluster_id, "this cluster")
-        left = (f" {event.at:%H:%M} ", TextRole.MUTED), _sign(event), (f" {what}", TextRole.PLAIN)
+        left = (f" {time:>{time_width}} ", TextRole.MUTED), _sign(event), (f" {what}", TextRole.PLAIN)
         right: Spans = ((f"{SOURCES[event.source]:<10}", TextRole.MUTED),)
         if who := event.who.rpartition("/")[2]:
             right = (*fit_spans(((who, TextRole.PLAIN),), _WHO), SPACE, *right)

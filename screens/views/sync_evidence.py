@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import groupby
-from textwrap import wrap
 
 from hsmctl.screens.state.hints import ui_hint
-from hsmctl.screens.widgets.column import apart, wrap_spans
+from hsmctl.screens.widgets.column import apart, wrap_spans, wrap_text
 from hsmctl.screens.widgets.detail import fact_lines, heading, in_columns
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.tinted import tinted
@@ -66,10 +65,10 @@ def clue_lines(clues: Sequence[Clue], mark: Mark, width: int, *, short: bool = F
             lead = (str(number), TextRole.HEADING)
         stroke = " " if last else "│"
         rail: Spans = SPACE, (stroke, TextRole.LINE)
-        first, *more = wrap(clue.title, max(20, width - len(source[0]) - 6), break_on_hyphens=False)
+        first, *more = wrap_text(clue.title, max(20, width - len(source[0]) - 6))
         says = []
         if last or not short:
-            says = wrap(clue.says, max(20, width - 5), break_on_hyphens=False)
+            says = wrap_text(clue.says, max(20, width - 5))
         block = [
             apart((SPACE, lead, (f"  {first}", TextRole.STRONG)), (source,), width),
             *((*rail, (f"  {line}", TextRole.STRONG)) for line in more),

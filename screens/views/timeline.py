@@ -108,7 +108,9 @@ def event_details(line: TimelineRow, width: int) -> list[Spans]:
     source = ("Name", f"{SOURCES[last.source]}, {last.grade}"), ("Operation", last.what), ("Reference", last.reference)
     lines += section("Source", source, width)
     if line.several:
-        members = ((f"{event.at:%H:%M:%S}", event_title(event)) for event in reversed(line.fold.members[-_NEWEST:]))
+        members = (
+            (f"{event.at:%m-%d %H:%M:%S}", event_title(event)) for event in reversed(line.fold.members[-_NEWEST:])
+        )
         return lines + section("Newest of them (enter lists all)", members, width)
     return lines + section("Events of this action", map(_part_fact, last.parts[-_MOST_PARTS:]), width)
 

@@ -20,14 +20,10 @@ _SHORTEST_ID = 8
 """Width below which a shortened id says nothing."""
 _LONGEST_WORD = 24
 """Longest word that is dropped rather than cut in half; ids are shorter."""
-_SENTENCE_WORDS = 4
-_SHORTEST_SENTENCE = 24
-"""Least number of words of a text that is cut in the middle, and least width of what remains."""
-_LONG_ID = re.compile(r"\b([a-z]+-)[0-9a-f]{13}([0-9a-f]{4})\b")
-_TRAILING_CODE = re.compile(r" \([A-Z0-9_]+\)$")
-_AFTERTHOUGHT = re.compile(r"[;.] (?:(?![;.:] ).)+$")
-"""A last clause or sentence that has no cause."""
-_GAP = " … "
+_SHORTEST_LINE = 10
+_OPTION = re.compile(r"(?<!\S)(--[\w-]+|-[a-z]) (?!-)")
+_TIE = "\uffff"
+"""Stands for the space between an option and its value while a text is wrapped."""
 
 
 class TableColumn(NamedTuple, Generic[Item]):
@@ -79,12 +75,9 @@ class TableColumn(NamedTuple, Generic[Item]):
 
 
 def fit_spans(spans: Spans, width: int, *, right: bool = False) -> Iterator[Span]:
-    """Cut or pad spans to exactly this width. A sentence is cut in the middle, other text at its end."""
+    """Cut or pad spans to exactly this width."""
     spans = tuple((printable(text), role) for text, role in spans)
     spare = width - sum(cell_len(text) for text, _ in spans)
-    if spare < 0:
-        spans = _with_sentence_cut(spans, -spare)
-        spare = width - sum(cell_len(text) for text, _ in spans)
     if spare < 0:
         yield from _cut(spans, width - 1)
         return
@@ -103,6 +96,19 @@ def apart(left: Spans, right: Spans, width: int) -> Spans:
     return left
 
 
+def wrap_text(text: str, width: int) -> list[str]:
+    """Wrap between words, and keep an option with its value. What is longer than a line breaks after a comma."""
+    width = max(_SHORTEST_LINE, width)
+    lines = []
+    for line in wrap(_OPTION.sub(rf"\1{_TIE}", text), width, break_on_hyphens=False, break_long_words=False):
+        if len(line) <= width:
+            lines.append(line.replace(_TIE, " "))
+            continue
+        for word in line.split(_TIE):
+            lines += re.findall(f".{{1,{width}}}$|.{{1,{width - 1}}},|.{{{width}}}", word)
+    return lines
+
+
 def wrap_spans(spans: Spans, width: int, most: int | None = None) -> Iterator[Spans]:
     """Wrap spans to this width and at `most` so many lines; continuation lines are indented below the last span."""
     *lead, (last_text, role) = spans or (("", TextRole.PLAIN),)
@@ -110,9 +116,9 @@ def wrap_spans(spans: Spans, width: int, most: int | None = None) -> Iterator[Sp
     indent = last_text.removesuffix(text)
     margin = sum(cell_len(lead_text) for lead_text, _ in lead) + len(indent)
     room = max(_LONGEST_WORD, width - margin)
-    lines = wrap(text, room, break_on_hyphens=False) or [""]
+    lines = wrap_text(text, room) or [""]
     if most and len(lines) > most:
-        lines[most - 1 :] = [cut_sentence(" ".join(lines[most - 1 :]), room)]
+        lines[most - 1 :] = [wrap_text(lines[most - 1], room - 2)[0] + " …"]
     first, *more = lines
     yield *lead, (indent + first, role)
     yield from (((" " * margin, TextRole.PLAIN), (line, role)) for line in more)
@@ -132,51 +138,6 @@ def merge_spans(spans: Iterable[Span]) -> Iterator[Span]:
             merged_role = role
     if merged:
         yield merged, merged_role
-
-
-def cut_sentence(text: str, width: int) -> str:
-    """Cut a sentence in the middle: it begins with its subject and ends with its cause, often after a colon."""
-    if cell_len(text) > width:
-        text = _TRAILING_CODE.sub("", text)
-    while cell_len(text) > width and (afterthought := _AFTERTHOUGHT.search(text)):
-        text = text[: afterthought.start()] + " …"
-    if cell_len(text) > width:
-        text = _LONG_ID.sub(r"\1…\2", text)
-    if cell_len(text) <= width:
-        return text
-    room = width - len(_GAP)
-    if room < _SHORTEST_ID:
-        return shortened(text, max(1, width))
-    subject, _, cause = text.rpartition(": ")
-    if not subject:
-        beginning = _first_words(text, room // 2)
-        return beginning + _GAP + _last_words(text, room - cell_len(beginning))
-    beginning = _first_words(subject, max(room * 2 // 5, room - cell_len(cause)))
-    separator = ": " if beginning == subject else _GAP
-    return beginning + separator + cut_sentence(cause, width - cell_len(beginning + separator))
-
-
-def _first_words(text: str, width: int) -> str:
-    if cell_len(text) <= width:
-        return text
-    return _between_words(text, set_cell_size(text, max(0, width))).rstrip(" ,;:")
-
-
-def _last_words(text: str, width: int) -> str:
-    return _first_words(text[::-1], width)[::-1]
-
-
-def _with_sentence_cut(spans: Spans, excess: int) -> Spans:
-    """Shorten the longest span by this much, if it is a sentence and enough of it remains."""
-    if not spans:
-        return spans
-    index = max(range(len(spans)), key=lambda index: len(spans[index][0]))
-    text, role = spans[index]
-    width = cell_len(text) - excess
-    if width < _SHORTEST_SENTENCE or len(text.split()) < _SENTENCE_WORDS:
-        return spans
-    sentence = set_cell_size(cut_sentence(text.rstrip(), width), width)
-    return (*spans[:index], (sentence, role), *spans[index + 1 :])
 
 
 def _cut(spans: Spans, room: int) -> Iterator[Span]:

@@ -220,7 +220,7 @@ class ConfirmWindow(Window[Plan | None]):
                 yield VerticalGroup(*self._failed, classes="apart")
             if plan.warnings:
                 yield _part(partial(plan_text.warning_lines, plan), "apart if-long")
-            yield from self._steps(plan, moves_final=len(final_steps) <= _PINNED)
+            yield from self._steps(plan, summed_up=len(final_steps) > _PINNED)
             yield from self._effects(plan)
             yield VerticalGroup(*self._folds(plan), classes="folds")
             with VerticalGroup(classes="foot"):
@@ -228,18 +228,20 @@ class ConfirmWindow(Window[Plan | None]):
                     steps = [step for _, step in final_steps]
                     yield _part(partial(plan_text.final_summary_lines, steps), "-bad")
                 else:
-                    yield _part(partial(plan_text.step_lines, final_steps), "-bad if-long")
+                    yield _part(partial(plan_text.final_lines, final_steps), "-bad if-long")
                 yield _part(partial(plan_text.cost_lines, plan), "if-long")
                 yield from self._foot()
 
-    def _steps(self, plan: Plan, *, moves_final: bool) -> Iterator[Widget]:
+    def _steps(self, plan: Plan, *, summed_up: bool) -> Iterator[Widget]:
         done = self._done
         yield _part(lambda _: [plan_text.heading("What happens")])
         for is_final, steps in groupby(enumerate(plan.steps, 1), lambda numbered: plan_text.is_final(numbered, done)):
-            part = _part(partial(plan_text.step_lines, list(steps), done=done, summed_up=not moves_final))
-            part.set_class(is_final, "-bad")
-            part.set_class(is_final and moves_final, "if-short")
-            yield part
+            lines = partial(plan_text.step_lines, list(steps), done=done)
+            if is_final:
+                yield _part(partial(lines, summed_up=summed_up), "-bad if-short")
+                yield _part(partial(lines, summed_up=True), "-bad if-long")
+            else:
+                yield _part(lines)
 
     def _effects(self, plan: Plan) -> Iterator[Widget]:
         effects = partial(plan_text.effect_lines, plan, cluster=self._offer.cluster)

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, repeat, zip_longest
-from textwrap import wrap
 from typing import Self
 
-from hsmctl.screens.widgets.column import fit_spans
+from hsmctl.screens.widgets.column import fit_spans, wrap_text
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content, needed_filters
 from hsmctl.screens.widgets.span_painter import SpanPainter
 from textual.content import Content
@@ -148,7 +147,7 @@ class Detail(Widget):
 
 def note_lines(sign: Span, text: str, width: int = 10_000) -> list[Spans]:
     """Show a symbol and a sentence, wrapped to this width."""
-    first, *more = wrap(text, max(10, width - 4), break_on_hyphens=False) or [""]
+    first, *more = wrap_text(text, width - 4) or [""]
     return [
         ((" ", TextRole.PLAIN), sign, (f" {first}", TextRole.PLAIN)),
         *(((f"   {line}", TextRole.PLAIN),) for line in more),
@@ -200,7 +199,7 @@ def _wrapped_fact(name: str, value: str, margin: int, width: int) -> Iterator[Sp
     """Show one name and value, wrapped to this width; on one line if there is none."""
     parts = [value]
     if width:
-        parts = wrap(value, max(10, width - margin - 2), break_on_hyphens=False)
+        parts = wrap_text(value, width - margin - 2)
     for head, part in zip(chain((name,), repeat("")), parts, strict=False):
         yield _fact(head, part, margin)
 

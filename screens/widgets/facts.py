@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from textwrap import wrap
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hints import error_hint, next_step_text
 from hsmctl.screens.state.short_names import cluster_name
-from hsmctl.screens.widgets.column import wrap_spans
+from hsmctl.screens.widgets.column import wrap_spans, wrap_text
 from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.tinted import tinted
@@ -121,7 +120,7 @@ def error_details(error: HsmctlError) -> tuple[str, Sequence[Spans]]:
 
 def error_lines(error: HsmctlError, width: int) -> list[Spans]:
     """Show an error in an empty table: what failed, why, and the next step."""
-    hint = wrap(error_hint(error), max(20, width - 4), break_on_hyphens=False)
+    hint = wrap_text(error_hint(error), max(20, width - 4))
     return [
         *note_lines(sign(Mark.UNREADABLE), str(error), width - 1),
         *(((f"   {line}", TextRole.ACCENT),) for line in hint),

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from textwrap import wrap
 from typing import ClassVar
 
 from hsmctl.screens.state.command import Offer, UiCommand
 from hsmctl.screens.state.command_list import COMMON, SECTIONS
+from hsmctl.screens.widgets.column import wrap_text
 from hsmctl.screens.widgets.detail import Detail, side_by_side
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
@@ -98,6 +98,6 @@ def _line(keys: str, name: str, description: str, width: int) -> Iterable[Spans]
     else:
         keys = keys.ljust(_KEYS + _NAMES)
         margin = len(keys)
-    first, *more = wrap(description, max(20, width - margin)) or [""]
+    first, *more = wrap_text(description, max(20, width - margin)) or [""]
     yield (keys, TextRole.ACCENT), (name, TextRole.MUTED), (first, TextRole.PLAIN)
     yield from (((" " * margin, TextRole.PLAIN), (line, TextRole.PLAIN)) for line in more)

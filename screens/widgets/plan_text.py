@@ -64,6 +64,13 @@ def step_lines(
             yield from wrap_spans(spans, width)
 
 
+def final_lines(steps: Iterable[Numbered], width: int) -> Iterator[Spans]:
+    """Remind of steps that cannot be undone, whose places in the list may be out of sight."""
+    for number, step in steps:
+        text = f"Step {number} {finality(step.undo_days)}: {step.says}"
+        yield from wrap_spans(((f"{Mark.ATTENTION.glyph} ", TextRole.BAD), (text, TextRole.BAD)), width)
+
+
 def final_summary_lines(steps: Sequence[Step], width: int) -> Iterable[Spans]:
     """Show steps that cannot be undone, and are too many to stay in sight, as one sentence."""
     text = f"{len(steps)} steps cannot be undone"

@@ -7,6 +7,8 @@ from typing import ClassVar
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.state.shell_commands import for_shell
+from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window import Frame, Window, answers
@@ -16,8 +18,12 @@ from textual.binding import Binding, BindingType
 from textual.containers import VerticalGroup
 from textual.widgets import Button, Static
 
+from hsmctl.base.command import Command
 from hsmctl.base.marks import Mark
+from hsmctl.base.settings import Context
 from hsmctl.base.text_format import counted
+
+_COMMAND_WIDTH = 68
 
 
 class QuitWindow(Window[bool]):
@@ -32,8 +38,8 @@ class QuitWindow(Window[bool]):
         Binding("left,right", "app.focus_next", "the other button", show=False),
     ]
 
-    def __init__(self, runs: Sequence[RunningChange], commands: Sequence[str]) -> None:
-        """`runs` are running operations, `commands` the commands without an answer yet."""
+    def __init__(self, runs: Sequence[tuple[RunningChange, Context]], commands: Sequence[str]) -> None:
+        """`runs` are running operations with their contexts, `commands` those without an answer yet."""
         super().__init__()
         self._runs = tuple(runs)
         self._commands = tuple(commands)
@@ -48,11 +54,12 @@ class QuitWindow(Window[bool]):
             yield VerticalGroup(answers(stay, leave), classes="foot")
 
     def _lines(self) -> Iterator[Spans]:
-        for run in self._runs:
+        for run, context in self._runs:
             step = f"  step {run.number} of {len(run.plan.steps)}"
             yield sign(Mark.PENDING), (f" {capital(run.plan.title)}", TextRole.STRONG), (step, TextRole.MUTED)
             if run.operation_id:
-                yield (("  hsmctl operation resume ", TextRole.ACCENT), (run.operation_id, TextRole.ACCENT))
+                resume = for_shell(Command("operation resume", run.operation_id, cluster=None), context)
+                yield from wrap_spans((("  ", TextRole.PLAIN), (resume, TextRole.ACCENT)), _COMMAND_WIDTH)
         for command in self._commands:
             yield sign(Mark.PENDING), (f" {command}", TextRole.STRONG), ("  no answer yet", TextRole.MUTED)
         yield ()

@@ -11,6 +11,7 @@ from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import Spans, TextRole, content, sign
 from hsmctl.screens.widgets.window import Frame, ReadingWindow
 from textual import on, work
@@ -81,15 +82,13 @@ class ResultWindow(ReadingWindow):
     def action_copy(self) -> None:
         """Copy the id, or the text if there is none."""
         if self._subject:
-            self.app.copy_to_clipboard(self._subject)
-            self.notify(f"copied {self._subject}", markup=False)
+            copy_text(self.app, self._subject)
         else:
             self.action_copy_text()
 
     def action_copy_text(self) -> None:
         """Copy the text."""
-        self.app.copy_to_clipboard(self._text)
-        self.notify(f"Copied {counted(len(self._lines), 'line')}")
+        copy_text(self.app, self._text, shown_as=counted(len(self._lines), "line"))
 
     def action_ask_name(self) -> None:
         """Show the name of the file."""

@@ -323,6 +323,13 @@ class TableView(ScrollView, Generic[Item]):
         self._layout = lay_out(columns, self.rows.items, self._room)
         self._arranged_for = self.size.width, self._room
 
+    @property
+    def filling_width(self) -> int:
+        """The width of the column that takes the spare room, beside a scrollbar whether or not that is shown."""
+        self._fit()
+        width = sum(width for column, width in self._layout.columns if column.fills)
+        return width + self.size.width - self._room - self.styles.scrollbar_size_vertical
+
     def _fit(self) -> None:
         """Arrange the columns again if their room has changed."""
         if self._arranged_for != (self.size.width, self._room):

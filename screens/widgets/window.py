@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import ClassVar, TypeVar
 
+from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import ROLES, Spans, content
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from textual.app import ComposeResult
@@ -114,5 +115,4 @@ class TextWindow(ReadingWindow):
     def action_copy(self) -> None:
         """Copy the id."""
         if self._subject:
-            self.app.copy_to_clipboard(self._subject)
-            self.notify(f"copied {self._subject}", markup=False)
+            copy_text(self.app, self._subject)

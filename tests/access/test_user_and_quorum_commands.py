@@ -260,6 +260,19 @@ def test_a_refused_password_changes_nothing_and_closes_the_operation(tmp_path: P
     assert hsmctl(world, "operation", "list", "-o", "name", folder=tmp_path).out == ""
 
 
+@pytest.mark.parametrize(
+    ("name", "admins", "warns"), [("admin", 1, True), ("admin", 2, False), ("crypto_user", 1, False)]
+)
+def test_mfa_for_the_only_admin_warns_of_a_lost_key(key, tmp_path, name, admins, warns):
+    world = World()
+    if admins == 2:
+        for users in world.consoles.cluster.users.values():
+            users["second"] = users["admin"]
+    ran = hsmctl(world, "user", "mfa", "enrol", name, "--key", str(key), "--dry-run", folder=tmp_path)
+    assert ran.code == ExitCode.OK
+    assert ("the only admin: if the MFA key is lost" in ran.out) is warns
+
+
 def test_a_second_factor_comes_and_goes(key: Path, tmp_path: Path) -> None:
     world = World()
     assert hsmctl(world, "user", "mfa", "enrol", "crypto_user", "--key", str(key), folder=tmp_path).code == ExitCode.OK

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -40,13 +41,15 @@ async def test_cost_warnings_and_irreversible_steps_are_in_sight_once() -> None:
     async with opened() as stage:
         for plan, final in (
             (_plan(CREATE, _delete("hsm-a"), **priced), "Delete hsm-a. This cannot be undone"),
-            (_plan(CREATE, _delete("hsm-a"), *[WAIT] * 30, **priced), "Delete hsm-a. This cannot be undone"),
+            (_plan(CREATE, _delete("hsm-a"), *[WAIT] * 30, **priced), "Step 2 cannot be undone: delete hsm-a"),
             (_plan(*many, **priced), "30 steps cannot be undone, for hsm-0, hsm-1, hsm-2 and 27 more"),
         ):
             await stage.app.push_screen(ConfirmWindow(plan))
             await stage.sees(final, "+1.60 USD", "It is Friday")
             await stage.pilot.pause()
             assert [stage.text.count(text) for text in ("cannot be undone", "+1.60 USD", "It is Friday")] == [1, 1, 1]
+            numbers = [int(number) for number in re.findall(r"│ +(\d+) [A-Z▲]", stage.text)]
+            assert numbers[:3] == [1, 2, 3][: len(plan.steps)]
             stage.app.screen.action_page(9)
             await stage.pilot.pause()
             assert [stage.text.count(text) for text in (final, "+1.60 USD")] == [1, 1]

@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from typing import ClassVar
 
 import pytest
-from hsmctl.screens.widgets.column import TableColumn, fit_spans, merge_spans, wrap_spans
+from hsmctl.screens.views.problem_panel import split_title
+from hsmctl.screens.widgets.column import TableColumn, fit_spans, merge_spans, wrap_spans, wrap_text
 from hsmctl.screens.widgets.glyph import ROLES, TextRole
 from hsmctl.screens.widgets.table import Table
 from textual.app import App, ComposeResult
@@ -153,30 +154,32 @@ def test_text_is_cut_by_cells_not_by_characters() -> None:
 
 
 @pytest.mark.parametrize(
-    ("sentence", "cut"),
+    ("says", "title", "rest"),
     [
-        (
-            "app1 cannot reach 3 of 3 HSMs according to the network configuration: no route to 10.0.0.7 (NO_ROUTE)",
-            "app1 cannot reach 3 of 3 HSMs … no route to 10.0.0.7",
-        ),
-        (
-            "Key card-pin-kek-07 of the payments team is missing, probably on hsm-m2vd6hw4zrc",
-            "Key card-pin-kek-07 of … probably on hsm-m2vd6hw4zrc",
-        ),
-        (
-            "Key db-kek is missing on hsm-m2vd6hw4zrc; AWS may still be copying it",
-            "Key db-kek is missing on hsm-m2vd6hw4zrc …",
-        ),
-        (
-            "app1 is blocked: no rule of sg-053bf96fdf7826572 allows tcp/2223",
-            "app1 is blocked: no rule of sg-…6572 allows tcp/2223",
-        ),
+        ("key db-kek is missing", "Key db-kek is missing", ""),
+        ("app1 cannot reach 3 HSMs: no route to 10.0.0.7", "app1 cannot reach 3 HSMs", "No route to 10.0.0.7."),
+        ("c is open to anyone who can reach it until then", "c is open to anyone who can reach it …", "until then."),
     ],
 )
-def test_a_sentence_is_cut_in_the_middle_and_keeps_its_cause(sentence: str, cut: str) -> None:
-    spans = (("× ", TextRole.BAD), (sentence, TextRole.PLAIN), (" 5 min", TextRole.MUTED))
-    assert "".join(text for text, _ in fit_spans(spans, 62)) == f"× {cut:<54} 5 min"
-    assert list(wrap_spans(spans[:2], 56, most=1)) == [(spans[0], (cut, TextRole.PLAIN))]
+def test_a_long_problem_has_a_title_and_loses_no_word(says, title, rest):
+    assert split_title(says, 40) == (title, rest)
+
+
+def test_a_line_is_cut_only_at_its_end():
+    spans = (("orders is open to takeover by anyone until it is activated", TextRole.PLAIN),)
+    assert next(fit_spans(spans, 40))[0].rstrip() == "orders is open to takeover by anyone …"
+
+
+def test_a_command_is_not_broken_inside_an_option():
+    command = "aws ec2 authorize --group-id sg-1 --ip-permissions 'IpProtocol=tcp,FromPort=2223,ToPort=2225' --dry-run"
+    assert wrap_text(command, 30) == [
+        "aws ec2 authorize",
+        "--group-id sg-1",
+        "--ip-permissions",
+        "'IpProtocol=tcp,FromPort=2223,",
+        "ToPort=2225'",
+        "--dry-run",
+    ]
 
 
 def test_words_for_nothing_are_broken_between_words_and_go_on_below_their_beginning() -> None:

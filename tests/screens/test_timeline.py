@@ -215,3 +215,11 @@ def test_the_overview_tells_the_keys_that_applications_make_all_day_once() -> No
         "Token key deleted (3 times in 24 h)",
         "Key generated (3 times in 24 h)",
     ]
+
+
+def test_yesterdays_event_has_its_date():
+    world = World()
+    world.audit.logs = {HSMS[0]: [logged(0, "CN_GENERATE_KEY")]}
+    events = read_recent_actions(world.hsmctl(), CLUSTER)
+    [line] = event_lines(events._replace(read_at=events.read_at + timedelta(days=1)), Size(80, 9))
+    assert line[0][0] == f" {events.groups[0].members[0].at:%m-%d %H:%M} "

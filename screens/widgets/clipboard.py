@@ -1,0 +1,47 @@
+"""Copy text. A terminal may ignore the request and never answers it, so the desktop's program gets the text too."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from hsmctl.screens.state.background_threads import call
+from textual.app import App
+
+_XCLIP = ("xclip", "-selection", "clipboard")
+_PROGRAMS = (("pbcopy",), ("wl-copy",), _XCLIP)
+_SECONDS = 2.0
+
+
+def copy_text(app: App[Any], text: str, *, shown_as: str = "", title: str = "") -> None:
+    """Copy the text, and say whether that is known to have worked."""
+
+    async def copy_and_report() -> None:
+        outcome = "Asked the terminal to copy"
+        if not app.is_headless and await call(partial(copy_with_program, text)):
+            outcome = "Copied"
+        app.notify(f"{outcome}: {shown_as or text}", title=title, markup=False)
+
+    app.copy_to_clipboard(text)
+    app.run_worker(copy_and_report, description="")
+
+
+def copy_with_program(text: str) -> bool:
+    """Return whether a program took the text. Over SSH, only X11 leads back to the operator's desktop."""
+    programs = (_XCLIP,) if os.environ.get("SSH_CONNECTION") else _PROGRAMS
+    for program in programs:
+        with suppress(OSError, subprocess.SubprocessError):
+            subprocess.run(  # noqa: S603
+                program,
+                input=text.encode(),
+                stdout=subprocess.DEVNULL,  # wl-copy and xclip stay in the background, and would keep a pipe open
+                stderr=subprocess.DEVNULL,
+                timeout=_SECONDS,
+                check=True,
+                start_new_session=True,
+            )
+            return True
+    return False
