@@ -164,7 +164,7 @@ class _Parts:
             {
                 **group_rules.gaps(),
                 **changes.gaps(),
-                ("monitoring", "GetMetricData"): PastMetrics(lab.history, REGION, self.rest, active),
+                ("monitoring", "GetMetricData"): PastMetrics(lab.history, REGION, self.rest, effects.backdated_faults),
                 **network_gaps(
                     lambda: subnet.shown_in(self.network.document()),
                     REGION,

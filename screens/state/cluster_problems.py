@@ -53,7 +53,7 @@ def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
         return problems[0].mark
     check = fleet.check(cluster)
     # What a check of the evidence found is among the problems, unless it was repaired since.
-    if check.coverage:
+    if check.coverage or (check.report is None and fleet.is_checked(cluster)):
         mark = Mark.REPORTED
     else:
         mark = check_mark(check)

@@ -18,6 +18,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted, instant
 from hsmctl.cluster.rules.takeover import risk_of
+from hsmctl.status.rules.client_findings import failed_probes
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import Certainty
 
@@ -141,6 +142,8 @@ def _area_mark(cluster: Cluster, fleet: FleetState, screen: str, topic: StatusTo
         return min(marks, key=rank, default=waiting_mark(fleet))
     if finding := status.on(topic):
         marks.append(finding.mark)
+    if topic is StatusTopic.REACH and status.facts and all(mark.tone is Tone.GOOD for mark in marks):
+        marks += (probe.verdict.mark for probe in failed_probes(status.facts))
     return min(marks, key=rank, default=None)
 
 
@@ -149,7 +152,7 @@ def _keys_mark(cluster: Cluster, fleet: FleetState) -> Mark | None:
         if screen_of(problem) == "sync":
             return problem.mark
     check = fleet.check(cluster)
-    if check.complete:
+    if fleet.is_checked(cluster):
         return Mark.UNREADABLE if check_mark(check) is Mark.UNREADABLE else Mark.REPORTED
     if check.running:
         return Mark.PENDING

@@ -23,6 +23,7 @@ from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.conveniences import Conveniences
 from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings_tokens import has_only_tokens
 from hsmctl.connection import Connection
@@ -34,7 +35,6 @@ if TYPE_CHECKING:
     from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
 
     from hsmctl.aws.cluster import Backup, Cluster
-    from hsmctl.base.evidence import Outcome
     from hsmctl.base.settings_entries import TokenEntry
     from hsmctl.change.operations import Playbook
     from hsmctl.change.rules.event import Event
@@ -102,6 +102,7 @@ class ContextSession:
         """The epoch in which the last reading began: of the status, and of each cluster's keys."""
         self._checking: defaultdict[str, Lock] = defaultdict(Lock)
         self._checking_tokens = Lock()
+        self._reading_stored = Lock()
         self._last_answer_seconds = 0.0
         """Seconds of the last answer of AWS."""
         self._circumstances: Circumstances | None = None
@@ -167,26 +168,32 @@ class ContextSession:
             circumstances = await call(
                 partial(read_circumstances, self.connection, self.fleet.clusters or (), lab=self.lab)
             )
-            if self._circumstances and circumstances.invalidate(self._circumstances):
-                self.invalidate()
+            before = self._circumstances or circumstances
             self._circumstances = circumstances
+            if circumstances.invalidate(before):
+                self.invalidate()
+            for cluster in self.fleet.clusters or ():
+                if circumstances.looks.get(cluster.cluster_id) != before.looks.get(cluster.cluster_id):
+                    await self.read_stored(cluster)
 
     async def refresh_status(self, *, afresh: bool = False) -> None:
         """Read the status from all other sources, but only every few minutes: CloudWatch requests cost money."""
+        if afresh:
+            self._read_in.pop("status", None)
         if self._reading_status or not self.fleet.clusters:
             return
         now = self.connection.clock.now()
         read_at = self.fleet.status_read_at
         too_old = read_at is None or now - read_at >= self.interval(STATUS_EVERY)
         clusters_changed = self.fleet.statuses.keys() != self._cluster_ids()
-        if not (afresh or too_old or clusters_changed or self._outdated("status")):
+        if not (too_old or clusters_changed or self._outdated("status")):
             return
         self._reading_status = True
         self._read_in["status"] = self.epoch
         try:
-            stored_before = dict(self._facts.stored)
+            read_before = dict(self._facts.newer)
             statuses = await call(partial(_read_status, self.connection), seconds=STATUS_SECONDS + 10.0)
-            self._facts.take(statuses, stored_before)
+            self._facts.take(statuses, read_before)
             self._set_fleet(self.fleet._replace(status_error=None))
         except HsmctlError as error:
             self._set_fleet(self.fleet._replace(status_error=error))
@@ -196,16 +203,26 @@ class ContextSession:
         if self._outdated("status"):
             await self.refresh_status()
 
+    def share(self, cluster: Cluster, epoch: int, **facts: Outcome[object]) -> None:
+        """Show in every view the `Facts` that one began to read in this epoch, unless a change has outdated them."""
+        if epoch == self.epoch:
+            self._facts.add(cluster, facts)
+            self._set_fleet(self.fleet)
+
     async def read_stored(self, cluster: Cluster) -> None:
-        """Read what a check or a probe has just stored about the cluster."""
+        """Show in every view what a look has just stored about the cluster."""
         await self._take_stored(cluster)
         self._set_fleet(self.fleet)
 
-    async def _take_stored(self, cluster: Cluster) -> None:
+    async def _take_stored(self, cluster: Cluster) -> Outcome[Memory] | None:
         try:
-            self._facts.stored[cluster.cluster_id] = await call(partial(_read_stored, self.connection, cluster))
+            async with self._reading_stored:  # so that an earlier reading cannot end last
+                memory = await call(partial(_read_stored, self.connection, cluster))
         except HsmctlError as error:
             self.fleet = self.fleet._replace(status_error=error)
+            return None
+        self._facts.add(cluster, {"memory": memory})
+        return memory
 
     async def read_unfinished(self) -> None:
         """Read the interrupted operations and what drills left."""
@@ -305,6 +322,7 @@ class ContextSession:
 
     async def _check(self, cluster: Cluster, options: CheckOptions | None) -> None:
         check = self.fleet.check(cluster)
+        usual_options = check.options
         if options:
             check = replace(check, options=replace(options, nonce=None))  # later checks must not use the keys
         check = replace(check, running=True)
@@ -312,16 +330,18 @@ class ContextSession:
         self._set_check(cluster, check)
         try:
             async for latest in self._checked(cluster, check, options or check.options):
-                if latest.coverage or latest.through_host:
-                    await self._take_stored(cluster)
                 check = latest
+                if check.coverage or check.through_host:
+                    check = replace(check, memory=await self._take_stored(cluster))
                 self._set_check(cluster, check)
-            if check.judgement and not check.through_host:
-                await self._take_stored(cluster)  # a check of the evidence may have followed the comparison
+            if check.judgement and not check.through_host:  # a check of the evidence may have followed the comparison
+                check = replace(check, memory=await self._take_stored(cluster))
             check = replace(check, error=None)
         except HsmctlError as error:
             check = replace(check, error=error)
         finally:
+            if options and options.once:
+                check = replace(check, options=usual_options)
             self._set_check(
                 cluster, replace(check, waiting_for=frozenset(), running=False, ended=self.connection.clock.now())
             )
@@ -427,7 +447,10 @@ class ContextSession:
         Raises:
             HsmctlError: AWS did not answer.
         """
-        return await call(lambda: self.connection.account.backups(cluster.cluster_id))
+        epoch = self.epoch
+        backups = await call(lambda: self.connection.account.backups(cluster.cluster_id))
+        self.share(cluster, epoch, backups=Ok(backups))
+        return backups
 
     def _describe(self) -> tuple[str, str, tuple[Cluster, ...], float]:
         """Read account, region and clusters, with the seconds that a page of clusters took.

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
     from hsmctl.base.errors import HsmctlError
     from hsmctl.change.storage import Hold
+    from hsmctl.status.rules.facts import Facts
     from hsmctl.status.rules.problem import Problem
     from hsmctl.status.rules.status import ClusterStatus
 
@@ -57,6 +58,8 @@ class FleetState(NamedTuple):
     """Interrupted operations and what drills left, on a cluster or not."""
     runs: tuple[RunningChange, ...] = ()
     """Changes started here, oldest first."""
+    opened_at: datetime | None = None
+    """When the UI first read the clusters."""
 
     @property
     def answered(self) -> bool:
@@ -75,7 +78,7 @@ class FleetState(NamedTuple):
         """Whether every source has answered for every cluster."""
         if self.clusters is None or self.awaited:
             return False
-        return all(cluster.cluster_id in self.statuses and self.check(cluster).complete for cluster in self.clusters)
+        return all(cluster.cluster_id in self.statuses and self.is_checked(cluster) for cluster in self.clusters)
 
     @property
     def loading(self) -> bool:
@@ -92,12 +95,24 @@ class FleetState(NamedTuple):
             return self.token_check or SyncCheck()
         return self.checks.get(cluster.cluster_id, SyncCheck())
 
+    def is_checked(self, cluster: Cluster) -> bool:
+        """Return whether keys were checked while the UI was open: by a view, or by whatever stored a passed check."""
+        if self.check(cluster).complete:
+            return True
+        facts = self.facts(cluster)
+        stored = facts.last_check if facts else None
+        return bool(stored and stored.passed and stored.key_count and self.opened_at and stored.at > self.opened_at)
+
+    def facts(self, cluster: Cluster | None) -> Facts | None:
+        """Return what the problems of a cluster were derived from, once its status was read."""
+        if cluster and cluster.cluster_id in self.statuses:
+            return self.statuses[cluster.cluster_id].facts
+        return None
+
     def passed_at(self, cluster: Cluster) -> datetime | None:
         """Return when the cluster's last recorded sync check ran, in whichever command; None unless it passed."""
-        status = self.statuses.get(cluster.cluster_id)
-        if status is None or status.facts is None:
-            return None
-        recorded = status.facts.last_check
+        facts = self.facts(cluster)
+        recorded = facts.last_check if facts else None
         if recorded and recorded.passed:
             return recorded.at
         return None
@@ -105,7 +120,7 @@ class FleetState(NamedTuple):
     @property
     def oldest_pass(self) -> datetime | None:
         """The oldest recorded check among the clusters that were not checked here; None unless all have passed."""
-        times = [self.passed_at(cluster) for cluster in self.clusters or () if not self.check(cluster).complete]
+        times = [self.passed_at(cluster) for cluster in self.clusters or () if not self.is_checked(cluster)]
         if None in times:
             return None
         return min(filter(None, times), default=None)

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from datetime import datetime
 from operator import is_
-from typing import TYPE_CHECKING, NamedTuple
+from typing import Any, NamedTuple
 
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.sync_check import SyncCheck
@@ -18,8 +18,8 @@ from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.own_check import with_check
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 
-if TYPE_CHECKING:
-    from hsmctl.state.rules.observation import Memory
+NewerFacts = Mapping[str, Any]
+"""Values for fields of `Facts`, by name."""
 
 
 class _Sources(NamedTuple):
@@ -37,21 +37,25 @@ class KnownFacts:
     """The facts of the last status, and what was read since."""
 
     def __init__(self) -> None:
-        self.stored: dict[str, Outcome[Memory]] = {}
-        """By cluster id: what was read from the history after a check or a probe."""
+        self.newer: dict[str, NewerFacts] = {}
+        """By cluster id: what views and checks have read since the last status began."""
         self._read: dict[str, Facts] = {}
         self._judged: dict[str, tuple[_Sources, ClusterStatus]] = {}
 
-    def take(self, statuses: Iterable[ClusterStatus], stored_before: Mapping[str, Outcome[Memory]]) -> None:
-        """Take the facts of a new status; they replace what was read from the history before it began."""
+    def take(self, statuses: Iterable[ClusterStatus], before: Mapping[str, NewerFacts]) -> None:
+        """Take the facts of a new status; they replace what was read before it began."""
         self._read = {status.cluster.cluster_id: status.facts for status in statuses if status.facts}
-        for cluster_id, stored in stored_before.items():
-            if self.stored.get(cluster_id) is stored:
-                del self.stored[cluster_id]
+        for cluster_id, facts in self.newer.items():
+            earlier = before.get(cluster_id, {})
+            self.newer[cluster_id] = {name: fact for name, fact in facts.items() if earlier.get(name) is not fact}
+
+    def add(self, cluster: Cluster, facts: NewerFacts) -> None:
+        """Take facts that were just read."""
+        self.newer[cluster.cluster_id] = {**self.newer.get(cluster.cluster_id, {}), **facts}
 
     def forget(self) -> None:
         """Forget all facts."""
-        self.stored.clear()
+        self.newer.clear()
         self._read = {}
 
     def judge(self, fleet: FleetState, now: datetime) -> FleetState:
@@ -59,6 +63,7 @@ class KnownFacts:
         self._judged = {cluster.cluster_id: self._status(cluster, fleet, now) for cluster in fleet.clusters or ()}
         statuses = {cluster_id: status for cluster_id, (_, status) in self._judged.items()}
         return fleet._replace(
+            opened_at=fleet.opened_at or now,
             problems={cluster_id: status.problems for cluster_id, status in statuses.items()},
             statuses={cluster_id: status for cluster_id, status in statuses.items() if cluster_id in self._read},
         )
@@ -66,17 +71,17 @@ class KnownFacts:
     def _status(self, cluster: Cluster, fleet: FleetState, now: datetime) -> tuple[_Sources, ClusterStatus]:
         check = fleet.check(cluster)
         status_facts = self._read.get(cluster.cluster_id)
-        stored = self.stored.get(cluster.cluster_id)
+        newer = self.newer.get(cluster.cluster_id)
         hold = _hold(cluster, fleet)
         sources = _Sources(
-            (cluster, hold), (status_facts, stored, check.coverage, check.judgement, check.error, check.at)
+            (cluster, hold), (status_facts, newer, check.coverage, check.judgement, check.error, check.at)
         )
         previous = self._judged.get(cluster.cluster_id)
         if previous and previous[0].are(sources):
             return previous
         facts = replace(status_facts or Facts(cluster=cluster, at=now), cluster=cluster, hold=hold)
-        if stored:
-            facts = replace(facts, memory=stored)
+        if newer:
+            facts = replace(facts, **newer)
         return sources, cluster_status(_with_own_check(facts, check))
 
 

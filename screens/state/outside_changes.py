@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Mapping, Sequence
+from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
@@ -19,6 +20,8 @@ class Circumstances(NamedTuple):
     lab_faults: frozenset[Hashable]
     probes: frozenset[Hashable]
     """The results of the last connection tests, which a shell may have run."""
+    looks: Mapping[str, set[datetime]]
+    """The positions of the stored observations, by cluster id."""
 
     def invalidate(self, before: Circumstances) -> bool:
         """Return whether results from before may be wrong now. A new refusal is no reason to try again."""
@@ -42,9 +45,10 @@ def read_circumstances(connection: Connection, clusters: Sequence[Cluster], *, l
     if lab:
         faults = frozenset(connection.use(LabProgram).faults())
     now = connection.clock.now()
-    probes = {
-        (probe.client, probe.address, probe.verdict)
-        for cluster in clusters
-        for probe in past_probes(recall_if_readable(connection.history, cluster.cluster_id, now).observations)
-    }
-    return Circumstances(frozenset(states), frozenset(connection.breaker.refused()), faults, frozenset(probes))
+    probes: set[Hashable] = set()
+    looks = {}
+    for cluster in clusters:
+        observations = recall_if_readable(connection.history, cluster.cluster_id, now).observations
+        probes.update((probe.client, probe.address, probe.verdict) for probe in past_probes(observations))
+        looks[cluster.cluster_id] = {look.position for look in observations}
+    return Circumstances(frozenset(states), frozenset(connection.breaker.refused()), faults, frozenset(probes), looks)

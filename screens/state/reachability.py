@@ -12,9 +12,11 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.host.rules.probe import ProbeResult
 from hsmctl.net.links import Histories
-from hsmctl.net.rules.finding import NetVerdict, PairResult
+from hsmctl.net.rules.finding import FindingCode, NetVerdict, PairResult
 from hsmctl.net.rules.links import Link, LinkState
+from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.net.rules.probe_verdict import Agreement, Combined, combine
+from hsmctl.status.rules.facts import ClientReach
 
 Answer = ProbeResult | HsmctlError
 """The probe's result for an HSM, or why a client host could not try."""
@@ -53,6 +55,12 @@ class Reachability:
     links: Mapping[str, Sequence[Link]] = field(default_factory=dict)
     """The links of each client, by its id or address."""
     histories: Histories = field(default_factory=Histories)
+    reach: ClientReach | None = None
+    """The same paths as a fact of the status."""
+    admissions: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    """A caution and hsmctl's own command for each client that the cluster's security group does not allow."""
+    failed_tests: Mapping[tuple[str, str], PastProbe] = field(default_factory=dict)
+    """The stored ones, by client name and HSM."""
 
     def client_name(self, pair: PairResult) -> str:
         """Return the configured name of the pair's client."""
@@ -107,6 +115,16 @@ class Reachability:
         """Return the probe's result for this path; None if it was not probed."""
         return self.answers.get((self.client_name(pair), pair.hsm))
 
+    def failed_test(self, pair: PairResult) -> PastProbe | None:
+        """Return the stored test of this path, if it failed."""
+        return self.failed_tests.get((self.client_name(pair), pair.hsm))
+
+    def admission(self, pair: PairResult) -> tuple[str, str]:
+        """Return a caution about the fix of this path, and hsmctl's own command for it; both may be empty."""
+        if lacks_admission(pair) and pair.client in self.admissions:
+            return self.admissions[pair.client]
+        return "", ""
+
     def together(self, pair: PairResult) -> Combined | None:
         """Combine AWS's configuration with the probe's result; None if there is no result."""
         answer = self.answer(pair)
@@ -117,6 +135,8 @@ class Reachability:
     def mark(self, pair: PairResult) -> Mark:
         """Return the symbol of a path: AWS's configuration, or "proved" if a probe confirms it."""
         combined = self.together(pair)
+        if combined is None and (test := self.failed_test(pair)):
+            return min(pair.verdict.mark, test.verdict.mark, key=rank)
         if combined is None:
             return pair.verdict.mark
         if combined.agreement is Agreement.STATIC_DECIDES:
@@ -178,6 +198,8 @@ class Reachability:
         text = f"{open_count} of {counted(len(self.pairs), 'path')}"
         if tested:
             text += f" open. A test {test_age} ago agrees with the configuration on {agreeing} of {len(tested)}."
+        elif any(map(self.failed_test, self.pairs)):
+            text += " open by the AWS configuration and the last test."
         else:
             text += " allowed by the AWS configuration; not tested."
         down_links = {link.name for links in self.links.values() for link in links if link.state is LinkState.DOWN}
@@ -190,3 +212,8 @@ class Reachability:
     def with_answer(self, client: str, hsm: str, answer: Answer) -> Reachability:
         """Add a probe result."""
         return replace(self, answers={**self.answers, (client, hsm): answer})
+
+
+def lacks_admission(pair: PairResult) -> bool:
+    """Return whether it is the cluster's security group that blocks a path."""
+    return pair.primary is not None and pair.primary.code == FindingCode.SG_INGRESS_NO_MATCH

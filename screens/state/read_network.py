@@ -7,11 +7,13 @@ from dataclasses import replace
 from functools import partial
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.reachability import Reachability
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.reachability import Reachability, lacks_admission
 from hsmctl.screens.state.shell_commands import for_shell
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import UsageError
+from hsmctl.base.evidence import Ok
 from hsmctl.connection import Connection
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
@@ -19,32 +21,42 @@ from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import explain, load
 from hsmctl.net.links import LinkHistories, client_links
 from hsmctl.net.rules.endpoint import Client, parse_client
+from hsmctl.status.client_reach import families_of, reach_by_paths
 
 COLLECT_SECONDS = 90.0
 
 
-async def read_paths(connection: Connection, cluster: Cluster, more: Sequence[str] = ()) -> Reachability:
-    """Evaluate the paths from the context's clients and from `more`.
+async def read_paths(session: ContextSession, cluster: Cluster, more: Sequence[str] = ()) -> Reachability:
+    """Evaluate the paths from the context's clients and from `more`. Every view then shows the former.
 
     Raises:
         HsmctlError: a client is invalid, or AWS did not answer.
     """
-    return await call(partial(_read, connection, without_absent_hsms(cluster), more), seconds=COLLECT_SECONDS)
+    epoch = session.epoch
+    paths = await call(partial(_read, session.connection, without_absent_hsms(cluster), more), seconds=COLLECT_SECONDS)
+    if paths.reach:
+        session.share(cluster, epoch, reach=Ok(paths.reach))
+    return paths
 
 
 def _read(connection: Connection, cluster: Cluster, more: Sequence[str]) -> Reachability:
-    names = {entry.source: entry.name for entry in connection.use(ExpectedClients).entries(cluster) if entry.source}
+    expected = connection.use(ExpectedClients)
+    entries = expected.entries(cluster)
+    names = {entry.source: entry.name for entry in entries if entry.source}
     clients = tuple(map(checked_client, dict.fromkeys((*names, *more))))
     if not clients or not cluster.hsms:
         return Reachability()
-    families = tuple(dict.fromkeys(family for client in clients for family in client.families or (4,)))
+    families = families_of(clients)
     collected = connection.use(NetCollector).collect(Endpoints(cluster=cluster, clients=clients, families=families))
     inquiry = replace(load(collected.document), families=families, asked=None)
     pairs = explain(inquiry).pairs
     links = client_links(inquiry, pairs)
+    refused = {pair.client for pair in pairs if lacks_admission(pair)}
     return Reachability(
         pairs=for_shell(pairs, connection.context, cluster.cluster_id),
         names=names,
+        reach=reach_by_paths(connection, cluster, entries, pairs, links),
+        admissions={client: expected.admission(cluster, names[client]) for client in refused & names.keys()},
         failed_requests=sum(not hole.account for hole in collected.holes),
         links=links,
         histories=connection.use(LinkHistories).read(links, inquiry.snapshot.accounts),

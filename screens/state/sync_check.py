@@ -7,11 +7,12 @@ from datetime import datetime
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Denied, HsmctlError, PinRefused
-from hsmctl.base.evidence import Failed
+from hsmctl.base.evidence import Failed, Outcome
 
 if TYPE_CHECKING:
     from hsmctl.screens.state.check_summary import CheckSummary
 
+    from hsmctl.state.rules.observation import Memory
     from hsmctl.state.rules.past_check import PastCheck
     from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
     from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
@@ -33,6 +34,8 @@ class CheckOptions:
     seconds: float | None = None
     nonce: bytes | None = None
     """The random number that each key is to use, which proves it."""
+    once: bool = False
+    """Whether later checks go back to the options from before."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,6 +63,8 @@ class SyncCheck:
     """Why the last check failed."""
     ended: datetime | None = None
     """When the last check ended."""
+    memory: Outcome[Memory] | None = None
+    """What was remembered of the cluster right after it."""
 
     @property
     def report(self) -> Report | None:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.screens.state import command_list as commands
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.command import ArgumentKind
 from hsmctl.screens.state.hints import error_text, ui_line
 from hsmctl.screens.state.stopped_lab import LAB_STOPPED, start_lab
 from hsmctl.screens.views.unavailable_command import OWN_WAYS, read_line, why_refused
@@ -23,6 +23,8 @@ from hsmctl.base.fix import Fix
 if TYPE_CHECKING:
     from hsmctl.screens.views.command_runner import CommandRunner
     from hsmctl.screens.views.data_screen import DataScreen
+
+    from hsmctl.aws.cluster import Cluster
 
 _TITLES: Mapping[str, str] = {
     "sync hold set": "Block deletions",
@@ -54,17 +56,20 @@ class FixAction(NamedTuple):
 def fix_action(fix: Fix) -> FixAction | None:
     """Return what `f` does with a fix; None if it has no command."""
     if line := ui_line(fix):
-        return FixAction(capital(line), line)
+        return FixAction(fix.title or capital(line), line)
     text = fix.command or fix.says
     suggested = parts_of(text)[0]
     if not isinstance(suggested, Command):
         return FixAction("Copy the command", copied=text) if begins_with_aws(text) else None
+    if suggested.verb == "client check" and suggested.arguments:
+        return FixAction("Check the host", commands.CLIENTS.name, client=suggested.arguments[0])
     command = OWN_WAYS.get(suggested.verb)
-    if command is None:
+    if command is None or suggested.options.get("--local"):
         return FixAction(fix.title or command_title(suggested), form_line(suggested), text)
     title = _TITLES[suggested.verb]
-    if fix.title and command is commands.CHECK:
-        title = fix.title
+    if command is commands.CHECK:
+        options = Command(suggested.verb, cluster=None, options=suggested.options).known_words
+        return FixAction(fix.title or title, shlex.join((command.name, *options)))
     argument = suggested.arguments[0] if command is commands.RESUME else _known_value(suggested, "--reason")
     return FixAction(title, f"{command.name} {argument}".strip(), client=_known_value(suggested, "--client"))
 
@@ -98,6 +103,11 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
     if action.line == "lab up" and screen.session.fleet.error is LAB_STOPPED:
         screen.app.run_worker(_start_lab(screen), group="operation")
         return
+    for run in screen.session.running:
+        is_on_cluster = screen.cluster and run.plan.cluster_id == screen.cluster.cluster_id
+        if is_on_cluster and action.line.startswith(("hsm ", "add", "remove", "replace")):
+            screen.notify("The next step is due when this has ended", title=capital(run.title), markup=False)
+            return
     command = None
     arguments = ""
     refusal = ""
@@ -105,13 +115,21 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
         command, arguments = read_line(action.line, screen.commands, screen)
     if command:
         refusal = why_refused(command, screen)
-    if command is commands.HOLD and not refusal:
-        from hsmctl.screens.views.hold import ask_to_hold
+    if command in (commands.HOLD, commands.RELEASE) and not refusal:
+        from hsmctl.screens.views.hold import ask_to_hold, ask_to_release
 
-        ask_to_hold(screen, arguments)
+        if command is commands.HOLD:
+            ask_to_hold(screen, arguments)
+        elif screen.session.arming.armed:
+            ask_to_release(screen, arguments)
+        else:
+            runner.when_allowed(partial(open_fix, screen, runner, action))
+    elif command is commands.CHECK and screen.cluster and not refusal:
+        _check(screen, screen.cluster, arguments)
+    elif command is commands.EVIDENCE and screen.cluster and not screen.fleet.check(screen.cluster).complete:
+        screen.notify("The file needs a new check. Press f again when that has ended.")
+        _check(screen, screen.cluster, "")
     elif command and not refusal:
-        if command.takes is ArgumentKind.REASON:  # with one it would act at once
-            arguments = ""
         await runner.perform(command, arguments, suggested=True)
         screen.hsmctl_app.show_client(action.client)
     elif action.copied:
@@ -120,6 +138,26 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
         screen.warn(refusal)
     else:
         screen.action_describe()
+
+
+def _check(screen: DataScreen, cluster: Cluster, arguments: str) -> None:
+    """Run exactly the check that is due, and stay in the view."""
+    from hsmctl.screens.state.check_arguments import check_options
+    from hsmctl.screens.state.sync_check import CheckOptions
+
+    if screen.fleet.check(cluster).running:
+        screen.notify("A check is still running")
+        return
+    options = CheckOptions(plain=True)
+    try:
+        if arguments:
+            _, options = check_options(arguments, screen.session.connection)
+    except HsmctlError as error:
+        screen.warn(error_text(error))
+        return
+    screen.session.connection.passwords.forget_refused()
+    screen.hsmctl_app.check(cluster, replace(options, once=True))
+    screen.notify("Checking the keys", timeout=2)
 
 
 async def _start_lab(screen: DataScreen) -> None:

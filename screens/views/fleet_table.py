@@ -144,7 +144,7 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> Verdict:
         return Verdict(Mark.PENDING, "checking", f"Reading metrics, keys, users and the network of {total}")
     if passed_at := fleet.oldest_pass:
         return checked_earlier(passed_at)
-    unchecked = sum(not fleet.check(cluster).complete for cluster in clusters)
+    unchecked = sum(not fleet.is_checked(cluster) for cluster in clusters)
     return Verdict(Mark.UNPROVEN, "not checked", f"Keys of {unchecked} of {total} were not checked; press c")
 
 

@@ -49,18 +49,23 @@ def ask_to_hold(screen: DataScreen, suggested_reason: str) -> None:
 
 async def release(screen: DataScreen, reason: str) -> None:
     """Release the hold with a reason that was typed; without one, show the hold and ask."""
+    if not reason:
+        ask_to_release(screen, "")
+    elif screen.cluster:
+        await _release(screen, screen.cluster, reason)
+
+
+def ask_to_release(screen: DataScreen, suggested_reason: str) -> None:
+    """Show the hold, and release it if that is confirmed."""
     from hsmctl.screens.widgets.reason_window import ReasonWindow
 
     cluster = screen.cluster
     if cluster is None:
         return
-    if reason:
-        await _release(screen, cluster, reason)
-        return
     effects: list[Spans] = [((_RELEASED, TextRole.PLAIN),)]
     if held := screen.session.fleet.holds.get(cluster.cluster_id):
         effects.insert(0, ((f"On hold since {instant(held.set_at)}: ", TextRole.MUTED), (held.reason, TextRole.PLAIN)))
-    window = ReasonWindow(f"Release the hold on {_named(cluster)}", effects, "Release")
+    window = ReasonWindow(f"Release the hold on {_named(cluster)}", effects, "Release", suggested_reason)
     screen.app.push_screen(window, partial(_release, screen, cluster))
 
 
@@ -84,6 +89,7 @@ async def _change(screen: DataScreen, change: Callable[[], Hold], result: str) -
     else:
         screen.notify(result, markup=False)
     await screen.session.read_holds()
+    screen.hsmctl_app.look(afresh=True)  # the next steps depend on what the journal says about the hold
 
 
 def _named(cluster: Cluster) -> str:

@@ -249,7 +249,7 @@ class HsmScreen(ClusterBaseScreen):
     @work(group="paths", exclusive=True)
     async def _read_paths(self) -> None:
         try:
-            self._paths = await read_paths(self.session.connection, self.cluster)
+            self._paths = await read_paths(self.session, self.cluster)
         except HsmctlError as error:
             self._paths = error
         self.detail.update()

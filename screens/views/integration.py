@@ -154,7 +154,7 @@ class IntegrationScreen(BaseScreen):
             mark = finding.level.mark
             says = capital(finding.says)
             if finding.fix:
-                lines += finding_lines(mark, capital(finding.what), f"{says}. Fix: {finding.fix}", width, fix=fix)
+                lines += finding_lines(mark, capital(finding.what), f"{says}. Next: {finding.fix}", width, fix=fix)
                 fix = ""  # the key runs only the first fix
             else:
                 lines += finding_lines(mark, capital(finding.what), says, width)

@@ -30,6 +30,7 @@ from textual.geometry import Size
 
 from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore, KeyStoreState
+from hsmctl.base.evidence import Ok
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant
@@ -238,7 +239,10 @@ class KmsScreen(BaseScreen):
     async def _ask(self) -> KmsKeyList:
         """Key stores are shown first, because keys take longer and need more rights."""
         connection = self.session.connection
+        epoch = self.session.epoch
         self._stores = await call(lambda: connection.use(AwsKeyStores).all(), seconds=SECONDS)
+        for cluster in self.session.fleet.clusters or ():
+            self.session.share(cluster, epoch, stores=Ok(self._stores))
         self._fill(self.own.value)
         return await call(lambda: connection.use(KmsKeyReader).list(self._stores, imported=True), seconds=SECONDS)
 

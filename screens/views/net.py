@@ -18,6 +18,7 @@ from hsmctl.screens.state.read_network import checked_client, read_paths
 from hsmctl.screens.state.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.data_screen import Description
+from hsmctl.screens.views.fix import fix_action
 from hsmctl.screens.views.net_links import link_lines
 from hsmctl.screens.views.net_path import cause_lines, hop_lines, path_lines, probe_words
 from hsmctl.screens.widgets.banner import verdict_lines
@@ -36,11 +37,15 @@ from textual.geometry import Size
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
+from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import age, counted, shortened
 from hsmctl.host.rules.probe import probe_targets
 from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.finding import PairResult
+from hsmctl.net.rules.past_probe import PastProbe
+from hsmctl.status.rules.client_findings import failed_probes
+from hsmctl.status.rules.problem import Cause
 
 _PITCHES = (18, 14, 12, 3, 2)
 """Widths of an HSM's column, from wide to narrow; else 1."""
@@ -239,11 +244,21 @@ class NetScreen(ClusterBaseScreen):
         return None
 
     @property
-    def _fix(self) -> str:
-        """The fix of the path that is shown; empty if it needs none."""
-        if self.pair and self.pair.primary:
-            return self.pair.primary.fix
-        return ""
+    def selected_fix(self) -> Fix:
+        """That of the path that is shown; after a failed test, or on an open path, the step that is due."""
+        pair = self.pair
+        if pair and pair.primary:
+            _, command = self._reachability.admission(pair)
+            return Fix.of_hint(command or pair.primary.fix)
+        problem = self.problem
+        if problem and problem.cause is not Cause.PATH:
+            return problem.next_step
+        return NO_FIX
+
+    @property
+    def _fix_runs_here(self) -> bool:
+        action = fix_action(self.selected_fix)
+        return action is not None and action.line not in ("", self.noun)
 
     @property
     def selected_id(self) -> str | None:
@@ -256,7 +271,9 @@ class NetScreen(ClusterBaseScreen):
         if not self._reachability.pairs:
             return ADD_CLIENT, CLIENTS, CLIENT, _EXPOSURE
         commands = []
-        if self._fix:
+        if self._fix_runs_here:
+            commands.append(FIX)
+        elif self.selected_fix:
             commands.append(FIX._replace(label="copy fix"))
         commands += [PROBE, NEXT_HSM]
         if not self.has_class("-narrow"):
@@ -327,8 +344,10 @@ class NetScreen(ClusterBaseScreen):
             self._fill()
 
     async def action_fix(self) -> None:
-        """Copy the command that fixes the path. It is never run automatically."""
-        if command := self._fix:
+        """Open hsmctl's own fix of the path, or copy the command where it has none."""
+        if self._fix_runs_here:
+            await super().action_fix()
+        elif command := str(self.selected_fix):
             copy_text(self.app, command, title=self._reachability.more_fixes(command))
         elif self._at is None and self._activity:
             self.notify("The network is still being read")
@@ -357,7 +376,7 @@ class NetScreen(ClusterBaseScreen):
         """Read and explain the network in the background; the old result stays until then."""
         self._show_activity("reading")
         try:
-            reachability = await read_paths(self.session.connection, self.cluster, self._added_clients)
+            reachability = await read_paths(self.session, self.cluster, self._added_clients)
             verdicts = set(_verdicts(reachability))
             answers_still_hold = self._probed_in == self.session.epoch and self._verdicts <= verdicts
             self._verdicts = verdicts
@@ -401,6 +420,17 @@ class NetScreen(ClusterBaseScreen):
             self._fill()
         await self.session.read_stored(cluster)
 
+    def show(self) -> None:
+        """Show the tests that failed in another view or a shell."""
+        if self._failed_tests() != self._reachability.failed_tests:
+            self._fill()
+
+    def _failed_tests(self) -> dict[tuple[str, str], PastProbe]:
+        facts = self.fleet.facts(self.cluster)
+        if facts is None:
+            return {}
+        return {(probe.client, probe.hsm_id): probe for probe in failed_probes(facts)}
+
     def on_resize(self) -> None:
         """Make the columns for the new width."""
         self._fill()
@@ -412,6 +442,7 @@ class NetScreen(ClusterBaseScreen):
 
     def _fill(self) -> None:
         """Show the result. The panels get their height here, so that moving the cursor needs no layout."""
+        self._reachability = replace(self._reachability, failed_tests=self._failed_tests())
         reachability = self._reachability
         size = self.app.size
         zones = {hsm.hsm_id: hsm.zone for hsm in self.cluster.hsms}

@@ -213,8 +213,12 @@ def cause_lines(reachability: Reachability, paths: ClientPaths, pair: PairResult
     )
     for finding in deciding:
         blocks.append(_labelled("Cause", _sentence(finding), TextRole.STRONG, room.width))
-        blocks.append(_fix(finding.fix, room.width))
-        if finding is pair.primary and finding.fix and room.height > _LOW:
+        caution, command = reachability.admission(pair) if finding is pair.primary else ("", "")
+        blocks.append(_labelled("Note", caution, TextRole.WARN, room.width))
+        blocks.append(_fix(command or finding.fix, room.width))
+        if command:
+            blocks.append(_fix(finding.fix, room.width, "Or"))
+        elif finding is pair.primary and begins_with_aws(finding.fix) and room.height > _LOW:
             blocks.append(
                 [((" " * _MARGIN, TextRole.PLAIN), *keycap("f", "Copy"), (_helps(paths, pair), TextRole.MUTED))]
             )
@@ -267,12 +271,16 @@ def _tested(reachability: Reachability, pair: PairResult) -> str:
         return f"{capital(probe_words(reachability, pair))}, as the configuration predicts."
     if combined:
         return capital(combined.sentence)
+    if test := reachability.failed_test(pair):
+        return f"The last test failed: {test.why}"
     return ""
 
 
 def probe_words(reachability: Reachability, pair: PairResult) -> str:
     """Return what the connection test met, in a few words."""
     answer = reachability.answer(pair)
+    if answer is None and reachability.failed_test(pair):
+        return "failed"
     if not isinstance(answer, ProbeResult):
         return "could not test" if answer else "not tested"
     if reachability.mark(pair) is Mark.PROVED:
@@ -310,11 +318,11 @@ def _labelled(label: str, text: str, text_role: TextRole, width: int) -> list[Sp
     return lines
 
 
-def _fix(fix: str, width: int) -> list[Spans]:
+def _fix(fix: str, width: int, title: str = "Next") -> list[Spans]:
     """Show a fix; a command is wrapped as in a shell."""
     if not begins_with_aws(fix):
-        return _labelled("Fix", ui_hint(fix), TextRole.ACCENT, width)
-    lines = _labelled("Fix", fix, TextRole.ACCENT, width - 2)
+        return _labelled(title, ui_hint(fix), TextRole.ACCENT, width)
+    lines = _labelled(title, fix, TextRole.ACCENT, width - 2)
     is_in_quotes = False
     for index, (label, (text, text_role)) in enumerate(lines[:-1]):
         if text.count("'") % 2:

@@ -17,7 +17,7 @@ from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import age, counted
 from hsmctl.cluster.rules.past_drills import PastDrill
-from hsmctl.status.rules.client_findings import has_reached_all
+from hsmctl.status.rules.client_findings import failed_probes, has_reached_all
 from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.problem import Cause, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
@@ -70,6 +70,7 @@ def client_rows(status: ClusterStatus | None) -> list[ClientRow]:
     reach = facts.reach.value if isinstance(facts.reach, Ok) else None
     worst_problems = {problem.client: problem for problem in reversed(status.problems) if problem.client}
     links = reach.links if reach else {}
+    failed_tests = {probe.client: probe for probe in reversed(failed_probes(facts))}
     rows = []
     for name in dict.fromkeys((*(reach.verdicts if reach else ()), *worst_problems)):
         problem = worst_problems.get(name)
@@ -78,6 +79,9 @@ def client_rows(status: ClusterStatus | None) -> list[ClientRow]:
         else:
             state = _NOT_CONNECTED.get(worst_problems[name].cause, worst_problems[name].brief)
         mark = problem.mark if problem else Mark.REPORTED
+        if problem is None and name in failed_tests:  # the problem is that of the HSM
+            mark = failed_tests[name].verdict.mark
+            state = "test failed"
         rows.append(ClientRow(name, mark, links.get(name, ""), state))
     return sorted(rows, key=lambda row: rank(row.mark))
 

@@ -67,7 +67,9 @@ class ProblemPanel(Panel):
         )
 
     def _explanation(self, problem: Problem, width: int) -> list[Spans]:
-        """What the title leaves out and the effect, or else the next step; then the keys."""
+        """What the title leaves out and the effect, or else the next step; then the done steps and the keys."""
+        from hsmctl.screens.widgets.facts import done_lines
+
         if self._instead and (says := self._instead(problem)):
             return [((f"   {says}", TextRole.MUTED),)]
         if self.is_attached and self.screen.has_class("-tall"):
@@ -76,6 +78,8 @@ class ProblemPanel(Panel):
             most_lines = 3
         else:
             most_lines = 2
+        done = done_lines(problem, width)[-(most_lines // 2) :]
+        most_lines -= len(done)
         _, explanation = split_title(problem.says, self.table.filling_width)
         if problem.details:
             for remark in (problem.details.effect, problem.details.caution):
@@ -85,8 +89,8 @@ class ProblemPanel(Panel):
         explanation = explanation or f"Next: {next_step_text(problem.next_step)}"
         lines = wrap_spans((("   ", TextRole.PLAIN), (explanation, TextRole.MUTED)), width, most_lines)
         if self.table.is_selection_gone:
-            return [*lines, (("   ", TextRole.PLAIN), *keycap("↓", "Select"), (_GONE, TextRole.MUTED))]
-        return [*lines, self._keys(problem, width)]
+            return [*lines, *done, (("   ", TextRole.PLAIN), *keycap("↓", "Select"), (_GONE, TextRole.MUTED))]
+        return [*lines, *done, self._keys(problem, width)]
 
 
 def split_title(says: str, width: int) -> tuple[str, str]:

@@ -27,9 +27,9 @@ class Reloader:
         self.catch_up()
 
     def come_back(self) -> None:
-        """Drop what the screen has read and read again, if one of its problems is newer than that."""
+        """Drop what the screen has read and read again, if one of its problems has come or gone since."""
         screen = self._screen
-        if screen.reloads_by_itself and self._problems() - self._problems_at_load:
+        if screen.reloads_by_itself and self._problems() != self._problems_at_load:
             self._note_load()
             screen.forget()
             screen.reload()

@@ -21,6 +21,7 @@ from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.shared_forms import COMPARE
 from hsmctl.screens.state.short_names import listed
+from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.state.token_steps import token_steps
 from hsmctl.screens.views import sync_coverage, sync_evidence, sync_matrix
 from hsmctl.screens.views.check_verdict import check_scope, check_verdict
@@ -48,6 +49,8 @@ from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.home_paths import at_home
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted
+from hsmctl.status.rules.own_check import is_overtaken
+from hsmctl.status.rules.problem import Cause
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     CoverageFinding,
     EvidenceKind,
@@ -55,7 +58,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     StepAction,
     due_step,
 )
-from hsmctl.sync.rules.next_steps import hold_step, with_next_steps
+from hsmctl.sync.rules.next_steps import with_next_steps
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, ComparedKey
 from hsmctl.sync.rules.replicas.comparison_findings import row_finding
 
@@ -116,6 +119,8 @@ class SyncScreen(ClusterOrTokenScreen):
     def __init__(self, session: ContextSession, subject: Cluster | ShownToken) -> None:
         self._unfolded = False
         self._searching = False
+        self._overtaken: SyncCheck | None = None
+        """The last check, if a later look has found or closed a problem."""
         self._checked_from: tuple[Hashable] | None = None
         """While a check that the user asked for is running: the row that was selected then."""
         self._rows_made_from: tuple[object, ...] = ()
@@ -132,6 +137,14 @@ class SyncScreen(ClusterOrTokenScreen):
         super().__init__(session, subject, self.rows)
         self.detail = TintedDetail(id="detail")
         self._evidence_panel = Panel("Evidence", self.detail, id="evidence")
+
+    @property
+    def check(self) -> SyncCheck:
+        """The last check; without its results if they are outdated, so that the open problems are shown."""
+        check = super().check
+        if check is self._overtaken:
+            return SyncCheck(past=check.past, running=check.running, error=check.error)
+        return check
 
     @property
     def data_time(self) -> datetime | None:
@@ -198,6 +211,11 @@ class SyncScreen(ClusterOrTokenScreen):
 
     def show(self) -> None:
         """Show the check, complete or not."""
+        own_check = super().check
+        facts = self.fleet.facts(self.cluster)
+        self._overtaken = None
+        if facts and not own_check.waiting_for and is_overtaken(own_check.memory, facts.memory):
+            self._overtaken = own_check
         check = self.check
         self.verdict.draw(self._verdict)
         made_from = (check.coverage or check.judgement or self._stored(), check.waiting_for, check.running)
@@ -236,8 +254,8 @@ class SyncScreen(ClusterOrTokenScreen):
 
     def reload(self) -> None:
         """Check again after a change, which may have been the repair. The lab and tokens are checked anyway."""
-        check = self.check
-        if not (check.at and self._finding(first=True)) or check.login_refused:
+        check = super().check
+        if not (check.at and (self._overtaken or self._finding(first=True))) or check.login_refused:
             return
         if self.cluster and not self.session.conveniences.free_reads:
             self.hsmctl_app.check(self.cluster)
@@ -390,6 +408,9 @@ class SyncScreen(ClusterOrTokenScreen):
             sentence = finding.sentence
         elif nothing_checked and not check.running and self.cluster and (at := self.fleet.passed_at(self.cluster)):
             mark, word, sentence = checked_earlier(at)
+            if self.fleet.is_checked(self.cluster):
+                mark = Mark.REPORTED
+                word = "passed"
         if check.running:
             note = "checking…"
         elif check.at:
@@ -434,9 +455,8 @@ class SyncScreen(ClusterOrTokenScreen):
         return row.finding if isinstance(row, Compared) else None
 
     def _next_steps(self) -> tuple[CoverageFinding | None, Sequence[NextStep]]:
-        """The selected finding or else the worst, and its steps. A passed check leaves only a hold to release."""
-        status = self.fleet.statuses.get(self._cluster_id)
-        situation = status.facts.situation if status and status.facts else None
+        """The selected finding or else the worst, and its steps. Else those of an open problem or a hold."""
+        problems = self.fleet.problems.get(self._cluster_id, ())
         check = self.check
         if self.cluster is None and check.judgement and check.judgement.different:
             row = self.rows.current
@@ -445,20 +465,17 @@ class SyncScreen(ClusterOrTokenScreen):
             names = [reading.replica.name for reading in check.judgement.report.readings]
             return self._finding() or self._finding(first=True), token_steps(row, names)
         if finding := self._finding() or self._finding(first=True):
-            problems = self.fleet.problems.get(self._cluster_id, ())
             known = [problem.details for problem in problems if problem.details and problem.about == finding.name]
             if same := [details for details in known if details.identity == finding.identity] or known:
                 return finding, same[0].steps
-            if situation:
-                return finding, with_next_steps([finding], situation)[0].steps
+            if facts := self.fleet.facts(self.cluster):
+                return finding, with_next_steps([finding], facts.situation)[0].steps
             return finding, (_CHECK_AGAIN,)
         mark, _, _ = check_verdict(check)
-        passed = mark in (Mark.REPORTED, Mark.PROVED)
-        if passed and situation and situation.hold:
-            return None, (hold_step(situation, ()),)
-        if not passed and check.ended:
+        if check.ended and mark not in (Mark.REPORTED, Mark.PROVED):
             return None, (_CHECK_AGAIN,)
-        return None, ()
+        open_steps = (problem.steps for problem in problems if problem.details or problem.cause is Cause.HELD)
+        return None, next(open_steps, ())
 
     def _title(self) -> str:
         row = self.rows.current

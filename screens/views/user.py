@@ -18,7 +18,8 @@ from hsmctl.screens.state.events import event_mark, event_title
 from hsmctl.screens.state.shared_forms import FAILED_LOGINS, RESET_LOGIN
 from hsmctl.screens.views.cluster_details import change_lines
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.data_screen import Description
+from hsmctl.screens.views.data_screen import Description, screen_of_problem
+from hsmctl.screens.views.fix import fix_title
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.views.recent_events import read_recent_events
 from hsmctl.screens.widgets.banner import verdict_lines
@@ -37,7 +38,6 @@ from hsmctl.access.quorum import Quorums, QuorumState
 from hsmctl.access.user import UserAccounts, Users
 from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
@@ -197,7 +197,6 @@ _TROUBLES = {
     Trouble.UNKNOWN: ("state unknown", "cloudhsm-cli did not report its role, lock or coverage."),
 }
 """Each problem in a few words, and its effect."""
-_FIX_TITLES = {Trouble.LOCKED: "Unlock", Trouble.QUORUM: "Register again", Trouble.UNKNOWN: ""}
 _USER_OPCODES = frozenset(
     {
         "CN_LOGIN",
@@ -224,6 +223,7 @@ class UserListing:
     users: Users
     quorum: QuorumState
     at: datetime
+    epoch: int
 
 
 class UserScreen(ClusterBaseScreen):
@@ -240,7 +240,7 @@ class UserScreen(ClusterBaseScreen):
         self._quorum = Detail()
         self._activity = Detail()
         self.users: Table[HsmUser] = Table(_COLUMNS, lambda user: (user.name, user.role), id="users")
-        self.own = OwnData(self, "the users with cloudhsm-cli", self._ask, show=self._listed, judge=_verdict)
+        self.own = OwnData(self, "the users with cloudhsm-cli", self._ask, show=self._listed, judge=self._verdict)
         super().__init__(session, cluster, self.users)
 
     @property
@@ -258,14 +258,14 @@ class UserScreen(ClusterBaseScreen):
 
     @property
     def selected_fix(self) -> Fix:
-        """The repair of the first trouble of the selected user."""
+        """The step that is due for the selected user, or else for the worst problem with users."""
         user = self.users.current
-        if user is None or user.healthy or user.troubles[0] is Trouble.UNKNOWN:
+        if user is None or user.healthy:
             return super().selected_fix
-        trouble = user.troubles[0]
-        if trouble is Trouble.LOCKED:
-            return Fix(command=Command("user unlock", user.name, cluster=SAME_CLUSTER))
-        return Fix(command=trouble.repair(user.name))
+        for problem in self.cluster_problems():
+            if problem.about == user.name and screen_of_problem(problem) == self.noun:
+                return problem.next_step
+        return Fix(command=user.troubles[0].repair(user.name))  # its problem could not be stored
 
     @property
     def selected_id(self) -> str | None:
@@ -325,6 +325,7 @@ class UserScreen(ClusterBaseScreen):
     async def _ask(self) -> UserListing:
         connection = self.session.connection
         cluster = self.cluster
+        epoch = self.session.epoch
         if self._bundle_path:
             try:
                 self._bundle = await call(lambda: connection.use(ApprovalSigner).read(self._bundle_path))
@@ -333,16 +334,18 @@ class UserScreen(ClusterBaseScreen):
                 self._bundle = None
                 self.warn(f"{error} · {error.hint}")
             self._quorum.update()
+        users, _ = await call(lambda: connection.use(UserAccounts).check(cluster), seconds=USER_SECONDS)
+        await self.session.read_stored(cluster)
+        self.users.show(sorted(users.users, key=lambda user: (user.healthy, user.role, user.name)))
+        quorum = await call(lambda: connection.use(Quorums).state(cluster, users.host), seconds=USER_SECONDS)
+        return UserListing(users=users, quorum=quorum, at=connection.clock.now(), epoch=epoch)
 
-        def read() -> UserListing:
-            users, _ = connection.use(UserAccounts).check(cluster)
-            quorum = connection.use(Quorums).state(cluster, users.host)
-            return UserListing(users=users, quorum=quorum, at=connection.clock.now())
+    def _verdict(self, listing: UserListing, width: int) -> list[Spans]:
+        if listing.epoch != self.session.epoch:
+            return verdict_lines(Mark.PENDING, "reading", "Reading the users again after a change", width)
+        return _verdict(listing, width)
 
-        return await call(read, seconds=USER_SECONDS)
-
-    def _listed(self, listing: UserListing) -> None:
-        self.users.show(sorted(listing.users.users, key=lambda user: (user.healthy, user.role, user.name)))
+    def _listed(self, _: UserListing) -> None:
         if self.has_class("-tall"):
             self._read_activity()
 
@@ -363,7 +366,7 @@ class UserScreen(ClusterBaseScreen):
             brief, effect = _TROUBLES[trouble]
             fix = ""
             if index == 0:
-                fix = _FIX_TITLES.get(trouble, "Repair")
+                fix = fix_title(self.selected_fix)
             lines += finding_lines(user.mark, capital(brief), effect, room.width, fix=fix)
         return [*lines, *section("", _facts(user), room.width)]
 

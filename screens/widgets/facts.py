@@ -135,9 +135,22 @@ def problem_lines(problems: Iterable[Problem], width: int) -> list[Spans]:
         lines += note_lines(sign(problem.mark), problem.says, width)
         if problem.details and problem.details.effect:
             lines += wrap_spans((("   ", TextRole.PLAIN), (problem.details.effect, TextRole.MUTED)), width - 1)
+        lines += done_lines(problem, width - 1)
         lines += wrap_spans(
             (("   next  ", TextRole.MUTED), (next_step_text(problem.next_step), TextRole.ACCENT)), width - 1
         )
+    return lines
+
+
+def done_lines(problem: Problem, width: int) -> list[Spans]:
+    """Tick the steps of a problem that are done, as many in a line as fit."""
+    lines: list[Spans] = []
+    for title in (step.title for step in problem.steps if step.done):
+        tick = (("   ", TextRole.PLAIN), sign(Mark.REPORTED), (f" {title}", TextRole.MUTED))
+        if lines and sum(len(text) for text, _ in (*lines[-1], *tick)) <= width:
+            lines[-1] = (*lines[-1], *tick)
+        else:
+            lines.append(tick)
     return lines
 
 

@@ -186,7 +186,7 @@ def check_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans]:
         if check.waived:
             yield from wrap_spans((("  Waived: ", TextRole.MUTED), (check.waived, TextRole.PLAIN)), width)
         elif not check.holds and check.fix:
-            yield from wrap_spans((("  Fix: ", TextRole.MUTED), (check.fix, TextRole.ACCENT)), width)
+            yield from wrap_spans((("  Next: ", TextRole.MUTED), (check.fix, TextRole.ACCENT)), width)
 
 
 def permission_lines(plan: Plan, width: int, command: str = "") -> Iterator[Spans]:

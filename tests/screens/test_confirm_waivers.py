@@ -34,7 +34,7 @@ async def test_what_does_not_hold_is_waived_with_a_reason_that_the_journal_keeps
     async with staged(connection, (100, 34)) as stage:
         await _adding(stage)
         await stage.sees_line("× An HSM is degraded")
-        await stage.sees_line("Fix: wait", "or waive it with a reason")
+        await stage.sees_line("Next: wait", "or waive it with a reason")
         assert stage.app.focused is stage.app.screen.query(Input).first()
         assert _apply(stage).disabled
         await stage.pilot.press(*"maintenance", "space", *"4711")

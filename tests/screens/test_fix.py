@@ -48,6 +48,7 @@ OWN = {
     f"sync evidence {CLUSTER} --out case.json": ("evidence", ""),
     "operation resume op-1 --region eu-west-1": ("resume", "op-1"),
     "sync check": ("check", ""),
+    f"sync check {CLUSTER} --via each-hsm": ("check", "--via each-hsm"),
 }
 
 

@@ -57,7 +57,7 @@ async def test_what_blocks_is_named_with_what_mends_it_and_the_fix_is_copied() -
         await stage.sees_line("× app1", "same VPC")
         await stage.sees_line("Security group", "× no inbound rule")
         await stage.sees_line("Client", "✓ to port 2223", "– not reached")
-        await stage.sees_line(" Fix ", "aws ec2")
+        await stage.sees_line(" Next ", "aws ec2")
         await stage.press("f")
         assert stage.app.clipboard.startswith("aws ")
 
@@ -111,7 +111,7 @@ async def test_a_small_screen_keeps_the_failed_hop_and_the_fix() -> None:
     async with staged(connection) as stage:
         await stage.press("n")
         await stage.sees_line("Transit gateway", "×")
-        await stage.sees("other hops", "TGW_AZ_NOT_ATTACHED", " Fix ")
+        await stage.sees("other hops", "TGW_AZ_NOT_ATTACHED", " Next ")
 
 
 @pytest.mark.parametrize("key", ["f", "enter"])

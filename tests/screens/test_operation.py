@@ -111,7 +111,7 @@ async def test_an_operation_that_is_open_already_stands_in_the_way_and_is_named_
         await _armed_at_cluster(stage)
         await stage.enter("add")
         await stage.sees_line("× Another operation is open on lab")
-        await stage.sees_line("Fix: hsmctl operation resume", BEGUN)
+        await stage.sees_line("Next: hsmctl operation resume", BEGUN)
         await stage.sees("1 failed check cannot be waived")
         assert not stage.app.screen.query("#apply")
 

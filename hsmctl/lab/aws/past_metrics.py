@@ -17,7 +17,6 @@ from typing import Any
 
 from hsmctl.lab.aws.cloudwatch import NAMESPACE, metric_values
 from hsmctl.lab.aws.protocol import Answer, AwsService, Call
-from hsmctl.lab.faults.fault import ActiveFaults, Fault
 
 _MINUTE = 60
 _IDLE_SESSIONS = 2
@@ -62,12 +61,17 @@ class PastCounts:
 class PastMetrics:
     """Answers GetMetricData."""
 
-    def __init__(self, path: Path, region: str, rest: AwsService, faults: ActiveFaults) -> None:
-        """`path` is the file of the `PastCounts`, if the lab has a history."""
+    def __init__(
+        self, path: Path, region: str, rest: AwsService, backdated: Callable[[], Sequence[tuple[float, float]]]
+    ) -> None:
+        """`path` is the file of the `PastCounts`, if the lab has a history.
+
+        `backdated` gives the time of each fault that is to seem older, and by how many seconds.
+        """
         self._path = path
         self._region = region
         self._rest = rest
-        self._faults = faults
+        self._backdated = backdated
 
     def __call__(self, call: Call) -> Answer:
         """Answer as moto does, with the past values before its own."""
@@ -85,19 +89,21 @@ class PastMetrics:
                 values = dict(_past_values(past, query, int(request["StartTime"]), request["EndTime"]))
                 values.update(zip(result["Timestamps"], result["Values"], strict=True))
                 if _is_of_cluster(past, query) and query["Metric"]["MetricName"] == "HsmKeysTokenOccupied":
-                    for fault in self._faults.of("key-missing"):
-                        values.update(_backdated_values(values, fault, query["Period"], request["StartTime"]))
+                    for injected_at, seconds in self._backdated():
+                        began = max(injected_at - seconds, request["StartTime"])
+                        values.update(_backdated_values(values, began, injected_at, query["Period"]))
                 result["Timestamps"] = sorted(values, reverse=request.get("ScanBy") != "TimestampAscending")
                 result["Values"] = [values[moment] for moment in result["Timestamps"]]
         return replace(answer, body=json.dumps(document).encode())
 
 
-def _backdated_values(values: Mapping[float, float], fault: Fault, period: int, start: float) -> dict[float, float]:
+def _backdated_values(
+    values: Mapping[float, float], began: float, injected_at: float, period: int
+) -> dict[float, float]:
     """The count that was measured when a fault was injected, for the time that the fault is to have lasted by then."""
-    measured_at = max((moment for moment in values if moment <= fault.since), default=None)
-    if measured_at is None or not fault.seconds:
+    measured_at = max((moment for moment in values if moment <= injected_at), default=None)
+    if measured_at is None:
         return {}
-    began = max(start, measured_at - fault.seconds)
     return dict.fromkeys(range(int(measured_at), int(began) - 1, -period), values[measured_at])
 
 

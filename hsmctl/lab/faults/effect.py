@@ -52,6 +52,10 @@ class Effects:
         """The HSMs from whose backups new HSMs of their clusters are restored."""
         return [str(fault.hsm) for fault in self.active.of("clone-source")]
 
+    def backdated_faults(self) -> list[tuple[float, float]]:
+        """When a key was taken from an HSM, and for how many seconds before that the counts are to show it."""
+        return [(fault.since, fault.seconds) for fault in self.active.of("key-missing") if fault.seconds]
+
     def is_held(self, target: str, change: ObjectChange, name: str) -> bool:
         """Whether a fault keeps an object unchanged on the target; a deleted key is not restored by clearing."""
         held = self.lab.node(target).held / change.user / name

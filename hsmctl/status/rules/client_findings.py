@@ -87,11 +87,11 @@ def _path_sentence(reach: ClientReach, client: str, verdict: NetVerdict) -> str:
 def of_probes(facts: Facts) -> Iterator[Problem]:
     """One problem for each client whose last probe failed, unless a blocked path or a failed HSM explains that."""
     failed_by_client: dict[str, list[PastProbe]] = {}
-    for probe in _current_probes(facts):
-        if probe.verdict is not NetVerdict.REACHABLE and not _is_explained(probe, facts):
+    for probe in failed_probes(facts):
+        if not _is_explained(probe, facts):
             failed_by_client.setdefault(probe.client, []).append(probe)
     for client, failed in failed_by_client.items():
-        worst = min(failed, key=lambda probe: StatusSeverity.of(probe.verdict).rank)
+        worst = failed[0]
         hsms = tuple(sorted({probe.hsm_id for probe in failed}))
         origin: dict[str, OptionValue] = {"--local": True} if client == LOCAL else {"--client": client}
         yield Problem(
@@ -114,6 +114,12 @@ def has_reached_all(facts: Facts, client: str) -> bool:
     if not probes or any(probe.verdict is not NetVerdict.REACHABLE for probe in probes):
         return False
     return {hsm.hsm_id for hsm in facts.cluster.active_hsms} <= {probe.hsm_id for probe in probes}
+
+
+def failed_probes(facts: Facts) -> list[PastProbe]:
+    """The last probes that did not connect, whether or not another problem explains that; worst first."""
+    failed = (probe for probe in _current_probes(facts) if probe.verdict is not NetVerdict.REACHABLE)
+    return sorted(failed, key=lambda probe: StatusSeverity.of(probe.verdict).rank)
 
 
 def _current_probes(facts: Facts) -> Iterator[PastProbe]:

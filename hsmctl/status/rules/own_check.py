@@ -5,8 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import datetime
 
-from hsmctl.base.evidence import Ok, value_or
-from hsmctl.state.rules.observation import Memory
+from hsmctl.base.evidence import Ok, Outcome, value_or
+from hsmctl.state.rules.observation import Memory, Topic
+from hsmctl.state.rules.open_problems import unclosed
 from hsmctl.status.rules.facts import Facts
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
@@ -20,6 +21,20 @@ def with_check(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:
     if facts.at > ended or not evidence.counts:
         return facts
     return replace(facts, coverage=Ok(judge(_from_aws(evidence))))
+
+
+def is_overtaken(after_check: Outcome[Memory] | None, present: Outcome[Memory] | None) -> bool:
+    """Whether later looks have opened or closed a problem of the kinds that a sync check lists."""
+    if not (isinstance(after_check, Ok) and isinstance(present, Ok)):
+        return False
+    is_later = present.value.position > after_check.value.position
+    return is_later and _listed_problems(present.value) != _listed_problems(after_check.value)
+
+
+def _listed_problems(memory: Memory) -> set[str]:
+    findings = (problem.finding for problem in unclosed(memory.observations) if not problem.finding.is_new)
+    topics = (Topic.KEYS, Topic.USERS, Topic.POLICIES)
+    return {finding.problem_id for finding in findings if finding.subject.topic in topics}
 
 
 def _from_aws(evidence: ClusterEvidence) -> ClusterEvidence:

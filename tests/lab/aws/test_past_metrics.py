@@ -8,7 +8,6 @@ import pytest
 
 from hsmctl.lab.aws.past_metrics import PastCounts, PastMetrics
 from hsmctl.lab.aws.protocol import Answer, Call
-from hsmctl.lab.faults.fault import ActiveFaults, Fault
 
 PAST = PastCounts(cluster_id="cluster-1", hsm_ids=["hsm-a"], since=0, until=250, keys=7, users=4, jobs=[(60, 120, 3)])
 
@@ -17,15 +16,14 @@ PAST = PastCounts(cluster_id="cluster-1", hsm_ids=["hsm-a"], since=0, until=250,
     ("cluster_id", "hsm_id", "missing_seconds", "values"),
     [
         ("cluster-1", "hsm-a", None, [7, 10, 7, 7, 6]),
-        ("cluster-1", "hsm-a", 120, [7, 10, 6, 6, 6]),
+        ("cluster-1", "hsm-a", 150, [7, 10, 6, 6, 6]),
         ("cluster-1", "hsm-a", 900, [6] * 5),
         ("cluster-1", "hsm-new", None, [6]),
-        ("cluster-2", "hsm-a", 120, [6]),
+        ("cluster-2", "hsm-a", 150, [6]),
     ],
 )
 def test_the_past_comes_before_the_present(tmp_path, cluster_id, hsm_id, missing_seconds, values):
-    faults = ActiveFaults(tmp_path / "faults.json")
-    faults.add(Fault(name="key-missing", hsm="hsm-a", since=255, seconds=missing_seconds))
+    backdated = [(255, missing_seconds)] if missing_seconds else []
     (path := tmp_path / "history.json").write_text(json.dumps(asdict(PAST)))
     measured = {"MetricDataResults": [{"Id": "m", "Timestamps": [240], "Values": [6]}]}
     moto = SimpleNamespace(answer=lambda _: Answer(body=json.dumps(measured).encode(), content_type="text"))
@@ -35,4 +33,6 @@ def test_the_past_comes_before_the_present(tmp_path, cluster_id, hsm_id, missing
     request = {"MetricDataQueries": [query], "StartTime": 0, "EndTime": 600, "ScanBy": "TimestampAscending"}
     headers = {"x-amz-target": "Granite.GetMetricData"}
     call = Call(access_key_id="", region="r", service="monitoring", headers=headers, body=json.dumps(request).encode())
-    assert json.loads(PastMetrics(path, "r", moto, faults)(call).body)["MetricDataResults"][0]["Values"] == values
+    assert (
+        json.loads(PastMetrics(path, "r", moto, backdated.copy)(call).body)["MetricDataResults"][0]["Values"] == values
+    )

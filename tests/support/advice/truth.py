@@ -39,8 +39,8 @@ def contents(lab: TwoClusters, cluster_id: str) -> dict[str, Contents]:
     }
 
 
-def _contents(lab: TwoClusters, hsm_id: str) -> Contents:
-    folder = lab.files.node(hsm_id)
+def keys_of_hsm(files: LabFolder, hsm_id: str) -> frozenset[tuple[bytes, bytes, bool | None]]:
+    folder = files.node(hsm_id)
     token_key = bytes.fromhex(NodeRecord.read(folder).token_key)
     keys = set()
     for path in folder.tokens.glob("*/*.object"):
@@ -48,6 +48,11 @@ def _contents(lab: TwoClusters, hsm_id: str) -> Contents:
             stored = parse_complete(path.read_bytes())
             label, value = (decrypted(stored, attribute, token_key) for attribute in (CKA_LABEL, CKA_VALUE))
             keys.add((label, value, stored.boolean(CKA_EXTRACTABLE)))
+    return frozenset(keys)
+
+
+def _contents(lab: TwoClusters, hsm_id: str) -> Contents:
+    folder = lab.files.node(hsm_id)
     copy = lab.folder / "users.json"  # a wrong password is counted in the file
     copy.write_bytes(folder.users.read_bytes())
     table = HsmUsers(copy)
@@ -58,7 +63,7 @@ def _contents(lab: TwoClusters, hsm_id: str) -> Contents:
         if table.authenticate(name, lab.files.secret(name).read_text()) is Verdict.OK
     ]
     return Contents(
-        keys=frozenset(keys),
+        keys=keys_of_hsm(lab.files, hsm_id),
         users=frozenset((user.name, user.role, user.locked, user.mfa, user.quorum) for user in users),
         passwords=frozenset(accepted),
         policies=repr(Policies.read(folder.policies)),

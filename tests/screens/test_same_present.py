@@ -1,0 +1,110 @@
+"""What one view finds or repairs is in every other view at once, also where nothing is read automatically."""
+
+from dataclasses import replace
+
+from support.net.connectivity import scenario
+from support.net.network_world import SnapshotNetwork, cluster_of
+from support.screens.stage import NEVER, opened, staged
+from support.state.remembered import keep, said
+from support.world import HSMS, NOW, World, three_hsms
+
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings import Context
+from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.net.explain import load
+from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.past_probe import PastProbe
+from hsmctl.state.remember import store
+from hsmctl.sync.check_sources import plain_levels
+from hsmctl.sync.evidence_check import EvidenceChecks
+
+APP1 = ClientEntry(name="app1", host="app1.internal")
+PROD = Context(name="prod", clients=(APP1,), user="crypto_user", password=Source(SourceKind.PROMPT))
+SIZE = (120, 40)
+
+
+def with_network():
+    document = scenario("same-vpc")
+    world = World()
+    cluster = cluster_of(document)
+    world.plane.held = {cluster.cluster_id: cluster}
+    world.network = SnapshotNetwork(document["snapshot"])
+    client = replace(APP1, source=load(document).clients[0].name)
+    return world, cluster, world.hsmctl(replace(PROD, clients=(client,)))
+
+
+async def test_the_overview_follows_the_network_view():
+    world, _, connection = with_network()
+    async with staged(connection, SIZE, every=NEVER) as stage:
+        await stage.press("v")
+        await stage.sees("✓ Network")
+        for name, word, sign in (("client-without-the-group", "BLOCKED", "×"), ("same-vpc", "ALLOWED", "✓")):
+            vars(world.network).update(vars(SnapshotNetwork(scenario(name)["snapshot"])))
+            await stage.press("5", "r")
+            await stage.sees(word)
+            assert ("hsmctl client add app1" in stage.text) == (word == "BLOCKED")
+            await stage.press("1")
+            await stage.sees(f"{sign} Network", f"{sign} app1")
+
+
+async def test_a_client_whose_test_failed_at_an_unhealthy_hsm_has_no_tick():
+    world, cluster, connection = with_network()
+    hsm = cluster.hsms[0]
+    world.estate.sick = {hsm.hsm_id}
+    probe = PastProbe(
+        client="app1", hsm_id=hsm.hsm_id, address=hsm.address, at=NOW, verdict=NetVerdict.BLOCKED, answer="", why="lost"
+    )
+    store(world.history, cluster.cluster_id, [probe.stored()])
+    async with staged(connection, SIZE, every=NEVER) as stage:
+        await stage.press("v")
+        await stage.sees("unhealthy", "× Network")
+        await stage.sees_line("× app1", "test failed")
+        await stage.press("5")
+        await stage.sees("× app1", "The last test failed: lost")
+
+
+async def test_overview_and_sync_follow_the_users_view():
+    world = World()
+    users = world.consoles.cluster.users[HSMS[0]]
+    async with opened(world, PROD, SIZE) as stage:
+        await stage.press("c", "s")
+        await stage.sees("PASSED")
+        user = users.pop("app_user")
+        await stage.press("u")
+        await stage.sees("1 user with problems", "× 1 problem")
+        await stage.press("s")
+        await stage.sees("UNRESOLVED", "User app_user is missing")
+        await stage.press("c")
+        await stage.sees("NOT IN SYNC")
+        users["app_user"] = user
+        await stage.press("u", "r")
+        await stage.sees("the same on every HSM")
+        await stage.press("v")
+        await stage.sees("✓ Users")
+        await stage.press("s")
+        await stage.misses("NOT IN SYNC")
+
+
+async def test_what_a_shell_has_stored_is_shown_at_the_next_refresh_and_f_opens_its_host():
+    world = World()
+    async with opened(world, PROD, SIZE) as stage:
+        await stage.press("v")
+        await stage.sees("✓ Users")
+        keep(world, said("client", "app1", "app1 trusts another CA"))
+        stage.app.look()
+        await stage.sees("app1 trusts another CA")
+        await stage.press("f")
+        await stage.shows("clients")
+
+
+async def test_a_check_that_passes_elsewhere_while_the_ui_is_open_counts():
+    world = World()
+    async with opened(world, PROD, SIZE) as stage:
+        await stage.press("v")
+        await stage.sees("NOT CHECKED")
+        world.clock.sleep(1)
+        world.hsmctl(PROD).use(EvidenceChecks).check_and_record(three_hsms(), plain_levels(PROD), None, None)
+        stage.app.look()
+        await stage.sees("✓ HEALTHY", "✓ Key sync", "✓ no problems")
+        await stage.press("s")
+        await stage.sees("✓ PASSED")

@@ -1,0 +1,96 @@
+"""On a real terminal, `f` and confirmations alone lead from a red lab to a healthy one."""
+
+import json
+import re
+import time
+
+import pytest
+from support.advice.truth import group_rules, keys_of_hsm
+from support.screens.real_terminal import real_terminal
+
+from hsmctl.lab.folder import LabFolder
+
+pytestmark = pytest.mark.slow
+
+_LONGEST_SECONDS = 600
+"""For a busy machine. It is less than the 15 minutes for which a key that went missing just now is waited for."""
+_WINDOW = re.compile(r"esc (cancel|close)")
+
+
+def test_the_demo_goes_from_red_to_green():
+    with real_terminal() as terminal:
+        _start_lab(terminal)
+        terminal.sees("NOT IN SYNC", "db-kek-000", "f +Block deletions", seconds=300)
+        files, before = _lab(terminal)
+        (faulty,) = (node["hsm_id"] for node in before["nodes"] if node["faults"])
+        assert not _missing_key(files, faulty)
+        key = set().union(*(_missing_key(files, node["hsm_id"]) for node in before["nodes"]))
+        assert key
+
+        screens = _follow(terminal, until="✓ HEALTHY")
+
+        assert any("✓ Block deletions" in screen and "✓ Wait 15 minutes" in screen for screen in screens)
+        _, after = _lab(terminal)
+        assert not after["faults"]
+        assert sorted(node["zone"] for node in after["nodes"]) == sorted(node["zone"] for node in before["nodes"])
+        assert {node["hsm_id"] for node in before["nodes"]} - {node["hsm_id"] for node in after["nodes"]} == {faulty}
+        configuration = (files.client / "opt/cloudhsm/etc/cloudhsm-cli.cfg").read_text()
+        for node in after["nodes"]:
+            assert _missing_key(files, node["hsm_id"]) == key
+            assert f'"{node["address"]}"' in configuration
+        assert not list(terminal.home.rglob("holds/cluster-*"))
+
+
+def test_a_blocked_client_goes_to_green():
+    with real_terminal() as terminal:
+        _start_lab(terminal, "Down")
+        terminal.sees("BLOCKED", "× Network", "app1 cannot reach", seconds=300)
+        files, _ = _lab(terminal)
+        rules_before = group_rules(files)
+
+        _follow(terminal, until="✓ ALLOWED")
+        terminal.press("c")
+        terminal.sees("✓ REACHED")
+        terminal.press("1")
+        _follow(terminal, until="✓ HEALTHY")
+
+        terminal.sees("✓ Network", r"✓ app1[^│]*3/3 reached")
+        new_rules = group_rules(files) - rules_before
+        assert {rule.ports for rule in new_rules} == {"2223-2225"}
+        assert all(rule.peer.startswith("sg-") or rule.peer.endswith("/32") for rule in new_rules)
+
+
+def _start_lab(terminal, *keys):
+    terminal.open("ui")
+    terminal.sees("L +Try the lab")
+    terminal.press("L")
+    terminal.sees("enter +Start the lab")
+    terminal.press(*keys, "Enter")
+
+
+def _lab(terminal):
+    status = json.loads(terminal.run("lab", "status", "-o", "json", "--query", "@"))
+    return LabFolder(terminal.home / status["folder"]), status
+
+
+def _missing_key(files, hsm_id):
+    return {value for label, value, _ in keys_of_hsm(files, hsm_id) if label == b"db-kek-000"}
+
+
+def _follow(terminal, until):
+    """Press `f` and confirm what it opens, without thinking, until this text appears. Returns the screens."""
+    deadline = time.monotonic() + _LONGEST_SECONDS
+    screens = []
+    while until not in (screen := terminal.text):
+        assert time.monotonic() < deadline, screen
+        screens.append(screen)
+        if not _WINDOW.search(screen):
+            terminal.press("f")
+        elif word := re.search(r"Type (\S+) to confirm", screen):
+            terminal.press("C-u")
+            terminal.type(word[1])
+            terminal.press("C-j")
+        elif "^j" in screen:
+            terminal.press("C-j")
+        time.sleep(2)
+    return screens
