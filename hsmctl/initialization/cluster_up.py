@@ -18,7 +18,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings_hints import ADD_CRYPTO_USER, SET_HARDWARE_ROOTS, toml_hint
+from hsmctl.base.settings_hints import ADD_CRYPTO_USER, toml_hint
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan, Precondition, Step
@@ -29,20 +29,21 @@ from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
-from hsmctl.cluster.output_kinds import CA_FILE, CSR_FILE, NEW_CA_KEY
+from hsmctl.cluster.output_kinds import CA_FILE, CSR_FILE
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import hsm_quota_check
 from hsmctl.cluster.rules.initialization import expiry_warnings
+from hsmctl.cluster.rules.offline_ca import LaterOptions
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role, check_name
 from hsmctl.initialization.absent_users import absent_users, absent_users_warning, further_users
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, Proofs
-from hsmctl.initialization.initialization import ANCHOR, NEW_CA, Initializations
+from hsmctl.initialization.initialization import ANCHOR, Initializations
 from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
-from hsmctl.initialization.io.hardware_identity import HardwareRoots
 from hsmctl.initialization.rules.activation_steps import FIRST_ADMIN
 from hsmctl.initialization.rules.up_steps import (
     NOUN,
@@ -164,6 +165,10 @@ class ClusterUp(Service):
             proofs += self._host_proofs(cluster, hosts, target, steps, anchor)
             proofs += self._password_proofs(cluster, request)
             proofs += self._quota_proofs(added_hsms, request.hsms)
+        bought_hsms = sum(step.action == ClusterAction.CREATE_HSM for step in steps)
+        if bought_hsms < added_hsms:
+            later_hsms = counted(added_hsms - bought_hsms, "more HSM")
+            proofs += Proofs(warnings=(f"after the offline CA has signed, a second plan buys {later_hsms}",))
         action = "bring up"
         if new.backup:
             action = f"restore {new.backup} as"
@@ -175,7 +180,7 @@ class ClusterUp(Service):
             proofs.preconditions,
             subject=request.name,
             warnings=(*self._warnings(cluster, request, target, anchor), *proofs.warnings, *hosts.warnings),
-            cost=self._cost(added_hsms),
+            cost=self._cost(bought_hsms),
         )
         confirmed_by = request.name if plan.steps else ""
         reasons = {SWITCH_CLIENT: request.switch_client, ALLOW_UNREACHABLE: request.allow_unreachable}
@@ -237,7 +242,19 @@ class ClusterUp(Service):
                 csr_out=request.csr_out,
                 allow_unreachable=request.allow_unreachable or None,
             ),
+            later=self._later_options(cluster, request),
         )
+
+    def _later_options(self, cluster: Cluster, request: UpRequest) -> LaterOptions:
+        passwords = self.use(Passwords)
+        later = LaterOptions(hsms=request.hsms, trust_anchor=request.authority.get("anchor"))
+        if request.sink:
+            later = replace(later, sink=passwords.place(FIRST_ADMIN, request.sink, cluster))
+        if second_sink := passwords.place(request.second_admin, request.second_sink, cluster):
+            later = replace(later, second_admin=request.second_admin)
+        if request.second_sink:
+            later = replace(later, second_sink=second_sink)
+        return later
 
     def _host_proofs(
         self, cluster: Cluster, hosts: ChosenHosts, target: UpTarget, steps: Sequence[Step], anchor: str | None
@@ -472,20 +489,11 @@ class ClusterUp(Service):
                 problem="the context's customer_ca is a different CA",
                 holds=False,
                 why=str(self.connection.context_of(cluster).customer_ca),
-                fix="set customer_ca to a file that does not exist yet: the CA's certificate is written there",
+                fix=f"under {cluster_table(self.context, cluster)}, set customer_ca to a file that does not exist yet: "
+                "the CA's certificate is written there",
             )
-        if not needs_signature(cluster) or self._signer(cluster):
-            return
-        if anchor:
-            checker.check_anchor(anchor, self.clock.now())
-        elif not cluster.cluster_id or not self.connection.initializations.document(cluster.cluster_id, NEW_CA):
-            check_outputs((Path(request.authority["key"]), NEW_CA_KEY))
-        if "skip" not in request.identity:
-            verifier = self.use(HardwareRoots).verifier(request.identity)
-            if verifier is None:
-                fix = SET_HARDWARE_ROOTS
-                raise UsageError("the hardware cannot be verified", "no root certificates", fix)
-            verifier.check_roots()
+        if needs_signature(cluster) and not self._signer(cluster):
+            self.use(Initializations).check_may_sign(cluster, request.authority, request.identity, anchor)
 
     def _context_checks(self, cluster: Cluster) -> Iterator[Precondition]:
         if self.context.clusters and cluster.cluster_id not in self.context.clusters:

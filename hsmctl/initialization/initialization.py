@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from datetime import timedelta
+from pathlib import Path
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.output_files import check_outputs
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.settings_hints import SET_HARDWARE_ROOTS
 from hsmctl.change.operations import Runner
@@ -17,6 +19,7 @@ from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
+from hsmctl.cluster.output_kinds import NEW_CA_KEY
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
 from hsmctl.cluster.rules.hsm_steps import add_steps, check_created
@@ -24,6 +27,7 @@ from hsmctl.cluster.rules.initialization import (
     InitializationStatus,
     Submission,
     certificate_warnings,
+    check_ca_steps,
     check_may_submit,
     check_same_ca,
     check_unchanged,
@@ -178,9 +182,11 @@ class Initializations(Service):
                 fix = Command("status", cluster=cluster.cluster_id)
             why = "only an UNINITIALIZED cluster can be initialized"
             raise Conflict(f"{cluster.cluster_id} is {cluster.state}", why, fix)
+        anchor = self.use(NamedAuthorities).known_certificate(choice)
         first_hsm_steps: tuple[Step, ...] = ()
         if not cluster.hsms:
-            first_hsm_steps = add_steps(cluster, emptiest_zones(cluster, 1))
+            self.check_may_sign(cluster, choice, identity, anchor)
+            first_hsm_steps = (*check_ca_steps(choice), *add_steps(cluster, emptiest_zones(cluster, 1)))
         steps = (
             *first_hsm_steps,
             fetch_step(),
@@ -192,7 +198,6 @@ class Initializations(Service):
         warnings = []
         if "skip" in identity:
             warnings.append("the hardware is not verified: the cluster stays marked UNVERIFIED")
-        anchor = self.use(NamedAuthorities).known_certificate(choice)
         warnings += self._expiry_warnings(anchor)
         signer = self._store.load(cluster.cluster_id).signed_by
         if signer and not self.is_signed_anew(cluster.cluster_id, choice):
@@ -200,6 +205,26 @@ class Initializations(Service):
             anchor = self._store.document(cluster.cluster_id, ANCHOR)
         proofs = Proofs(self._ca_to_confirm(anchor), tuple(warnings)) + self.certificate_proofs(cluster, choice)
         return self._plan(cluster, steps, proofs, allow_unreachable)
+
+    def check_may_sign(
+        self, cluster: Cluster, choice: Mapping[str, str], identity: Mapping[str, str], anchor: str | None
+    ) -> None:
+        """Refuse what would stop the verification or the signature, as far as that is known without a secret.
+
+        Raises:
+            Conflict: the CA's certificate `anchor` breaks a rule of CloudHSM.
+            UsageError: a new CA cannot be written, or there are no root certificates.
+        """
+        if anchor:
+            self._certificates.check_anchor(anchor, self.clock.now())
+        has_made_ca = cluster.cluster_id and self._store.document(cluster.cluster_id, NEW_CA)
+        if choice.get("ca") == "new" and not has_made_ca:
+            check_outputs((Path(choice["key"]), NEW_CA_KEY))
+        if "skip" not in identity:
+            verifier = self.use(HardwareRoots).verifier(identity)
+            if verifier is None:
+                raise UsageError("the hardware cannot be verified", "no root certificates", SET_HARDWARE_ROOTS)
+            verifier.check_roots()
 
     def certificate_proofs(self, cluster: Cluster, choice: Mapping[str, str]) -> Proofs:
         """Show the certificate that is to be submitted, if it exists: the stored one, else that of an offline CA.
@@ -246,6 +271,11 @@ class Initializations(Service):
     def runners(self) -> Mapping[str, Runner]:
         """The runner of each step of an initialization."""
         return {
+            ClusterAction.CHECK_CA: Runner(
+                self._run_check_ca,
+                uses=lambda step, _: sign_uses(step),
+                secrets=lambda step, _: self.use(NamedAuthorities).secrets(step.inputs),
+            ),
             ClusterAction.WAIT_CSR: Runner(self._run_fetch),
             ClusterAction.VERIFY_IDENTITY: Runner(self._run_verify, uses=lambda step, _: verify_uses(step)),
             ClusterAction.SIGN_CSR: Runner(self._run_sign, uses=self._sign_uses, secrets=self._sign_secrets),
@@ -276,6 +306,11 @@ class Initializations(Service):
         title = f"initialize {cluster.cluster_id}"
         plan = self.connection.plan("cluster", title, cluster, steps, proofs.preconditions, warnings=proofs.warnings)
         return plan.waiving({ALLOW_UNREACHABLE: allow_unreachable})
+
+    def _run_check_ca(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        yield "opening the CA"
+        self.use(NamedAuthorities).check_usable(step.inputs)
+        return {}
 
     def _run_fetch(self, _: Step, results: StepResults) -> Wait[StepResults]:
         def look() -> Cluster:

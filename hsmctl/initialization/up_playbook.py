@@ -29,7 +29,7 @@ from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.output_kinds import CA_FILE, CSR_FILE
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import tags_of
-from hsmctl.cluster.rules.initialization import check_same_ca, sign_uses
+from hsmctl.cluster.rules.initialization import check_same_ca
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.client_check import ClientState
@@ -37,7 +37,6 @@ from hsmctl.host.rules.user import FULL
 from hsmctl.initialization.absent_users import absent_users, absent_users_warning, further_users
 from hsmctl.initialization.cluster_up import ClusterUp
 from hsmctl.initialization.initialization import ANCHOR
-from hsmctl.initialization.io.ca_choice import NamedAuthorities
 from hsmctl.initialization.playbook import AllClusterSteps
 from hsmctl.initialization.rules.activation_steps import NewAdmin
 from hsmctl.initialization.rules.up_steps import Admission, ClientInputs, Ending, PlannedUser, UpAction, has_addresses
@@ -74,11 +73,6 @@ class UpSteps(Service):
             ),
             ClusterAction.INITIALIZE: replace(submit, upgrade=_with_host),
             ClusterAction.CREATE_HSM: replace(create, run=partial(self._create_hsm, create.run)),
-            UpAction.CHECK_CA: Runner(
-                self._check_ca,
-                uses=lambda step, _: sign_uses(step),
-                secrets=lambda step, _: self.use(NamedAuthorities).secrets(step.inputs),
-            ),
             UpAction.PROVIDE_PASSWORD: repeatable(self._provide, uses=_uses, secrets=self._new_password_secrets),
             UpAction.ADMIT_CLIENT: repeatable(self._admit),
             UpAction.EXPORT_CSR: repeatable(self._export, uses=_uses),
@@ -119,11 +113,6 @@ class UpSteps(Service):
                 raise
         yield from self.use(Clusters).wait(results["cluster_id"], _is_settled, _HSM_SECONDS)
         return (yield from create(step, results))
-
-    def _check_ca(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        yield "opening the CA"
-        self.use(NamedAuthorities).check_usable(step.inputs)
-        return {}
 
     def _provide(self, step: Step, _: StepResults) -> Wait[StepResults]:
         user = PlannedUser.of(step.inputs)

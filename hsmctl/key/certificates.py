@@ -14,6 +14,7 @@ from hsmctl.connection import Service
 from hsmctl.key.io.certificates import (
     certificate_facts,
     certified_key,
+    checked_issuer,
     cluster_certificate,
     self_signed_certificate,
     signing_request,
@@ -125,6 +126,22 @@ class KeyCertificates(Service):
             return cluster_certificate(public, csr, anchor, announced, self.clock.now())
 
         return self.connection.token_opener.change(replicas, seconds, work)
+
+    def check_issuer(self, replicas: Sequence[Replica], name: KeyName, anchor: str, *, seconds: float) -> None:
+        """Find out, without using the key, whether it can issue the certificate of a cluster.
+
+        Raises:
+            Conflict: The name matches no private key that may sign, or the CA certificate does not fit.
+        """
+
+        def look(replica: Replica, token: Token) -> None:
+            token.objects.describe()  # unlike reading a key, this needs all the software that signing needs
+            private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
+            if "sign" not in private.attributes:
+                raise Conflict(f"{private.identity} cannot sign", "CKA_SIGN is false", "enable it, or use another CA")
+            checked_issuer(known_public_key(token, private), anchor, self.clock.now())
+
+        self.connection.token_opener.look(replicas, seconds, look)
 
     def public(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> tuple[Key, bytes]:
         """A private key and its public key, PEM.

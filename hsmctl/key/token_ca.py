@@ -38,6 +38,10 @@ class TokenAuthority:
             self.anchor = self.certificates.certificate_of_key((self.replica,), self.key, seconds=_SECONDS)
         return self.anchor
 
+    def check(self) -> None:
+        """Raise what `sign` would raise about the token, the key or the CA certificate."""
+        self.certificates.check_issuer((self.replica,), self.key, self.certificate(), seconds=_SECONDS)
+
     def sign(self, csr: str) -> str:
         """Issue the certificate for a CSR, PEM.
 

@@ -217,7 +217,7 @@ class StatusChecks(Service):
         yield _FactQuery(cluster_id, "memory", lambda: self._current_memory(cluster, options))
         if active_hsms:
             yield _FactQuery(cluster_id, "unhealthy", lambda: metrics.samples(UNHEALTHY, active_hsms))
-        else:  # the journal tells whether it is parked
+        if not active_hsms or cluster.state is ClusterState.UNINITIALIZED:
             yield _FactQuery(cluster_id, "operations", self.connection.operations.all)
         if active_hsms and cluster.state.in_service:
             levels = frozenset({EvidenceLevel.CONTROL})

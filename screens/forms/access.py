@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from hsmctl.screens.forms.job import Situation
 from hsmctl.screens.forms.picks import host_picks
-from hsmctl.screens.state.new_client_host import ADDRESS
+from hsmctl.screens.state.typed_settings import ADDRESS
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Layout, Pick, first
 from hsmctl.base.errors import UsageError

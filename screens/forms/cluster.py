@@ -7,12 +7,14 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from urllib.parse import quote
 
 from hsmctl.screens.forms.access import new_host_fields, takes_new_hosts
 from hsmctl.screens.forms.generated import generated
 from hsmctl.screens.forms.job import Situation
-from hsmctl.screens.forms.picks import subnet_pick, zone_picks
+from hsmctl.screens.forms.picks import host_picks, subnet_pick, zone_picks
 from hsmctl.screens.state.file_lookups import FILES
+from hsmctl.screens.state.typed_settings import CA_FILE, HOSTS
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Layout, Pick, first
 from hsmctl.aws.cluster import Cluster, ClusterState
@@ -128,7 +130,7 @@ def _restore(situation: Situation) -> Layout:
             replace(_name_field(situation, values), suggested=suggested_name),
             _number_field(form["hsms"], values, label="HSMs", suggested="2"),
             backup,
-            *_restore_host_fields(context, first(values, "host")),
+            *_host_fields(context, values),
             subnets,
             *(replace(field, rare=True) for field in advanced),
         )
@@ -139,10 +141,20 @@ def _restore(situation: Situation) -> Layout:
     return layout
 
 
-def _restore_host_fields(context: Context, name: str) -> tuple[Field, ...]:
-    """Offer to add a host to the context, since those that it has may all serve other clusters."""
+def _host_fields(context: Context, values: FieldValues) -> tuple[Field, ...]:
+    """Ask which hosts serve the cluster, and offer to add one: those of the context may all serve other clusters."""
+    hosts = Field(
+        name=HOSTS,
+        label="Client hosts",
+        help="They will serve this cluster alone.",
+        usual="all that are free",
+        picks=host_picks(context),
+        several=True,
+        hidden=len(context.clients) < 2 or first(values, "name") in context.cluster,
+    )
     if not takes_new_hosts(context):
-        return ()
+        return (hosts,)
+    name = first(values, "host")
     is_known = any(client.name == name for client in context.clients)
     remark = None
     if is_known:
@@ -150,17 +162,18 @@ def _restore_host_fields(context: Context, name: str) -> tuple[Field, ...]:
     host = Field(
         name="host",
         label="New client host",
-        help="Needed if every host of the context serves another cluster. It is saved when the plan is shown.",
+        help="Needed if every host of the context serves another cluster. It is saved when the plan is applied.",
         usual="none: use a free host of the context",
         remark=remark,
     )
-    return host, *(replace(field, hidden=is_known or not name) for field in new_host_fields(name))
+    return hosts, host, *(replace(field, hidden=is_known or not name) for field in new_host_fields(name))
 
 
 def _create(situation: Situation) -> Layout:
     form = situation.form
     context = situation.connection.context
-    existing = _named(first(situation.filled, "name"), situation)
+    given_name = first({**situation.typed, **situation.filled}, "name")
+    existing = _named(given_name, situation)
     own_secrets = context.conveniences.own_secrets
     authorities = _authorities(context, _ca_tokens(situation))
     subnets = replace(form["subnets"], hidden=True)
@@ -189,6 +202,8 @@ def _create(situation: Situation) -> Layout:
         if not (own_secrets or "admin" in context.passwords):
             sink = replace(sink, rare=False, required=True, suggested="secretsmanager:hsm/{cluster}/admin")
         backup = replace(form["backup"], label="From backup", rare=True, hidden=existing is not None)
+        own_ca = _own_ca_field(context, given_name if existing else first(values, "name"), values)
+        is_bare = existing is None or (signs and "signed_cert" not in situation.typed)
         of_creation = ("hsm_type", "network_type", "retention", "tags")
         fields = (
             name,
@@ -196,6 +211,8 @@ def _create(situation: Situation) -> Layout:
             mode.choosing(_MODES),
             subnets,
             *(replace(field, hidden=field.hidden or not signs) for field in _ca_fields(situation, authorities, values)),
+            replace(own_ca, hidden=own_ca.hidden or not (signs and is_bare)),
+            *(replace(field, hidden=field.hidden or not is_bare) for field in _host_fields(context, values)),
             *roots,
             sink,
             backup,
@@ -207,7 +224,7 @@ def _create(situation: Situation) -> Layout:
         fixed: FieldValues = {}
         present = 0
         if existing:
-            fixed = {"name": situation.filled["name"]}
+            fixed = {"name": (given_name,)}
             present = len(existing.hsms)
         cost = _cost(context, _count(first(values, "hsms")) - present, present)
         return replace(form, title=title, help=about, fields=fields, note=cost, fixed=fixed)
@@ -296,8 +313,21 @@ def _ca_fields(situation: Situation, authorities: Sequence[Pick], values: FieldV
     yield replace(form["ca_name"], hidden=chosen != "new")
     is_offline = chosen == "offline"
     yield replace(form["trust_anchor"], label="CA chain", suggested=certificate, required=True, hidden=not is_offline)
-    signed_usual = "none yet: write the CSR and stop"
-    yield replace(form["signed_cert"], usual=signed_usual, hidden=not is_offline)
-    yield replace(form["csr_out"], hidden=not is_offline)
+    is_awaited = "signed_cert" in situation.typed
+    signed_usual = "" if is_awaited else "none yet: write the CSR and stop"
+    yield replace(form["signed_cert"], usual=signed_usual, required=is_awaited, hidden=not is_offline)
+    yield replace(form["csr_out"], hidden=is_awaited or not is_offline)
     for each in ("ca_passphrase_file", "accept_software_ca"):
         yield replace(form[each], hidden=chosen not in ("files", "new"))
+
+
+def _own_ca_field(context: Context, name: str, values: FieldValues) -> Field:
+    """Ask for a file of its own if the cluster gets another CA than the context has."""
+    field = Field(name=CA_FILE, label="Keep its CA in", help="This cluster's customer_ca; the plan writes the file.")
+    shared = context.customer_ca
+    chosen = first(values, "trust_anchor") or first(values, "ca_cert")
+    if shared is None or chosen in ("", str(shared)) or name in context.cluster:
+        return replace(field, hidden=True)
+    is_taken = takes_new_hosts(context) and FILES.ask(str(shared), os.path.exists, unknown=False)
+    suggested = str(shared.with_name(f"{quote(name, safe='')}-ca.pem"))
+    return replace(field, kind=FieldKind.FILE, written=True, suggested=suggested, hidden=not is_taken)

@@ -12,12 +12,14 @@ from enum import IntEnum
 from functools import cached_property
 
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
 from hsmctl.cluster.io.certificate_rules import CertificateChecker, CertificateSummary
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
+from hsmctl.cluster.rules.offline_ca import continuation
 from hsmctl.connection import Connection
 from hsmctl.initialization.initialization import ANCHOR, SIGNED, Initializations
 from hsmctl.initialization.rules.up_steps import NOUN, needs_activation, needs_signature, stages
@@ -79,6 +81,13 @@ class ClusterProgress:
         operation = self.operation
         if operation and operation.state is OperationState.OPEN and operation.left:
             return operation
+        return None
+
+    @property
+    def after_pause(self) -> Command | None:
+        """The command that goes on, if the operation has stopped for an offline CA."""
+        if self.cluster and self.operation:
+            return continuation(self.cluster, (self.operation,))
         return None
 
     @cached_property

@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from hsmctl.screens.state.new_client_host import LOCAL, client_entry
+from hsmctl.screens.state.typed_settings import LOCAL, client_entry
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form
 from hsmctl.base.errors import UsageError

@@ -17,7 +17,7 @@ from hsmctl.screens.forms.registry import layout_for
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.new_client_host import ADDRESS, with_new_host
+from hsmctl.screens.state.typed_settings import TypedSettings
 from hsmctl.screens.views.plan_change import CANCELLED, PLAN_SECONDS, changes_allowed, confirm_and_apply, run_covered
 from hsmctl.screens.views.unavailable_command import is_undeclared
 from hsmctl.screens.widgets.form_window import FormWindow
@@ -194,7 +194,10 @@ async def _run_form(
     subject: Sequence[Spans] = ()
     if is_own_command:
         subject = screen.form_subject(rest)
-    run = _FormRun(screen, screen.session, window, form, filled, subject)
+    other_contexts = screen.hsmctl_app.other_contexts
+    environ = other_contexts.command.environ if other_contexts else os.environ
+    settings = TypedSettings(screen.session.connection, config_path(environ))
+    run = _FormRun(screen, screen.session, window, form, filled, subject, settings)
     has_all_values = is_complete(form, {**typed, **filled}) and all(typed.values())
     at_once = has_all_values and (bool(arguments) or command.at_once)
     if is_undeclared(command) and not form.plans:  # nothing else would show what it is going to do
@@ -219,6 +222,7 @@ class _FormRun:
     filled: FieldValues
     """What the screen knows; it is not asked for."""
     about: Sequence[Spans]
+    settings: TypedSettings
 
     async def plan(self, typed: FieldValues) -> None:
         """Show the plan without the form; if a value or a password is refused, the form."""
@@ -269,7 +273,11 @@ class _FormRun:
         secret_names = {field.name for field in self.form.fields if field.secret}
         public_values = {name: texts for name, texts in values.items() if name not in secret_names}
         line = command_line(self.form, public_values, context_options(self.session.connection.context))
-        return await confirm_and_apply(self.screen, self.window, partial(self._plan_again, values), line, made=plan)
+        again = partial(self._plan_again, values)
+        try:
+            return await confirm_and_apply(self.screen, self.window, again, line, made=plan, before=self.settings.save)
+        finally:
+            self.settings.drop()
 
     def _plan_again(self, values: FieldValues) -> Plan:
         answer = self._run(values)
@@ -303,14 +311,10 @@ class _FormRun:
 
         app = self.screen.hsmctl_app
         app.approval_file = first(values, _APPROVAL) or app.approval_file
-        connection = self.session.connection
-        fill = partial(forms.fill, connection, self.form, values)
-        if first(values, ADDRESS):
-            environ = app.other_contexts.command.environ if app.other_contexts else os.environ
-            return with_new_host(connection, config_path(environ), values, fill)
-        return fill()
+        return self.settings.run(values, partial(forms.fill, self.session.connection, self.form, values))
 
     def _finish(self, answer: FormAnswer | Future[FormAnswer] | None) -> None:
+        self.settings.drop()
         app = self.screen.hsmctl_app
         if isinstance(answer, FormAnswer):
             self.window.leave()

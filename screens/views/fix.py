@@ -63,6 +63,8 @@ def fix_action(fix: Fix) -> FixAction | None:
         return FixAction("Copy the command", copied=text) if begins_with_aws(text) else None
     if suggested.verb == "client check" and suggested.arguments:
         return FixAction("Check the host", commands.CLIENTS.name, client=suggested.arguments[0])
+    if suggested.verb == "cluster up" and "--signed-cert" in suggested.options:
+        return FixAction("Continue", "proceed", text)  # the wizard asks for the certificate
     command = OWN_WAYS.get(suggested.verb)
     if command is None or suggested.options.get("--local"):
         return FixAction(fix.title or command_title(suggested), form_line(suggested), text)

@@ -5,6 +5,7 @@ It also finishes a cluster that exists, all at once or one step at a time.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from functools import partial
@@ -23,6 +24,7 @@ from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.screens.views.command_runner import HandedOver
 from hsmctl.screens.views.context_form import ask_for_context
 from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.initialization_steps import TEXTS, TO_DO, count_line, exposure_lines, step_lines, summary
@@ -46,7 +48,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.cluster.rules.initialization import InitializationStep
 from hsmctl.cluster.rules.takeover import risk_of
-from hsmctl.initialization.rules.up_steps import NOUN
+from hsmctl.initialization.rules.up_steps import NOUN, UpAction
 
 UP = form_command(
     "up", "create a cluster that applications can use, or finish one", "cluster", "up", label="create or finish"
@@ -99,6 +101,8 @@ class InitializationScreen(BaseScreen):
         """The operation that is not shown, because the user wants another cluster."""
         self._reminded_of = ""
         self._stale = False
+        self._ended_before = [run for run in session.fleet.runs if not run.running]
+        """The changes that had ended when this screen was last opened."""
         columns = (
             TableColumn[Stage](heading=("STEP",), text=lambda stage: TEXTS[stage].title, width=18),
             TableColumn[Stage](heading=("RESULT",), text=lambda stage: summary(stage, self._progress), width=30),
@@ -167,6 +171,23 @@ class InitializationScreen(BaseScreen):
         if clusters_and_runs != self._clusters_and_runs:
             self._clusters_and_runs = clusters_and_runs
             self.reload()
+        self._open_if_finished()
+
+    def come_back(self) -> None:
+        """Stay on the steps of a cluster that was finished meanwhile."""
+        self._ended_before = [run for run in self.session.fleet.runs if not run.running]
+        super().come_back()
+
+    def _open_if_finished(self) -> None:
+        """Open the cluster that was finished on this screen, once nothing that is known of it dates from before."""
+        run = self._run
+        fleet = self.session.fleet
+        if run is None or run.ended is None or run.error or run in self._ended_before or self.cluster is None:
+            return
+        is_current = all(read_at and read_at >= run.ended for read_at in (fleet.read_at, fleet.status_read_at))
+        is_left_alone = self.is_active and not self.query("CommandLine, FilterLine")
+        if run.plan.steps[-1].action == UpAction.CHECK_SYNC and is_current and is_left_alone:
+            self.hsmctl_app.go(OVERVIEW.name, self.cluster)
 
     def reload(self) -> None:
         """Read the progress again; a reading that is under way ends first."""
@@ -219,14 +240,26 @@ class InitializationScreen(BaseScreen):
 
     async def action_proceed(self) -> None:
         """Resume the interrupted operation, or plan all that is left."""
+        progress = self._progress
         if self._under_way:
             self.warn("It is running; x shows every step")
-        elif operation := self._progress.open_operation:
+        elif self._last_progress is None and self.busy:
+            self.post_message(HandedOver(PROCEED.name, ""))
+        elif operation := progress.open_operation or next(iter(progress.interrupted), None):
             confirm_and_resume(self, operation)
+        elif command := progress.after_pause:
+            await self.perform(UP, shlex.join(command.words[len(UP.form) :]))
         elif self.cluster:
             await self.perform(UP)
         else:
             await self._open_up_form()
+
+    async def action_fix(self) -> None:
+        """Go on with an unfinished cluster."""
+        if self._progress.current:
+            await self.action_run(PROCEED.name)
+        else:
+            await super().action_fix()
 
     def action_open(self) -> None:
         """Do the current step alone if it can be, else all that is left. After the last one, open the cluster."""
@@ -269,6 +302,7 @@ class InitializationScreen(BaseScreen):
             if self._progress.current is not previous_stage and not is_reading_other_step:
                 self.steps.select(self._progress.current or Stage.MORE_HSMS)
             self._draw()
+        self._open_if_finished()
 
     @property
     def _progress(self) -> ClusterProgress:
@@ -297,7 +331,9 @@ class InitializationScreen(BaseScreen):
     def _single_step(self) -> str:
         """The command for the next step alone; empty where only the whole plan leads on."""
         progress = self._progress
-        if progress.open_operation or progress.status is None:
+        if progress.open_operation or progress.interrupted or progress.status is None:
+            return ""
+        if progress.after_pause and progress.status.stage is InitializationStep.VERIFIED:
             return ""
         after_csr = "verify" if progress.initialization.csr_sha256 else "csr"
         return {
@@ -362,11 +398,7 @@ class InitializationScreen(BaseScreen):
                 unfinished.error or f"Left at step {progress.current}; enter resumes it",
             )
         if progress.interrupted:
-            return (
-                Mark.ATTENTION,
-                "unfinished",
-                f"{progress.interrupted[0].plan.title}; x shows it, :resume continues it",
-            )
+            return (Mark.ATTENTION, "unfinished", f"{progress.interrupted[0].plan.title}; enter resumes it")
         if cluster is None:
             return Mark.PENDING, "new", "Nothing is created before you have seen and confirmed the plan"
         state = f"{cluster_name(cluster)} is {cluster.state.upper()}"
@@ -446,7 +478,7 @@ class InitializationScreen(BaseScreen):
 
 def _proceeding(progress: ClusterProgress) -> str:
     """Name the way on, with the same word in the panel and in the key line."""
-    if progress.open_operation:
+    if progress.open_operation or progress.interrupted:
         return "Resume"
     if progress.cluster:
         return "Continue"

@@ -24,6 +24,7 @@ from hsmctl.initialization.initialization import ANCHOR, SIGNED
 
 TO_DO: Span = ("○", TextRole.MUTED)
 _LABEL = 12
+_IN_BACKUP = (Stage.VERIFY, Stage.SIGN, Stage.INITIALIZE, Stage.ACTIVATE, Stage.USERS)
 
 
 class StepText(NamedTuple):
@@ -106,6 +107,8 @@ def summary(stage: Stage, progress: ClusterProgress) -> str:
     cluster = progress.cluster
     stored = progress.initialization
     mark = progress.passed.get(stage)
+    if cluster and cluster.source_backup_id and stage in _IN_BACKUP:
+        return "from the backup"
     if cluster is None or mark is None:
         return TEXTS[stage].brief
     if mark is Mark.UNPROVEN:
@@ -241,7 +244,7 @@ def _context_lines(context: Context, width: int) -> Iterator[Spans]:
         "Passwords": _passwords_text(context),
     }
     for name, value, fix in needed:
-        text = value or f"To fix: {fix}".replace("context.NAME", f"context.{context.name or 'NAME'}")
+        text = value or f"Next: {fix}".replace("context.NAME", f"context.{context.name or 'NAME'}")
         mark = Mark.REPORTED if value else Mark.BAD
         yield from _checked(sign(mark), name, text, width)
     for name, value in optional.items():

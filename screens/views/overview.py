@@ -126,9 +126,9 @@ class OverviewScreen(ClusterBaseScreen):
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line."""
-        if needs_initialization(self):
-            return INITIALIZATION, FLEET
         fix = (FIX,) if self.problem else ()
+        if needs_initialization(self):
+            return *fix, INITIALIZATION, FLEET
         if self._selected_hsm:
             return (OPEN, *fix, REPLACE, REMOVE)
         if self._selected_client or self.problem:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.command_list import RESUME
+from hsmctl.screens.state.command_list import INITIALIZATION, RESUME
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.plan_offer import PlanFix, PlanOffer
 from hsmctl.screens.state.session_group import context_name
@@ -82,11 +82,12 @@ async def confirm_and_apply(
     command: str = "",
     *,
     made: Plan | None = None,
+    before: Callable[[], None] | None = None,
 ) -> bool:
     """Make a plan with warnings about other activity, ask for confirmation, and apply it.
 
     `make` is called again after a fix; `made` is its first result, if that is known. `command` is the shell command
-    that makes the plan. Returns whether it was confirmed.
+    that makes the plan. `before` runs between the confirmation and the first step. Returns whether it was confirmed.
     """
     from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
 
@@ -113,6 +114,9 @@ async def confirm_and_apply(
     is_rotation = confirmed.noun == "key" and any(step.action in _NEW_KEY_ACTIONS for step in confirmed.steps)
     if not is_rotation:  # after one, it is the old key that is disabled or deleted next
         screen.table.select_next_new()
+    if before:
+        before()
+    _show_bring_up(screen, window, confirmed, confirmed.cluster_id or "")
     change = session.apply(confirmed, review.secrets.playbook)
     is_a_fix = any(isinstance(below, ConfirmWindow) for below in screen.app.screen_stack)
     if confirmed.noun == "key" and not is_a_fix:
@@ -150,7 +154,19 @@ async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation:
     if confirmed is None or not await changes_allowed(session, window):
         screen.notify(CANCELLED)
     else:
+        _show_bring_up(screen, window, operation.plan, operation.target)
         _start(screen.hsmctl_app, session.resume(operation, review.secrets.playbook))
+
+
+def _show_bring_up(screen: BaseScreen, window: WaitWindow, plan: Plan, cluster_id: str) -> None:
+    """Follow a `cluster up` in the wizard, which opens the cluster at its end; not if it is the fix of another plan."""
+    from hsmctl.screens.widgets.confirm_window import ConfirmWindow
+
+    from hsmctl.initialization.rules.up_steps import NOUN
+
+    if plan.noun == NOUN and not any(isinstance(below, ConfirmWindow) for below in screen.app.screen_stack):
+        window.leave()
+        screen.hsmctl_app.go(INITIALIZATION.name, screen.session.fleet.cluster(cluster_id) if cluster_id else None)
 
 
 class _Review:

@@ -192,3 +192,27 @@ def test_a_ca_in_one_file_signs_and_its_key_is_not_stored(world: CaWorld) -> Non
     files = ("--ca-key", "both.pem", "--ca-cert", "both.pem", "--ca-passphrase-file", "passphrase")
     world.works("cluster", "init", "sign", CLUSTER, *files)
     assert "PRIVATE KEY" not in world.ceremonies.documents[CLUSTER, "anchor.pem"]
+
+
+@pytest.mark.parametrize(
+    ("key", "certificate", "says"),
+    [
+        ("nobody", "p384.crt", "no key nobody"),
+        ("p384", "p256.crt", "not match the key on the token"),
+        ("unwrapper", "p384.crt", "cannot sign"),
+    ],
+)
+def test_an_unusable_ca_is_refused_before_an_hsm_is_bought(world: CaWorld, key, certificate, says) -> None:
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], hsms=())
+    if key == "unwrapper":
+        world.works("key", "generate", "rsa", "--size", "2048", "--for", "kek", "--label", key, "--on", "vault")
+    ca = ("--ca-token", "vault", "--ca-key", key, "--ca-cert", certificate, "--allow-unreachable", "a test")
+    refused(world, world.run("cluster", "init", CLUSTER, *ca, "--confirm", CLUSTER[-6:]), ExitCode.CONFLICT, says)
+    assert world.plane.held[CLUSTER].hsms == ()
+
+
+def test_an_unusable_certificate_gets_no_plan_that_buys_an_hsm(world: CaWorld) -> None:
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], hsms=())
+    Path("below.crt").write_text(CUSTOMER.below("issuing", world.clock.now()).pem)
+    ran = world.run("cluster", "init", CLUSTER, "--ca-key", "ca.key", "--ca-cert", "below.crt", "--dry-run")
+    refused(world, ran, ExitCode.CONFLICT, "is not issued by itself")

@@ -18,6 +18,7 @@ from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.change.rules.operation import StepState
 from hsmctl.cluster.io.certificate_rules import in_issuing_order
+from hsmctl.cluster.rules.offline_ca import continuation
 from hsmctl.initialization.cluster_up import ClusterUp
 from hsmctl.initialization.rules.up_steps import stages
 from hsmctl.initialization.up_resumption import UpResumption, may_be_replaced
@@ -250,3 +251,25 @@ def test_the_plan_warns_only_of_what_applies(region: EmptyRegion, options, conte
     dry_run = ("cluster", "up", "orders", "--dry-run")
     assert warning not in region.run(*dry_run).out
     assert warning in region.run(*dry_run, *options, context=context).out
+
+
+def test_status_goes_on_after_the_pause_as_it_began(region: EmptyRegion, tmp_path: Path) -> None:
+    (tmp_path / "ca.pem").write_text(world.customer_ca())
+    options = ("--sink", "ssm:/other/admin", "--skip-identity", "untrusted")
+    paused = region.run(*UP, *options, "--trust-anchor", f"{tmp_path}/ca.pem", "--csr-out", f"{tmp_path}/orders.csr")
+    assert "+1.60 USD" in paused.err
+    assert "a second plan buys 2 more HSMs" in paused.err
+    (cluster,) = region.plane.held.values()
+    (pause,) = region.hsmctl().operations.all()
+    command = continuation(cluster, [pause])
+    assert command in region.run("status").out
+    assert command.options["--skip-identity"] == "untrusted"
+    continued = region.run(*command.words[:-1], f"{tmp_path}/ca.pem", "--confirm", "orders")
+    assert "ACTIVE with 3 HSMs" in continued.out, continued.err
+    assert "/other/admin" in region.stored.parameters
+
+    earlier_steps = tuple(replace(step, inputs={}) for step in pause.plan.steps)
+    of_earlier_release = replace(pause, plan=replace(pause.plan, steps=earlier_steps))
+    assert continuation(cluster, [of_earlier_release]).endswith(
+        "orders --hsms 3 --trust-anchor FILE --signed-cert FILE"
+    )

@@ -11,7 +11,7 @@ from hsmctl.screens.views.initialization_steps import count_line
 from hsmctl.screens.views.plan_change import _show_result, confirm_and_apply, cover_and_run
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 from support.screens.stage import Stage, opened, staged
-from support.world import CLUSTER, World, lab_context, three_hsms
+from support.world import CLUSTER, World, customer_ca, lab_context, three_hsms
 
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Certificates, ClusterState
@@ -93,6 +93,12 @@ async def test_verdict_and_result_begin_with_the_takeover(tmp_path: Path) -> Non
     async with staged(region.hsmctl(context=CONTEXT, folder=tmp_path), (160, 40)) as stage:
         await stage.press("enter")
         await stage.sees_line("UNSAFE", "is open to takeover")
+        await stage.enter("arm")
+        for view in "vI":
+            await stage.press(view)
+            await stage.pilot.press("f")
+            await stage.sees("ring up orders", "esc cancel")
+            await stage.press("escape")
         await stage.press("x")
         await stage.sees_line("×", "is open to takeover")
         (operation,) = region.hsmctl().operations.all()
@@ -100,6 +106,32 @@ async def test_verdict_and_result_begin_with_the_takeover(tmp_path: Path) -> Non
         await _show_result(stage.app, stage.app.session.resume(operation, playbook))
         await stage.settle()
         assert "is open to takeover" in [*stage.app._notifications][-1].message.partition(":")[0]
+
+
+async def test_after_the_pause_every_key_asks_for_the_certificate(tmp_path: Path) -> None:
+    region = EmptyRegion(tmp_path)
+    (tmp_path / "ca.pem").write_text(customer_ca())
+    region.run(*UP, "--trust-anchor", f"{tmp_path}/ca.pem", "--csr-out", f"{tmp_path}/orders.csr")
+    async with staged(region.hsmctl(context=CONTEXT, folder=tmp_path), (160, 40)) as stage:
+        await stage.press("enter")
+        await stage.enter("arm")
+        for key in ("f", "enter", "ctrl+j"):
+            await stage.pilot.press(key)
+            await stage.sees("Signed certificate *", "cluster up orders --hsms 3")
+            assert "CA key *" not in stage.text
+            await stage.press("escape")
+
+
+async def test_a_finished_cluster_is_opened_once(tmp_path: Path) -> None:
+    region = EmptyRegion(tmp_path)
+    async with staged(region.hsmctl(context=CONTEXT, folder=tmp_path), (120, 40)) as stage:
+        await stage.enter("arm")
+        await stage.pilot.press(*":up orders", "enter")
+        await stage.sees("What happens")
+        await stage.pilot.press(*"orders", "enter")
+        await stage.sees("Recent events")
+        await stage.press("minus")
+        await stage.sees("READY", "10 More AZs")
 
 
 async def test_unverified_hardware_stays_unverified() -> None:

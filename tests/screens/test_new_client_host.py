@@ -7,14 +7,25 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.state.new_client_host import with_new_host
+from hsmctl.screens.state.typed_settings import CA_FILE, HOSTS, TypedSettings
 from support.world import World, lab_context
 
 from hsmctl.access.passwords import Passwords
 from hsmctl.app.form_fields import FormAnswer
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
+from hsmctl.base.settings_entries import ClientEntry
 
 TYPED = {"host": ("app2",), "ssh": ("ec2-user@10.0.0.8",), "source": ("10.0.0.8",), "sudo": ("yes",)}
+
+
+def with_new_host(connection, path, values, command):
+    """Plan with these values, and confirm."""
+    settings = TypedSettings(connection, path)
+    try:
+        settings.run(values, command)
+        settings.save()
+    finally:
+        settings.drop()
 
 
 @pytest.mark.parametrize(
@@ -42,9 +53,8 @@ def test_the_host_of_a_restore_serves_the_new_cluster_alone(tmp_path: Path) -> N
     path.write_text("[context.prod]\n")
     connection = World().hsmctl(replace(lab_context(), name="prod"))
     earlier_hosts = connection.context.clients
-    for name in ("orders copy", "orders copy", "cluster-copy", "renamed"):
+    for name in ("orders copy", "orders copy", "renamed"):
         with_new_host(connection, path, {**TYPED, "name": (name,), "backup": ("backup-a2b3c4d5e6f",)}, FormAnswer)
-    with_new_host(connection, path, {**TYPED, "name": ("not restored",)}, FormAnswer)
     saved = tomllib.loads(path.read_text())["context"]["prod"]
     assert saved["cluster"] == {"orders copy": {"clients": ["app2"]}, "renamed": {"clients": ["app2"]}}
     assert len(saved["clients"]) == 1
@@ -84,3 +94,32 @@ def test_planning_again_keeps_what_the_connection_has_opened(tmp_path: Path) -> 
     service = connection.use(Passwords)
     with_new_host(connection, path, TYPED, FormAnswer)
     assert connection.use(Passwords) is service
+
+
+def test_only_the_confirmed_choice_of_hosts_is_saved(tmp_path: Path) -> None:
+    path = tmp_path / "config.toml"
+    path.write_text("[context.prod]\n")
+    connection = World().hsmctl(replace(lab_context(), name="prod"))
+    with_new_host(connection, path, TYPED, FormAnswer)
+    before = (path.read_text(), connection.context)
+    settings = TypedSettings(connection, path)
+    settings.run({"name": ("typo",), HOSTS: ("app2",)}, FormAnswer)
+    assert [host.name for host in connection.context_of("typo").clients] == ["app2"]
+    settings.drop()
+    assert (path.read_text(), connection.context) == before
+    with pytest.raises(UsageError, match="no host app9"):
+        settings.run({"name": ("billing",), HOSTS: ("app9",)}, FormAnswer)
+    settings.run({"name": ("billing",), HOSTS: ("app2",), CA_FILE: ("/ca.pem",)}, FormAnswer)
+    settings.save()
+    tables = tomllib.loads(path.read_text())["context"]["prod"]["cluster"]
+    assert tables == {"billing": {"clients": ["app2"], "customer_ca": "/ca.pem"}}
+
+
+@pytest.mark.parametrize("text", ["", "[context.prod]\n"])
+def test_no_table_names_a_host_that_the_file_lacks(tmp_path: Path, text: str) -> None:
+    path = tmp_path / "config.toml"
+    path.write_text(text)
+    connection = World().hsmctl(replace(lab_context(), name="prod", clients=(ClientEntry(name="app1"),)))
+    with_new_host(connection, path, {"name": ("billing",), HOSTS: ("app1",)}, FormAnswer)
+    assert path.read_text() == text
+    assert connection.context.cluster["billing"].clients == ("app1",)

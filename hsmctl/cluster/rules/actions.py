@@ -26,6 +26,7 @@ class ClusterAction(StrEnum):
     ACTIVATE = "activate"
     PROVE_LOGIN = "prove-login"
     CREATE_ADMIN = "create-admin"
+    CHECK_CA = "check-ca"
     WAIT_CSR = "wait-csr"
     VERIFY_IDENTITY = "verify-identity"
     SIGN_CSR = "sign-csr"

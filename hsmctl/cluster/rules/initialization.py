@@ -191,6 +191,17 @@ def certificate_warnings(end: datetime, anchor_end: datetime, now: datetime) -> 
     return (f"{warning}; AWS's guide signs it for 3652 days",)
 
 
+def check_ca_steps(authority: Mapping[str, str]) -> tuple[Step, ...]:
+    """Find out whether the chosen CA can sign, if that needs a secret."""
+    if authority.get("ca") in ("file", "new"):
+        says = "check the passphrase of the CA's key"
+    elif authority.get("ca") == "token":
+        says = "log in to the token of the CA's key"
+    else:
+        return ()
+    return (Step(action=ClusterAction.CHECK_CA, says=says, effect=Effect.WAIT, inputs=authority),)
+
+
 def fetch_step() -> Step:
     """Wait for the CSR of the first HSM."""
     return Step(

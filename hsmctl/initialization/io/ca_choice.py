@@ -29,7 +29,6 @@ from hsmctl.token.rules.key_name import KeyName
 CaChoice = Mapping[str, str]
 
 _SOFTWARE = ("file", "new")
-_LOGIN_SECONDS = 60.0
 _HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --signed-cert FILE"
 
 
@@ -133,9 +132,8 @@ class NamedAuthorities(Service):
         """
         from hsmctl.cluster.io.ca_signing import matching_key
 
-        if choice.get("ca") == "token":  # unlike reading a key, describing a token needs all that signing needs
-            replica = self.connection.token(choice["token"])
-            self.connection.token_opener.look([replica], _LOGIN_SECONDS, lambda _, token: token.objects.describe())
+        if choice.get("ca") == "token":
+            self._on_token(choice).check()
         if choice.get("ca") not in _SOFTWARE:
             return
         self._check_software(choice)
@@ -177,7 +175,7 @@ class NamedAuthorities(Service):
         }
         return descriptions.get(choice.get("ca", ""), "no CA")
 
-    def _on_token(self, choice: CaChoice) -> Authority:
+    def _on_token(self, choice: CaChoice) -> TokenAuthority:
         """A CA whose key is on a token; without a certificate file, the token holds the certificate too."""
         anchor = ""
         if "certificate" in choice:

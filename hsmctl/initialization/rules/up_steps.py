@@ -19,7 +19,15 @@ from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step, wait_cluster_step
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, asking_for, check_created, create_step, wait_step
-from hsmctl.cluster.rules.initialization import Submission, fetch_step, sign_step, submit_step, verify_step
+from hsmctl.cluster.rules.initialization import (
+    Submission,
+    check_ca_steps,
+    fetch_step,
+    sign_step,
+    submit_step,
+    verify_step,
+)
+from hsmctl.cluster.rules.offline_ca import LaterOptions
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.rules.scale import emptiest_zones, hsm_counts
 from hsmctl.host.rules.client_check import ClientState
@@ -37,7 +45,6 @@ _FIRST_HSM = "hsm_0"
 class UpAction(StrEnum):
     """The steps that only `cluster up` has; the journal stores these words."""
 
-    CHECK_CA = "check-ca"
     PROVIDE_PASSWORD = "provide-password"  # noqa: S105 - an action, not a password
     ADMIT_CLIENT = "admit-client"
     EXPORT_CSR = "export-csr"
@@ -117,6 +124,7 @@ class UpTarget:
     peers: tuple[str, ...] = ()
     """The prefixes and security groups to allow in the cluster's security group."""
     ending: Ending = field(default_factory=Ending)
+    later: LaterOptions = field(default_factory=LaterOptions)
 
 
 def planned_cluster(region: str, subnets: Mapping[str, str]) -> Cluster:
@@ -157,11 +165,11 @@ def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
     awaits_offline_ca = target.authority.get("ca") == "offline" and "signed" not in target.authority
     if needs_signature(cluster) and awaits_offline_ca:
         says = f"write the CSR to {target.ending.csr_out}, and stop until the offline CA has signed it"
-        export = Step(action=UpAction.EXPORT_CSR, says=says, inputs=target.ending.stored())
+        export = Step(action=UpAction.EXPORT_CSR, says=says, inputs=target.ending.stored() | target.later.stored())
         return *creation_steps, fetch_step(), verify_step(target.identity), export
     steps: list[Step] = []
     if needs_signature(cluster):
-        steps += _check_steps(target)
+        steps += check_ca_steps(target.authority)
     if needs_activation(cluster):
         for user in (target.admin, *target.users):
             steps.append(Step(action=UpAction.PROVIDE_PASSWORD, says=user.kept, inputs=user.stored()))
@@ -198,16 +206,6 @@ def _new_hsm_steps(cluster: Cluster, target: UpTarget) -> list[tuple[Step, Step]
 def new_zones(steps: Iterable[Step]) -> set[str]:
     """The zones in which these steps create an HSM."""
     return {HsmCreation.of(step.inputs).zone for step in steps if step.action == ClusterAction.CREATE_HSM}
-
-
-def _check_steps(target: UpTarget) -> Iterator[Step]:
-    if target.authority.get("ca") in ("file", "new"):
-        says = "check the passphrase of the CA's key"
-    elif target.authority.get("ca") == "token":
-        says = "log in to the token of the CA's key"
-    else:
-        return
-    yield Step(action=UpAction.CHECK_CA, says=says, effect=Effect.WAIT, inputs=target.authority)
 
 
 def _cluster_steps(cluster: Cluster, target: UpTarget) -> Iterator[Step]:
@@ -269,7 +267,7 @@ def _user_steps(target: UpTarget) -> Iterator[Step]:
 
 
 _STAGES: Mapping[str, str] = {
-    UpAction.CHECK_CA: "Passwords",
+    ClusterAction.CHECK_CA: "Passwords",
     UpAction.PROVIDE_PASSWORD: "Passwords",
     ClusterAction.CREATE_CLUSTER: "Cluster",
     UpAction.ADMIT_CLIENT: "Cluster",

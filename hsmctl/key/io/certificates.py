@@ -156,9 +156,18 @@ def cluster_certificate(public: bytes, csr: str, anchor: str, sign: Sign, now: d
             the key was not used.
     """
     key = key_on_token(public, sign)
+    issuer = checked_issuer(public, anchor, now)
+    return issued(requested(csr), issuer, key, signature_hash(key), now)
+
+
+def checked_issuer(public: bytes, anchor: str, now: datetime) -> x509.Certificate:
+    """The certificate of a cluster's CA; `public` is the public key on the token, DER, or empty if that is unknown.
+
+    Raises:
+        Conflict: The certificate breaks a rule of CloudHSM, or belongs to another key.
+    """
     issuer = check_anchor(anchor, now)
-    request = requested(csr)
-    if key.public_key() != issuer.public_key():
+    if public and serialization.load_der_public_key(public) != issuer.public_key():
         what = f"the CA certificate {issuer.subject.rfc4514_string()}"
         raise Conflict(what, "it does not match the key on the token", "give the certificate of this key")
-    return issued(request, issuer, key, signature_hash(key), now)
+    return issuer

@@ -1,4 +1,4 @@
-"""Findings from DescribeClusters alone: state, HSMs, zones and type (user guide, life cycle)."""
+"""Findings from DescribeClusters: state, HSMs, zones and type (user guide, life cycle)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from datetime import UTC, datetime
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState
 from hsmctl.base.command import Command
-from hsmctl.base.fix import Fix
+from hsmctl.base.evidence import value_or
+from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.cluster.rules.offline_ca import continuation
+from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age
 
 HSM1 = "hsm1.medium"
@@ -49,6 +52,21 @@ def of_state(cluster: Cluster) -> Problem:
     if finding.severity is StatusSeverity.UNKNOWN:
         return replace(finding, suggestion=_UNKNOWN_STATE)
     return replace(finding, suggestion=_wait(cluster))
+
+
+def continue_as_begun(state_finding: Problem, facts: Facts) -> Problem:
+    """The next step of a cluster that is not activated is to go on with the work that was begun on it."""
+    cluster = facts.cluster
+    if not cluster.state.awaits_activation:
+        return state_finding
+    if operation_ids := value_or(facts.open_operations, ()):
+        resume = Command("operation resume", operation_ids[0], cluster=None)
+        return replace(state_finding, fix=Fix(command=resume), suggestion=NO_FIX)
+    command = continuation(cluster, value_or(facts.operations, ()))
+    if command and cluster.state is ClusterState.UNINITIALIZED:
+        says = "the cluster is uninitialized, and waits for the certificate from your offline CA"
+        return replace(state_finding, says=says, suggestion=Fix(command=command))
+    return state_finding
 
 
 def _with_message(sentence: str, message: str) -> str:

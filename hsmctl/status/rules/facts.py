@@ -94,7 +94,7 @@ class Facts:
     reach: Outcome[ClientReach] | None = None
     hold: Outcome[Hold | None] | None = None
     operations: Outcome[Sequence[Operation]] | None = None
-    """All operations of the journal; read only for a cluster without HSMs, which may be parked."""
+    """All operations of the journal; read only for a cluster that may be parked, or waiting for an offline CA."""
     open_operations: Outcome[Sequence[str]] | None = None
     memory: Outcome[Memory] | None = None
     journal_losses: Outcome[Sequence[str]] | None = None

@@ -20,6 +20,7 @@ from hsmctl.cluster.rules.parking import parking_backup
 from hsmctl.state.rules.observation import Memory, Method, Topic
 from hsmctl.status.rules.client_findings import of_addresses, of_availability, of_probes, of_reach
 from hsmctl.status.rules.cluster_findings import (
+    continue_as_begun,
     of_hsms,
     of_parking,
     of_state,
@@ -143,7 +144,7 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     if parked_in := _parking_backup(facts):
         yield of_parking(cluster, parked_in)
     else:
-        yield of_state(cluster)
+        yield continue_as_begun(of_state(cluster), facts)
         yield from of_hsms(cluster)
     yield from of_zones(cluster)
     yield from _from(facts.unhealthy, StatusTopic.HSM, "health", partial(of_health, cluster))

@@ -1,0 +1,126 @@
+"""Settings that are typed into a form: a new client host, and the hosts and the CA file of a new cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from hsmctl.app.form_fields import FieldValues, FormAnswer, first
+from hsmctl.base.errors import UsageError
+from hsmctl.base.settings import Context, Settings
+from hsmctl.base.settings_additions import add_client, add_cluster_table
+from hsmctl.base.settings_entries import ClusterEntry
+from hsmctl.base.settings_loader import context_from, read
+from hsmctl.connection import Connection
+
+ADDRESS = "ssh"
+"""The field that only the form of a new host fills."""
+HOSTS = "own_hosts"
+CA_FILE = "own_ca"
+"""The fields that make the table of a cluster."""
+LOCAL = "local"
+
+
+def client_entry(address: str, source: str, *, sudo: bool) -> dict[str, Any]:
+    """Return a host as the configuration file has it; `address` is as for ssh, or `local`."""
+    entry: dict[str, Any] = {"name": LOCAL}
+    if address != LOCAL:
+        user, _, host = address.rpartition("@")
+        entry = {"name": host, "host": host}
+        if user:
+            entry["user"] = user
+    if source:
+        entry["source"] = source
+    if sudo:
+        entry["sudo"] = True
+    return entry
+
+
+class TypedSettings:
+    """They apply while the form's plan is made and shown, and last only if they are saved."""
+
+    def __init__(self, connection: Connection, path: Path) -> None:
+        self._connection = connection
+        self._path = path
+        self._saved: Settings | None = None
+        """The settings to return to; None while nothing is tried out."""
+        self._host: dict[str, Any] = {}
+        self._tables: dict[str, dict[str, Any]] = {}
+
+    def run(self, values: FieldValues, command: Callable[[], FormAnswer]) -> FormAnswer:
+        """Run a command with the typed settings. A host for no new cluster is saved as soon as there is a plan.
+
+        Raises:
+            HsmctlError: a value is invalid, the command fails, or the file cannot be written.
+        """
+        saved = self._saved or self._connection.settings
+        context = self._with_table(self._with_host(saved.context, values), values)
+        if context != self._connection.context:
+            self._saved = saved
+            self._connection.use_settings(replace(saved, context=context))
+        try:
+            answer = command()
+            if not self._tables:
+                self.save()
+        except BaseException:
+            self.drop()
+            raise
+        return answer
+
+    def save(self) -> None:
+        """Write them to the file. A table lasts until hsmctl ends if the file lacks its context or its hosts."""
+        if self._saved is None:
+            return
+        context = self._connection.context
+        if self._host:
+            add_client(self._path, context.name, self._host)
+            self._saved = replace(self._saved, context=replace(self._saved.context, clients=context.clients))
+        for name, table in self._tables.items():
+            in_file = read(self._path).get(context.name)
+            if in_file and {client.name for client in in_file.clients}.issuperset(table.get("clients", ())):
+                add_cluster_table(self._path, context.name, name, table)
+        self._saved = None
+
+    def drop(self) -> None:
+        """Go on without what was not saved."""
+        if self._saved:
+            self._connection.use_settings(self._saved)
+            self._saved = None
+
+    def _with_host(self, context: Context, values: FieldValues) -> Context:
+        self._host = {}
+        if not first(values, ADDRESS):
+            return context
+        entry = client_entry(first(values, ADDRESS), first(values, "source"), sudo=bool(first(values, "sudo")))
+        entry["name"] = first(values, "host")
+        entry.update({name: first(values, name) for name in ("cli", "config_folder") if first(values, name)})
+        (client,) = context_from(context.name, {"clients": [entry]}, self._path).clients
+        if client in context.clients:  # its plan was cancelled, and is asked for again
+            return context
+        if any(other.name == client.name for other in context.clients):
+            raise UsageError(client.name, "it is already saved with other settings", f"change them in {self._path}")
+        self._host = entry
+        return replace(context, clients=(*context.clients, client))
+
+    def _with_table(self, context: Context, values: FieldValues) -> Context:
+        """Without a table, every host is expected to reach the new cluster and the others."""
+        self._tables = {}
+        name = first(values, "name")
+        hosts = list(values.get(HOSTS, ()))
+        if name and first(values, ADDRESS):
+            hosts.append(first(values, "host"))
+        table: dict[str, Any] = {}
+        entry = ClusterEntry(clients=tuple(hosts) or None)
+        if hosts:
+            table["clients"] = hosts
+        if ca_file := first(values, CA_FILE):
+            entry = replace(entry, customer_ca=Path(ca_file).absolute())
+            table["customer_ca"] = str(entry.customer_ca)
+        if not table or name in context.cluster:
+            return context
+        if unknown := set(hosts) - {client.name for client in context.clients}:
+            raise UsageError("Client hosts", f"the context has no host {min(unknown)}", "pick them from the list")
+        self._tables = {name: table}
+        return replace(context, cluster={**context.cluster, name: entry})
