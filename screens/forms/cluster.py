@@ -185,6 +185,8 @@ def _create(situation: Situation) -> Layout:
         about = "Creates, initializes and activates a cluster, and sets up its users and client hosts."
 
     def layout(values: FieldValues) -> Form:
+        if existing:
+            values = {**values, "name": (given_name,)}
         is_new = existing is None and not first(values, "backup")
         signs = is_new or (existing is not None and needs_signature(existing))
         activates = is_new or (existing is not None and needs_activation(existing))
@@ -202,7 +204,7 @@ def _create(situation: Situation) -> Layout:
         if not (own_secrets or "admin" in context.passwords):
             sink = replace(sink, rare=False, required=True, suggested="secretsmanager:hsm/{cluster}/admin")
         backup = replace(form["backup"], label="From backup", rare=True, hidden=existing is not None)
-        own_ca = _own_ca_field(context, given_name if existing else first(values, "name"), values)
+        own_ca = _own_ca_field(context, values)
         is_bare = existing is None or (signs and "signed_cert" not in situation.typed)
         of_creation = ("hsm_type", "network_type", "retention", "tags")
         fields = (
@@ -321,9 +323,10 @@ def _ca_fields(situation: Situation, authorities: Sequence[Pick], values: FieldV
         yield replace(form[each], hidden=chosen not in ("files", "new"))
 
 
-def _own_ca_field(context: Context, name: str, values: FieldValues) -> Field:
+def _own_ca_field(context: Context, values: FieldValues) -> Field:
     """Ask for a file of its own if the cluster gets another CA than the context has."""
     field = Field(name=CA_FILE, label="Keep its CA in", help="This cluster's customer_ca; the plan writes the file.")
+    name = first(values, "name")
     shared = context.customer_ca
     chosen = first(values, "trust_anchor") or first(values, "ca_cert")
     if shared is None or chosen in ("", str(shared)) or name in context.cluster:
