@@ -34,6 +34,7 @@ from textual.app import ComposeResult
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.marks import Mark
 
 if TYPE_CHECKING:
     from hsmctl.screens.views.own_data import OwnData
@@ -245,6 +246,8 @@ class BaseScreen(DataScreen):
 
         if action := fix_action(self.selected_fix):
             await open_fix(self, self.runner, action)
+        elif self.problem and (self.problem.mark is Mark.PENDING or self.problem.steps):
+            self.notify(self.selected_fix.says or "There is nothing to do but wait", markup=False)
         elif self.problem:
             self.navigation.open_problem(self.problem)
         elif self.selected_fix:

@@ -73,6 +73,8 @@ def _parsed(form: Form, text: str) -> tuple[FieldValues, Sequence[str]]:
     options = [
         _option(field) for field in form.fields if (field.option or field.name == "cluster") and not field.secret
     ]
+    if form.plans:  # a plan updates the client hosts unless that is turned off in its window
+        options.append(click.Option(["--update-clients"], is_flag=True, expose_value=False))
     command = click.Command("", params=[*options, click.Argument(["_words"], nargs=-1)], add_help_option=False)
     try:
         parameters = command.make_context("", shlex.split(text)).params

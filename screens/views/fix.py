@@ -55,6 +55,7 @@ class FixAction(NamedTuple):
 
 def fix_action(fix: Fix) -> FixAction | None:
     """Return what `f` does with a fix; None if it has no command."""
+    fix = replace(fix, title=capital(fix.title.removeprefix("Or ")))  # the other side of the choice is not shown
     if line := ui_line(fix):
         return FixAction(fix.title or capital(line), line)
     text = fix.command or fix.says

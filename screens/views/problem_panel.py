@@ -140,6 +140,9 @@ def problem_keys(problem: Problem, width: int, *, opens: bool = True) -> Spans:
         keys["e"] = "Save a file for AWS Support"
     if opens:
         keys["enter"] = "Evidence" if details else "Details"
+    for optional_key in ("c", "enter", "e"):
+        if 0 < width < sum(len(text) for pair in keys.items() for text, _ in keycap(*pair)) + 3:
+            keys.pop(optional_key, None)
     return ("   ", TextRole.PLAIN), *(span for pair in keys.items() for span in keycap(*pair))
 
 

@@ -14,7 +14,7 @@ from hsmctl.base.command import joined
 from hsmctl.base.fix import Fix
 
 FORMS = {
-    f"hsm add {CLUSTER} --zone eu-central-1b --allow-degraded 'replacing it'": {
+    f"hsm add {CLUSTER} --zone eu-central-1b --allow-degraded 'replacing it' --update-clients": {
         "cluster": [CLUSTER],
         "zones": ["eu-central-1b"],
         "allow_degraded": ["replacing it"],
