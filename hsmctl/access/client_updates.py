@@ -15,7 +15,7 @@ from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_setup import CertificatePaths, ClientSetups, address_step, set_certificate
 from hsmctl.access.recheck import Rechecks
 from hsmctl.aws.cluster import Cluster, Hsm, usual_address
-from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice
+from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice, waive
 from hsmctl.base.errors import HsmctlError, Partial
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
@@ -475,7 +475,7 @@ def _obstacles(hosts: _Hosts) -> Iterator[Precondition]:
             problem=f"{host} cannot be updated",
             holds=False,
             why=why,
-            fix=f"to go on without this host: {ALLOW_STALE} REASON; else " + fix,
+            fix="to go on without this host: " + waive(ALLOW_STALE) + "; else " + fix,
             waiver=ALLOW_STALE,
         )
 

@@ -232,7 +232,7 @@ class MutualTls(AdminPlans):
             why = self._why_not_met(precondition.key, cluster, inputs.host)
             problem = _PROBLEMS[precondition.key]
         except HsmctlError as error:
-            why = f"unknown: {error}"
+            why = str(error)
             problem = f"cannot check that {precondition.what}"
         return replace(precondition, holds=not why, problem=problem, why=why, fix=_FIXES[precondition.key])
 

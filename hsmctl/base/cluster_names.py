@@ -1,7 +1,8 @@
-"""What clusters are called in text. Commands keep the id, because anyone who may tag a cluster can rename it."""
+"""What clusters are called in text and in suggested commands."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -20,6 +21,13 @@ class ClusterNames:
         if name and self.is_complete and list(self.by_id.values()).count(name) == 1:
             return name
         return self.full(cluster_id)
+
+    def argument(self, cluster_id: str) -> str:
+        """The name if it is unique, needs no quotes and cannot be taken for an id; else the id."""
+        name = self.short(cluster_id)
+        if re.fullmatch(r"(?!cluster-|hsm-)[A-Za-z][A-Za-z0-9_.-]*", name):
+            return name
+        return cluster_id
 
     def full(self, cluster_id: str) -> str:
         """The id, and the name if there is one."""

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import Self
 
+from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.text_format import shell_word
 
 OptionValue = str | bool | tuple[str, ...]
@@ -32,6 +33,11 @@ CLUSTER_AS_ARGUMENT = frozenset({
     "key list", "backup list", "backup drill", "recovery report", "recovery manifest",
 })
 """The verbs that are written with the cluster as their first argument; all others get --cluster."""
+_CLUSTER_BY_NAME = frozenset({
+    "status", "timeline", "user list", "quorum status", "mtls status", "posture check", "sync check", "sync evidence",
+    "sync hold set", "net explain", "net probe", "net exposure", "cluster show", "hsm list", "hsm wait", "backup list",
+})
+"""These only read or protect. The others keep the id, because anyone who may tag a cluster can move its name."""
 # fmt: on
 _CONTEXT_OPTIONS = ("--context", "--region")
 """A command's own values for these count before those of the run."""
@@ -56,6 +62,8 @@ class ShellContext:
     """The AWS profiles of other accounts."""
     typed: Command | None = None
     """The running command."""
+    cluster_names: ClusterNames = field(default_factory=ClusterNames)
+    """The names that may stand for ids."""
 
 
 class Advice(str):
@@ -133,6 +141,8 @@ class Command(Advice):
 
     def in_context(self, context: ShellContext) -> Command:
         """The command for this context, unless it has one. A command about keys stays on the typed token."""
+        if self.context is not None and self.context.options == context.options:
+            return self.changed(context=context)  # which may know the cluster's name by now
         if self.context is not None:
             return self
         typed = context.typed
@@ -201,6 +211,12 @@ class OptionAdvice(Advice):
         advice = super().__new__(cls, text)
         advice.in_window = in_window
         return advice
+
+
+def waive(option: str, lead: str = "") -> OptionAdvice:
+    """Advice to waive a check with this option, which may follow `add` or `with`."""
+    in_window = "with a waiver" if lead == "with" else "waive it with a reason"
+    return OptionAdvice(f"{lead} {option} REASON".lstrip(), in_window=in_window)
 
 
 def parts_of(text: str) -> tuple[str, ...]:
@@ -278,6 +294,9 @@ def _words(
 ) -> list[str]:
     """The words after the verb. An argument that looks like an option goes behind `--`."""
     all_options = {option: value for option, value in options.items() if option not in _CONTEXT_OPTIONS}
+    is_elsewhere = any(map(options.get, _CONTEXT_OPTIONS))
+    if cluster and context and verb in _CLUSTER_BY_NAME and _is_known(cluster) and not is_elsewhere:
+        cluster = context.cluster_names.argument(cluster)
     if cluster and verb in CLUSTER_AS_ARGUMENT:
         arguments = (cluster, *arguments)
     elif cluster:

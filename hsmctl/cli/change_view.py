@@ -211,10 +211,9 @@ def _precondition_mark(precondition: PreconditionRow) -> Mark:
 
 def _precondition_lines(precondition: PreconditionRow, *, wide: bool) -> Iterator[str]:
     line = f"  {_precondition_mark(precondition).glyph} {precondition.problem or precondition.what}"
-    why = (precondition.why or "").removeprefix("unknown: ")
-    if why:
+    if precondition.why:
         separator = ";" if precondition.holds else ":"
-        line += f"{separator} {why}"
+        line += f"{separator} {precondition.why}"
     if wide:
         line += f" [{precondition.grade}]"
     yield line

@@ -243,6 +243,11 @@ class Output:
         return self.stderr.isatty()
 
     @property
+    def is_read_at_once(self) -> bool:
+        """Whether the answer is a short table on a terminal, and not for a script, a log or a mail."""
+        return self.format is Format.TABLE and self.stdout.isatty()
+
+    @property
     def _width(self) -> int | None:
         if self.stdout.isatty():
             return shutil.get_terminal_size().columns

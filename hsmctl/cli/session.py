@@ -158,7 +158,19 @@ class Session:
     def shell_context(self) -> ShellContext:
         """What a suggested command needs to work in the context of this run."""
         context = self.connection.context if "connection" in vars(self) else Context()
-        return replace(shell_context_of(context, self.flags), typed=self.typed_command)
+        names = self.cluster_names() if self.out.is_read_at_once else ClusterNames()
+        return replace(shell_context_of(context, self.shell_flags), typed=self.typed_command, cluster_names=names)
+
+    @property
+    def shell_flags(self) -> Flags:
+        """The options that choose this run's context in another shell, which may not have its HSMCTL_CONTEXT."""
+        flags = self.flags
+        variable = self.environ.get("HSMCTL_CONTEXT")
+        if flags.context or flags.lab or not variable:
+            return flags
+        if variable == LAB:
+            return replace(flags, lab=True)
+        return replace(flags, context=variable)
 
     def cluster_names(self) -> ClusterNames:
         """The names of the clusters that this run has read; it asks nothing."""

@@ -10,7 +10,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.command import Blank, Command
+from hsmctl.base.command import Blank, Command, waive
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
@@ -40,7 +40,7 @@ class Proofs:
     def waivable(self) -> Proofs:
         """The same findings about a host that the operator can do without."""
         checks = (
-            replace(check, fix=check.fix + f"; or {ALLOW_UNREACHABLE} REASON", waiver=ALLOW_UNREACHABLE)
+            replace(check, fix=check.fix + "; or " + waive(ALLOW_UNREACHABLE), waiver=ALLOW_UNREACHABLE)
             for check in self.preconditions
         )
         return Proofs(tuple(checks), self.warnings)
@@ -120,7 +120,7 @@ class HostProofs(Service):
         raise Conflict(
             f"{host} cannot reach {target.hsm_id} at {target.address} port {target.port}",
             f"{failures[0].detail or failures[0].answer}; the cluster was not initialized",
-            explain + f"; if the path is open, the HSM may not listen yet: add {ALLOW_UNREACHABLE} REASON",
+            explain + "; if the path is open, the HSM may not listen yet: " + waive(ALLOW_UNREACHABLE, "add"),
         )
 
     def _probe(self, host: str, target: ProbeTarget) -> ProbeResult:
@@ -150,7 +150,8 @@ class HostProofs(Service):
             holds=admitted,
             why=f"it allows {', '.join(sources) or 'only the HSMs'}",
             fix=Command("cluster up", name, cluster=None, options={"--admit": prefix or Blank("GROUP")}, repeats=True)
-            + f", or {ALLOW_UNREACHABLE} REASON",
+            + ", or "
+            + waive(ALLOW_UNREACHABLE),
             waiver=ALLOW_UNREACHABLE,
         )
         return Proofs((check,))
@@ -164,7 +165,7 @@ def _path_proofs(host: str, path: SubnetPath) -> Proofs:
             problem=f"{host} cannot reach the subnets",
             holds=False,
             why=path.blocked_by.sentence,
-            fix=path.blocked_by.fix or f"open the path, or {ALLOW_UNREACHABLE} REASON",
+            fix=path.blocked_by.fix or "open the path, or " + waive(ALLOW_UNREACHABLE),
             waiver=ALLOW_UNREACHABLE,
         )
         return Proofs((check,))

@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
@@ -201,7 +201,7 @@ def change_checks(host: UpHost) -> Iterator[Precondition]:
     fix = "add another client host to the context, or list one under clients in the cluster's table"
     waiver = ""
     if host.can_be_switched:
-        fix += f"; if {shell_word(name)} no longer needs these HSMs: {SWITCH_CLIENT} REASON"
+        fix += f"; if {shell_word(name)} no longer needs these HSMs: " + waive(SWITCH_CLIENT)
         waiver = SWITCH_CLIENT
     yield Precondition(
         what=f"{name} is not configured for another cluster",
@@ -224,6 +224,6 @@ def ca_file_checks(host: UpHost, cluster: Cluster, anchor: str | None) -> Iterat
                 problem=f"another cluster needs {entry.ca_file} on {name}",
                 holds=False,
                 why="a further configuration file names it, and the plan would replace it",
-                fix=f"use another client host; if that file is no longer used: {SWITCH_CLIENT} REASON",
+                fix="use another client host; if that file is no longer used: " + waive(SWITCH_CLIENT),
                 waiver=SWITCH_CLIENT,
             )

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from hsmctl.aws.cluster import Backup
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed, Grade, Ok, Outcome
 from hsmctl.base.polling import Wait
@@ -357,7 +357,7 @@ class KeyChange(Service):
             )
         why = "this machine has no record that it was disabled"
         problem = f"{name} must be disabled for {days} first"
-        fix = "add --now REASON, or first: " + disable
+        fix = waive("--now", "add") + ", or first: " + disable
         if disabled:
             since = f"since {disabled.at:%Y-%m-%d %H:%M} UTC"
             still_disabled = not key.attributes & {*USES}
@@ -366,7 +366,7 @@ class KeyChange(Service):
             why = f"{since} only"
             problem += f" (disabled {since})"
             if still_disabled:
-                fix = f"wait until {disabled.at + QUARANTINE:%Y-%m-%d %H:%M} UTC, or add --now REASON"
+                fix = f"wait until {disabled.at + QUARANTINE:%Y-%m-%d %H:%M} UTC, or " + waive("--now", "add")
         return replace(
             passed,
             holds=False,

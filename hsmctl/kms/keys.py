@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from hsmctl.aws.errors import KmsStateRefusal
 from hsmctl.aws.key_store import KeyStore
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.polling import Wait, until
@@ -300,7 +300,9 @@ def _unusable(key: KmsKey) -> Precondition:
         problem=f"{key.name} is not disabled",
         holds=key.state in (KmsKeyState.DISABLED, KmsKeyState.PENDING_IMPORT),
         why=f"its state is {key.state}",
-        fix=Command("kms key disable", key.name, cluster=None) + ", so remaining users notice; or add --now REASON",
+        fix=Command("kms key disable", key.name, cluster=None)
+        + ", so remaining users notice; or "
+        + waive("--now", "add"),
         waiver="--now",
         inputs=KmsKeyInputs(kms_key_id=key.arn).stored(),
     )

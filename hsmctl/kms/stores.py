@@ -20,7 +20,7 @@ from hsmctl.access.password_sharing import PasswordSharing
 from hsmctl.access.passwords import FROM_CONTEXT, Passwords, new_password
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
-from hsmctl.base.command import Blank, Command
+from hsmctl.base.command import Blank, Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.secret import Prompt, PromptKind, Secret
@@ -329,7 +329,7 @@ class KeyStores(Service):
             return ()
         what = "no enabled KMS key stops working"
         unused = self.use(KmsKeyReader).none_in(store, what, lambda key: key.state == KmsKeyState.ENABLED)
-        fix = "disable the keys first, or add --allow-outage REASON"
+        fix = "disable the keys first, or " + waive("--allow-outage", "add")
         return (replace(unused, problem="enabled KMS keys would stop working", fix=fix, waiver="--allow-outage"),)
 
     def _can_move(self, store: KeyStore, to: Cluster) -> Iterator[Precondition]:
@@ -347,7 +347,7 @@ class KeyStores(Service):
         if made := next((backup.created for backup in backups), None):
             what = f"no KMS key is newer than {to.source_backup_id} of {instant(made)}"
             complete = self.use(KmsKeyReader).none_in(store, what, lambda key: key.created > made)
-            fix = "restore a newer backup; with --allow-old-backup REASON these keys stop working"
+            fix = "restore a newer backup; " + waive("--allow-old-backup", "with") + " these keys stop working"
             yield replace(
                 complete,
                 problem=f"some KMS keys are newer than {to.source_backup_id}",

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass, replace
+from itertools import pairwise
 
-from hsmctl.base.command import OptionAdvice, joined, parts_of
+from hsmctl.base.command import Advice, OptionAdvice, joined, parts_of
 from hsmctl.change.rules.plan import Plan, Precondition
 
 CLIENTS_BOX = "Update the client hosts"
-_COMMAND_START = re.compile(r"\b(?:hsmctl|aws|sudo) | --")
 _WAIVED_TO = {
     "--now": "skip the wait",
     "--allow-degraded": "allow a degraded HSM",
@@ -44,9 +43,6 @@ class PlanWording:
     def check(self, check: Precondition) -> Precondition:
         """Return the check, reworded."""
         fix = _with_fields(check.fix)
-        if check.waiver:
-            fix = fix.replace(f"with {check.waiver} REASON", "with a waiver")
-            fix = re.sub(f"(add )?{re.escape(check.waiver)} REASON", "waive it with a reason", fix)
         what = self.named(check.what)
         problem = self.named(check.problem)
         return replace(check, what=what, problem=problem, why=self.named(check.why), fix=fix)
@@ -55,12 +51,18 @@ class PlanWording:
         """Put the cluster's name in the place of its id; not in commands and paths, which need the id."""
         if not (self.cluster_id and self.cluster_name):
             return text
-        sentence = _COMMAND_START.split(text, maxsplit=1)[0]
-        rest = text.removeprefix(sentence)
-        if sentence.startswith(self.cluster_id):  # a name must not get a capital letter
-            sentence = f"cluster {sentence}"
-        as_a_word = rf"(?<!\S){re.escape(self.cluster_id)}(?=[.,:;]?(\s|$))"
-        return re.sub(as_a_word, lambda _: self.cluster_name, sentence) + rest
+        if text.startswith(self.cluster_id):  # a name must not get a capital letter
+            text = "cluster " + text
+        return joined("", map(self._named_part, parts_of(text)))
+
+    def _named_part(self, part: str) -> str:
+        if isinstance(part, Advice):
+            return part
+        words = part.split(" ")
+        for index, (previous, word) in enumerate(pairwise(("", *words))):
+            if word.rstrip(".,:;") == self.cluster_id and not previous.startswith("--"):
+                words[index] = word.replace(self.cluster_id, self.cluster_name)
+        return " ".join(words)
 
 
 def _with_fields(text: str) -> str:

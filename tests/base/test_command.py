@@ -1,13 +1,18 @@
 """A suggested command is data: it keeps its values through a shell, and gets its context once."""
 
 import ast
+import json
 import subprocess
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from support.command_run import hsmctl as run_hsmctl
 from support.suggested_commands import output_faults, parse_words, parsed, syntax_faults
+from support.world import CLUSTER, HSMS, World
 
 import hsmctl
+from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import (
     CLUSTER_AS_ARGUMENT,
     SAME_CLUSTER,
@@ -18,10 +23,12 @@ from hsmctl.base.command import (
     commands_in,
     for_cluster,
     in_context,
+    waive,
 )
 from hsmctl.base.fix import NO_FIX, Fix
-from hsmctl.base.stored_commands import stored_commands
+from hsmctl.base.stored_commands import restore_advice, store_advice, stored_commands
 
+OTHER = "cluster-zzzzzzzzzzz"
 PROD = ShellContext(
     options={"--context": "prod"},
     aws_options={"--region": "eu-west-1", "--profile": "ops"},
@@ -102,15 +109,73 @@ def test_a_stored_command_gets_the_context_of_its_reader(stored, written):
     ],
 )
 def test_the_shared_check_finds_a_missing_context_or_cluster(command, fault):
-    [reported] = output_faults(["-c", "prod", "status"], f"next: {command}", [command], cluster_count=2)
+    [reported] = output_faults(["-c", "prod", "status"], f"next: {command}", [command], two_clusters())
     assert fault in reported
+
+
+def two_clusters():
+    lab = World().plane.held[CLUSTER]
+    return lab, replace(lab, cluster_id=OTHER, hsms=(), tags={"Name": "billing"})
+
+
+@pytest.mark.parametrize(
+    ("typed", "above", "arguments", "is_right"),
+    [
+        ([], "× lab: no HSM\n× billing: no HSM", (), True),
+        ([], "× billing: no HSM\n× lab: no HSM", (), False),
+        ([], f"× {HSMS[0]} failed", (), False),
+        (["lab"], "× no HSM", (), False),
+        (["billing"], "× no HSM", (), True),
+        ([], "× billing: failed", (HSMS[0],), False),
+    ],
+)
+def test_the_shared_check_finds_a_command_for_another_cluster(typed, above, arguments, is_right):
+    command = Command("hsm remove" if arguments else "hsm add", *arguments, cluster=OTHER, context=PROD)
+    faults = output_faults(["-c", "prod", "status", *typed], f"{above}\n  next: {command}", [command], two_clusters())
+    assert (not faults) is is_right
+
+
+def test_a_stored_sentence_keeps_its_commands():
+    hold = Command("sync hold set", cluster=SAME_CLUSTER, options={"--reason": Blank("TEXT")})
+    text = "run " + hold + ", then " + AwsCommand("ec2 describe-vpcs") + ", or " + waive("--now")
+    stored = json.loads(json.dumps(store_advice({"steps": [{"says": text}]}), sort_keys=True))
+    assert stored["steps"] == [{"says": text}]
+    read = restore_advice(stored, "c")["steps"][0]["says"]
+    assert in_context(read, PROD) == in_context(for_cluster(text, "c"), PROD)
+    assert commands_in(read)[0].known_words == ["c"]
+
+
+@pytest.mark.parametrize("advice", [None, 1, [1], [[{"new": 1}]], [[1, 2]], [["another text"]]])
+def test_damaged_parts_leave_the_stored_text(advice):
+    assert restore_advice({"says": "text", "advice": advice})["says"] == "text"
+
+
+@pytest.mark.parametrize(
+    ("verb", "names", "is_complete", "word"),
+    [
+        ("sync check", ("orders", "billing"), True, "orders"),
+        ("sync check", ("orders", "billing"), False, CLUSTER),
+        ("sync check", ("orders", "orders"), True, CLUSTER),
+        ("sync check", (OTHER, "billing"), True, CLUSTER),
+        ("cluster delete", ("orders", "billing"), True, CLUSTER),
+    ],
+)
+def test_only_a_harmless_command_has_a_unique_name_for_the_id(verb, names, is_complete, word):
+    known = ClusterNames(dict(zip((CLUSTER, OTHER), names, strict=True)), is_complete)
+    assert Command(verb, cluster=CLUSTER, context=ShellContext(cluster_names=known)) == f"hsmctl {verb} {word}"
+
+
+def test_a_context_from_the_environment_is_printed():
+    ran = run_hsmctl(World(), "sync", "hold", "set", CLUSTER, "--reason", "r", environ={"HSMCTL_CONTEXT": "prod"})
+    assert "--reason TEXT --context prod" in ran.out
 
 
 def test_the_shared_check_finds_what_the_command_tree_refuses():
     Command("hsm buy", cluster="a")
     Command("operation list", cluster="a")
     Command("operation resume", cluster=None, context=PROD)
-    assert len(syntax_faults()) == 3
+    Command("key show", "'a b'", cluster="a")
+    assert len(syntax_faults()) == 4
 
 
 def _word(node):

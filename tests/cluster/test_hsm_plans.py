@@ -103,9 +103,9 @@ class Trip:
 
 TRIPS = (
     Trip(store_linked, SafetyCheck.KEY_STORE, "orders is linked", "keep 2", world.three_hsms, HSMS[:2], waivers=TOLD),
-    Trip(stores_denied, SafetyCheck.KEY_STORE, "unknown: kms:Desc", "iam policy"),
+    Trip(stores_denied, SafetyCheck.KEY_STORE, "kms:Desc", "iam policy"),
     Trip(held, SafetyCheck.HOLD, "key lost", "hold release"),
-    Trip(hold_unreadable, SafetyCheck.HOLD, "unknown: the hold", "hold release"),
+    Trip(hold_unreadable, SafetyCheck.HOLD, "the hold", "hold release"),
     Trip(unequal, SafetyCheck.COUNTS, f"{HSMS[1]} 4", "sync check"),
     Trip(joining, SafetyCheck.SETTLED, "create_in_progress", "hsm wait"),
     Trip(

@@ -10,7 +10,7 @@ from hsmctl.screens.widgets.plan_text import step_lines
 from support.screens.stage import staged
 from support.world import CLUSTER, World
 
-from hsmctl.base.command import OptionAdvice
+from hsmctl.base.command import Command, OptionAdvice, waive
 from hsmctl.change.rules.plan import Effect, Precondition, Step
 
 WORDING = PlanWording(CLUSTER, "orders")
@@ -21,19 +21,20 @@ WORDING = PlanWording(CLUSTER, "orders")
     [
         ("add 1 HSM to ID", "add 1 HSM to orders"),
         ("ID is ACTIVE", "cluster orders is ACTIVE"),
-        ("hold ID, then run: hsmctl sync check ID", "hold orders, then run: hsmctl sync check ID"),
         ("configure-cli --cluster-id ID", "configure-cli --cluster-id ID"),
         ("write ID.crt to /etc/ID", "write ID.crt to /etc/ID"),
     ],
 )
 def test_a_cluster_has_its_name_except_in_commands_and_paths(text, shown):
     assert WORDING.named(text.replace("ID", CLUSTER)) == shown.replace("ID", CLUSTER)
+    check = Command("sync check", cluster=CLUSTER)
+    assert WORDING.named(f"hold {CLUSTER}, then run: " + check) == f"hold orders, then run: {check}"
 
 
 @pytest.mark.parametrize(
     ("fix", "waiver", "shown"),
     [
-        ("add --now REASON, or wait", "--now", "waive it with a reason, or wait"),
+        (waive("--now", "add") + ", or wait", "--now", "waive it with a reason, or wait"),
         ("hsmctl cluster scale c --allow-outage REASON", "", "hsmctl cluster scale c --allow-outage REASON"),
         (
             OptionAdvice("choose another --label", in_window="choose another label in the form"),

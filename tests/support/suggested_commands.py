@@ -1,8 +1,8 @@
 """The check of every command that hsmctl suggests in any test.
 
 The real command tree parses each command that is made. In the output of a run, each must also choose the context of
-that run and, where there are several clusters, one of them; a command that has become plain text on its way can do
-neither, and fails too.
+that run, and the cluster that it is about: that of its HSM, and that of the text under which it stands, or else the
+typed one. A command that has become plain text on its way can do neither, and fails too.
 """
 
 import atexit
@@ -18,6 +18,7 @@ import click
 
 import hsmctl.app.root
 from hsmctl.app.root import NOUNS, root
+from hsmctl.aws.cluster import is_id
 from hsmctl.base.command import Blank, Command
 from hsmctl.cli.output import Output
 
@@ -67,7 +68,8 @@ def watch_suggestions():
         faults = []
         if printed and threading.current_thread() is threading.main_thread():
             output = "\n".join(line for _, line in printed)
-            faults = output_faults(arguments, output, made, _listed_clusters(printed[0][0]))
+            out = printed[0][0]
+            faults = output_faults(arguments, output, made, _listed_clusters(out), out.environ.get("HSMCTL_CONTEXT"))
         if os.getpid() != own_process:
             faults += syntax_faults()
         for fault in faults:
@@ -79,6 +81,7 @@ def watch_suggestions():
         log.seek(0)
         faults = log.read().decode().splitlines()
         log.truncate(0)
+        log.seek(0)
         return sorted({*faults, *syntax_faults()})
 
     own_process = os.getpid()
@@ -90,11 +93,11 @@ def watch_suggestions():
 
 
 def _listed_clusters(out):
-    """How many clusters the run has seen."""
+    """The clusters that the run has seen."""
     connection = vars(out.shell_context.__self__).get("connection")
     if connection is None or "account" not in vars(connection):
-        return 0
-    return len(connection.account.listed_so_far() or ())
+        return ()
+    return connection.account.listed_so_far() or ()
 
 
 def parse_words(words):
@@ -149,12 +152,17 @@ def _syntax_fault(command):
                 parameter.type.convert(value, parameter, line.context)
     except click.ClickException as error:
         return error.format_message()
-    if command.cluster and command.cluster not in (line.values.get("cluster"), *line.values.get("clusters", ())):
+    if any(re.fullmatch(r"\$?'.*'", word) and len(word) > 2 for word in command.words):
+        return "a word was quoted before it was given to Command"
+    names = {command.cluster}
+    if command.context and command.cluster:
+        names.add(command.context.cluster_names.argument(command.cluster))
+    if command.cluster and names.isdisjoint(_cluster_words(line.values)):
         return "it does not choose its cluster"
     return ""
 
 
-def output_faults(arguments, output, commands, cluster_count):
+def output_faults(arguments, output, commands, clusters, context_variable=None):
     """What is wrong with the commands in the output of a run, during which `commands` were made."""
     starts = [match.end() for match in _PRINTED.finditer(output)]
     if not starts or "Usage:" in output or _PRINTS_DOCUMENTS & set(arguments):
@@ -163,6 +171,8 @@ def output_faults(arguments, output, commands, cluster_count):
         typed = parse_words(arguments).values
     except click.ClickException:
         return []
+    if context_variable and not typed.keys() & {"lab", "context"}:
+        typed |= {"lab": True} if context_variable == "lab" else {"context": context_variable}
     written = sorted({command for command in commands if command.context is not None}, key=len, reverse=True)
     faults = []
     for start in starts:
@@ -170,8 +180,14 @@ def output_faults(arguments, output, commands, cluster_count):
         command = next((command for command in written if text.startswith(_unescaped_start(command))), None)
         if command is None and "--help" not in text:
             faults.append(f"{text}: it is plain text, so it gets no context; see base/command.py")
-        elif command and (fault := _syntax_fault(command) or _choice_fault(command, typed, cluster_count)):
-            faults.append(f"{command}: {fault}")
+        elif command:
+            fault = (
+                _syntax_fault(command)
+                or _choice_fault(command, typed, len(clusters))
+                or _subject_fault(command, typed, clusters, _text_above(output[:start]))
+            )
+            if fault:
+                faults.append(f"{command}: {fault}")
     return faults
 
 
@@ -190,6 +206,48 @@ def _choice_fault(command, typed, cluster_count):
         return "it names no region"
     takes_cluster = any(parameter.name == "cluster" for parameter in line.verb.params)
     needs_cluster = takes_cluster and not command.verb.startswith(_FINDS_ITS_CLUSTER) and "--on" not in command.options
-    if needs_cluster and "cluster" not in line.values and (cluster_count > 1 or "cluster" in typed):
+    lists_all = command.verb == "hsm list" and command.cluster is None
+    if needs_cluster and not lists_all and "cluster" not in line.values and (cluster_count > 1 or "cluster" in typed):
         return "it names no cluster"
+    return ""
+
+
+def _cluster_words(values):
+    return {values.get("cluster"), *values.get("clusters", ())} - {None}
+
+
+def _text_above(output):
+    """The last line and those that it belongs to, by their indentation, without other commands."""
+    lines = []
+    depth = len(output)
+    for line in reversed(output.split("\n")):
+        indent = len(line) - len(line.lstrip())
+        if indent <= depth:
+            lines.append(line.partition("hsmctl ")[0])
+            depth = indent
+        if depth == 0 and not line.startswith(("hint:", "next:")):
+            break
+    return "\n".join(lines)
+
+
+def _subject_fault(command, typed, clusters, text_above):
+    """Whether it chooses another cluster than the one that it is about."""
+    if not command.cluster or isinstance(command.cluster, Blank):
+        return ""
+    ids_by_name = {cluster.name: cluster.cluster_id for cluster in clusters}
+    chosen = ids_by_name.get(command.cluster, command.cluster)
+    mentioned = set(re.findall(r"cluster-[a-z0-9]{11}\b", text_above))
+    for cluster in clusters:
+        hsm_ids = {hsm.hsm_id for hsm in cluster.hsms}
+        if cluster.cluster_id == chosen and hsm_ids & set(command.arguments):
+            return ""
+        is_named = cluster.name and re.search(rf"(^\W|,) {re.escape(cluster.name)}[:,]", text_above, re.MULTILINE)
+        if is_named or any(hsm_id in text_above for hsm_id in hsm_ids):
+            mentioned.add(cluster.cluster_id)
+    if any(hsm.hsm_id in command.arguments for cluster in clusters for hsm in cluster.hsms):
+        return "its HSM is in another cluster"
+    typed_ids = {ids_by_name.get(word, word) for word in _cluster_words(typed)}
+    subjects = mentioned | typed_ids
+    if subjects and chosen not in subjects and all(map(is_id, (chosen, *subjects))):
+        return f"it is about {', '.join(sorted(subjects))}"
     return ""

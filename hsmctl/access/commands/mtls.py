@@ -10,7 +10,7 @@ import click
 
 from hsmctl.access.commands.quorum import client_option
 from hsmctl.access.mtls import MutualTls
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.evidence import Grade
 from hsmctl.base.marks import Mark
@@ -162,13 +162,14 @@ def _sources(session: Session, cluster_id: str) -> Precondition:
         grade=Grade.INFERRED,
         fix="list the sources ("
         + Command("net exposure", cluster=SAME_CLUSTER)
-        + ") and register them as clients, or add --allow-sources REASON",
+        + ") and register them as clients, or "
+        + waive("--allow-sources", "add"),
         waiver="--allow-sources",
     )
     try:
         sources = reaching(session, cluster_id)
     except HsmctlError as error:
-        return replace(precondition, why=f"unknown: {error}")
+        return replace(precondition, unknown=True, why=str(error))
     return replace(precondition, holds=not sources, why=", ".join(sources))
 
 

@@ -15,6 +15,7 @@ from typing import Any
 from hsmctl.base.errors import Conflict
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
+from hsmctl.base.stored_commands import restore_advice
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Step, plan_from_record
 
 StepResults = Mapping[str, str]
@@ -150,7 +151,7 @@ def operations(records: Iterable[Mapping[str, Any]]) -> tuple[Operation, ...]:
 
 def _begin(operations_by_id: dict[str, Operation], operation_id: str, record: Mapping[str, Any]) -> None:
     try:
-        operation = new_operation(operation_id, plan_from_record(record["plan"]))
+        operation = new_operation(operation_id, plan_from_record(restore_advice(record)["plan"]))
     except (KeyError, TypeError, ValueError, OverflowError):
         return
     moment = _moment(record)
@@ -179,7 +180,7 @@ def _updated(operation: Operation, record: Mapping[str, Any]) -> Operation:
         update = _STEP_UPDATES[kind]
         index = record["number"] - 1
         steps = list(operation.steps)
-        steps[index] = update(steps[index], record)
+        steps[index] = update(steps[index], restore_advice(record, operation.plan.cluster_id))
         return replace(operation, steps=tuple(steps))
     return operation
 

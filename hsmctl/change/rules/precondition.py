@@ -56,7 +56,7 @@ class Precondition:
             Conflict: it is not met; the error says why and how to fix it.
         """
         if not self.met:
-            raise Conflict(self.refusal, self.why.removeprefix("unknown: "), self.fix)
+            raise Conflict(self.refusal, self.why, self.fix)
 
     def waived_by(self, reason: str) -> Precondition:
         """The precondition, waived if there is a reason; unchanged if it holds or cannot be waived."""

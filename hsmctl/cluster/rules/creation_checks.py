@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from hsmctl.base.command import AwsCommand, OptionAdvice
+from hsmctl.base.command import AwsCommand, OptionAdvice, waive
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.plan import Precondition
@@ -148,6 +148,7 @@ def zones_check(subnets: Sequence[ClusterSubnet]) -> Precondition:
         holds=len(zones) >= 2,
         why=", ".join(zones),
         fix=OptionAdvice("add a --subnet", in_window="in the form, add a subnet")
-        + " in another AZ (subnets cannot be added later), or --allow-single-az REASON",
+        + " in another AZ (subnets cannot be added later), or "
+        + waive("--allow-single-az"),
         waiver="--allow-single-az",
     )

@@ -15,7 +15,7 @@ from itertools import product
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, HsmState
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Samples
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
 from hsmctl.base.evidence import Failed, Grade, Outcome
 from hsmctl.base.setting_repairs import customer_ca_hint
 from hsmctl.base.text_format import counted
@@ -144,7 +144,7 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
         holds=count >= 2 or not takes_active,
         inputs=leaving.inputs,
         why=f"currently {len(cluster.active_hsms)}",
-        fix="add an HSM first (" + Command("hsm add", cluster=cluster.cluster_id) + "), or --allow-outage REASON",
+        fix="add an HSM first (" + Command("hsm add", cluster=cluster.cluster_id) + "), or " + waive("--allow-outage"),
         waiver="--allow-outage",
     )
 
@@ -165,7 +165,8 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
         why=f"currently {zones_before}",
         fix="add an HSM in another AZ first ("
         + Command("hsm add", cluster=cluster.cluster_id)
-        + "), or --allow-single-az REASON",
+        + "), or "
+        + waive("--allow-single-az"),
         waiver="--allow-single-az",
     )
 
@@ -179,7 +180,8 @@ def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: dat
         holds=False,
         fix="wait for the next daily backup ("
         + Command("backup list", cluster=cluster.cluster_id)
-        + "), or --allow-old-backup REASON",
+        + "), or "
+        + waive("--allow-old-backup"),
         waiver="--allow-old-backup",
     )
     if isinstance(backups, Failed):
@@ -201,7 +203,7 @@ def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondi
         what="a READY backup of the cluster exists",
         problem="the cluster has no READY backup",
         holds=False,
-        fix="--allow-no-backup REASON, if you accept losing its keys permanently",
+        fix=waive("--allow-no-backup") + ", if you accept losing its keys permanently",
         waiver="--allow-no-backup",
     )
     if isinstance(backups, Failed):
@@ -238,7 +240,7 @@ def healthy(cluster: Cluster, leaving: Removal, unhealthy: Outcome[frozenset[str
         problem="an HSM is degraded or unhealthy",
         holds=not findings,
         inputs=leaving.inputs,
-        fix="wait until CloudHSM has replaced it, or --allow-degraded REASON",
+        fix="wait until CloudHSM has replaced it, or " + waive("--allow-degraded"),
         waiver="--allow-degraded",
     )
     if isinstance(unhealthy, Failed):
@@ -283,7 +285,7 @@ def existing_hsms(cluster: Cluster, zone: str | None = None) -> tuple[Hsm, ...]:
 
 def unreadable(base: Precondition, failed: Failed) -> Precondition:
     """The check with the result unknown, because its data could not be read."""
-    return replace(base, holds=False, unknown=True, why=f"unknown: {failed.error}")
+    return replace(base, holds=False, unknown=True, why=str(failed.error))
 
 
 def equal_counts(
@@ -301,7 +303,8 @@ def equal_counts(
         grade=Grade.INFERRED,
         fix="wait until CloudHSM has copied the keys ("
         + Command("sync check", cluster=SAME_CLUSTER)
-        + "), or --allow-unequal REASON",
+        + "), or "
+        + waive("--allow-unequal"),
         waiver="--allow-unequal",
     )
     if len(active_ids) < 2:
@@ -317,7 +320,7 @@ def equal_counts(
     if any(gap.size for _, gap in gaps):
         return replace(base, why=counts_text)
     if any(gap.is_doubtful and (can_wait or gap.smallest == 1) for _, gap in gaps):
-        return replace(base, unknown=True, why=f"unknown: CloudWatch has too few counts to compare: {counts_text}")
+        return replace(base, unknown=True, why=f"CloudWatch has too few counts to compare: {counts_text}")
     smallest = max(gap.smallest for _, gap in gaps)
     most_keys = max(last_counts.values())
     if smallest == 1 and min(last_counts.values()) == most_keys:
@@ -372,7 +375,7 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
     remaining = {*remaining_hsms(cluster, leaving.hsm_ids)} or ids_with_keys - leaving.hsm_ids
     if not remaining:
         return replace(base, holds=True, why="no HSM remains")
-    uncounted = replace(base, waiver="--allow-unequal", fix="wait for the metrics, or --allow-unequal REASON")
+    uncounted = replace(base, waiver="--allow-unequal", fix="wait for the metrics, or " + waive("--allow-unequal"))
     if isinstance(samples, Failed):
         return unreadable(uncounted, samples)
     removed = ids_with_keys & leaving.hsm_ids
@@ -393,7 +396,9 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
         fix = (
             "remove another HSM, follow the steps of "
             + Command("sync check", cluster=cluster.cluster_id)
-            + f", or {LAST_COPY_WAIVER} REASON if you accept losing keys"
+            + ", or "
+            + waive(LAST_COPY_WAIVER)
+            + " if you accept losing keys"
         )
         return replace(base, why="; ".join(fuller_hsms), fix=fix, waiver=LAST_COPY_WAIVER)
     if uncounted_ids:
@@ -408,4 +413,4 @@ def _current_counts(samples: Samples, hsm_ids: Collection[str], now: datetime) -
 
 
 def _uncounted(base: Precondition, hsm_ids: Collection[str]) -> Precondition:
-    return replace(base, unknown=True, why=f"unknown: CloudWatch has no key count for {', '.join(sorted(hsm_ids))}")
+    return replace(base, unknown=True, why=f"CloudWatch has no key count for {', '.join(sorted(hsm_ids))}")

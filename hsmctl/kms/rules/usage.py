@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, waive
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Precondition
@@ -96,6 +96,6 @@ def unused(key: KmsKey, use: Outcome[LastUse], now: datetime) -> Precondition:
         holds=not (unknown or recent),
         unknown=unknown,
         why=why,
-        fix=Command("kms key usage", key.name, cluster=None) + "; then wait, or add --allow-recent-use REASON",
+        fix=Command("kms key usage", key.name, cluster=None) + "; then wait, or " + waive("--allow-recent-use", "add"),
         waiver="--allow-recent-use",
     )

@@ -12,7 +12,7 @@ from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Level, Scale
-from hsmctl.base.stored_commands import stored_commands
+from hsmctl.base.stored_commands import restore_advice, stored_commands
 from hsmctl.base.text_format import age, counted
 from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.cluster.rules.past_drills import RECORD
@@ -126,7 +126,7 @@ def drill_results(records: Iterable[Mapping[str, Any]]) -> dict[str, DrillResult
     for record in records:
         if record.get("kind") == RECORD:
             with suppress(KeyError, TypeError, ValueError):
-                found[record["result"]["drill_id"]] = _stored(record["result"])
+                found[record["result"]["drill_id"]] = _stored(restore_advice(record)["result"])
     return found
 
 

@@ -23,6 +23,7 @@ from pathlib import Path
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, explained
 from hsmctl.base.private_files import private_folder
+from hsmctl.base.stored_commands import store_advice
 from hsmctl.base.text_file import MIB
 
 VERSION = 1
@@ -159,7 +160,7 @@ def new_record(kind: str, fields: Mapping[str, object], clock: Clock, **links: o
         TypeError: a field holds a secret, or a type that the journal cannot store.
     """
     stamp = {"v": VERSION, "kind": kind, "at": plain(clock.now()), **_who(), **links}
-    return {**stamp, **{name: plain(value) for name, value in fields.items()}, **stamp}
+    return {**stamp, **store_advice({name: plain(value) for name, value in fields.items()}), **stamp}
 
 
 def operator_name() -> str:

@@ -700,7 +700,7 @@ def regions_of(
             else:
                 look = tuple
                 unfinished = partial(finder.beside_probes, options.seconds)
-            flags = replace(session.flags, region=region or session.flags.region)
+            flags = replace(session.shell_flags, region=region or session.flags.region)
             if context:
                 flags = replace(flags, context=context, lab=False)
             shell_context = shell_context_of(regional.context, flags)

@@ -11,6 +11,10 @@ from dataclasses import replace
 from datetime import timedelta
 
 from hsmctl.change.rules.operation import Operation, OperationState
+from hsmctl.change.rules.plan import Step
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.host.rules.user import KMS_USER
+from hsmctl.kms.rules.actions import KmsAction
 from hsmctl.status.rules.timeline import SAME_EVENT_SPAN, EventSource, Importance, TimelineEvent
 
 _SETUP_SPAN = timedelta(minutes=30)
@@ -125,7 +129,15 @@ def _is_effect(event: TimelineEvent, operation: Operation, records: Sequence[Tim
         return event.who == operation.caller
     if event.what in _KEY_CHANGES:
         return operation.plan.noun == "key"
-    return any(event.subject in step.says.replace("'", " ").split() for step in operation.plan.steps)
+    return any(event.subject == _changed_user(step) for step in operation.plan.steps)
+
+
+def _changed_user(step: Step) -> str | None:
+    if step.action == ClusterAction.ACTIVATE:
+        return "admin"
+    if step.action == KmsAction.SET_KMS_USER:
+        return KMS_USER
+    return step.inputs.get("user") or step.inputs.get("name")
 
 
 def _operation_title(operation: Operation) -> str:

@@ -89,8 +89,9 @@ LIST = list_view(
 SET: View[HoldRow] = View(
     schema="sync.hold.set@1",
     document=HoldRow,
-    lines=lambda row, _: [
-        f"{Mark.ATTENTION.glyph} {row.cluster} is on hold. Deletions are blocked until you release the hold:",
+    lines=lambda row, page: [
+        f"{Mark.ATTENTION.glyph} {page.clusters.short(row.cluster)} is on hold. "
+        "Deletions are blocked until you release the hold:",
         "  " + Command("sync hold release", cluster=row.cluster, options={"--reason": Blank("TEXT")}),
     ],
     names=lambda row: [row.cluster],
@@ -98,7 +99,9 @@ SET: View[HoldRow] = View(
 RELEASED: View[HoldRow] = View(
     schema="sync.hold.release@1",
     document=HoldRow,
-    lines=lambda row, _: [f"{Mark.REPORTED.glyph} {row.cluster}: hold released (set by {row.set_by}: {row.reason})"],
+    lines=lambda row, page: [
+        f"{Mark.REPORTED.glyph} {page.clusters.short(row.cluster)}: hold released (set by {row.set_by}: {row.reason})"
+    ],
     names=lambda row: [row.cluster],
 )
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from urllib.parse import quote
 
-from hsmctl.base.command import SAME_CLUSTER, Command, joined
+from hsmctl.base.command import SAME_CLUSTER, Command, joined, waive
 from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import instant, some
 from hsmctl.change.rules.inputs import Inputs
@@ -192,8 +192,8 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
             base,
             what="the remaining HSMs hold every key",
             unknown=True,
-            why=f"unknown: {risks.failure}",
-            fix="fix what " + check + f" reports, or {UNCHECKED_WAIVER} REASON",
+            why=str(risks.failure),
+            fix="fix what " + check + " reports, or " + waive(UNCHECKED_WAIVER),
             waiver=UNCHECKED_WAIVER,
         )
         return unknown.waived_by(inputs.unchecked_reason)
@@ -210,7 +210,8 @@ def with_earlier_waiver(repeated: Precondition, planned: Precondition) -> Precon
     fix = (
         "resume when "
         + Command("sync check", cluster=SAME_CLUSTER)
-        + f" passes, or abandon the operation and start again with {repeated.waiver} REASON"
+        + " passes, or abandon the operation and start again "
+        + waive(repeated.waiver, "with")
     )
     return replace(repeated, fix=fix)
 
@@ -232,4 +233,4 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
         if risks.obstacle:
             yield "let hsmctl read each HSM (" + risks.obstacle + ")"
         yield "ask AWS Support (" + Command("sync evidence", cluster=cluster_id, options={"--out": "case.json"}) + ")"
-    yield f"{LAST_COPY_WAIVER} REASON if you accept the loss"
+    yield waive(LAST_COPY_WAIVER) + " if you accept the loss"

@@ -12,7 +12,7 @@ from typing import Any
 
 from hsmctl.base.evidence import Grade
 from hsmctl.base.json_encoding import encoded
-from hsmctl.base.stored_commands import stored_commands
+from hsmctl.base.stored_commands import restore_advice, store_advice, stored_commands
 from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.host.rules.user import Trouble
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -33,37 +33,37 @@ _TROUBLES = {trouble.lower(): trouble for trouble in Trouble}
 
 def to_details(finding: CoverageFinding) -> object:
     """The finding as the JSON values that are stored with its problem."""
-    return encoded(
-        {
-            "kind": finding.kind,
-            "name": finding.name,
-            "says": finding.says,
-            "severity": finding.severity,
-            "source": finding.source,
-            "grade": finding.grade,
-            "repair": finding.repair,
-            "headline": finding.headline,
-            "cause": finding.cause,
-            "troubles": finding.troubles,
-            "hsms": finding.hsms,
-            "candidates": finding.candidates,
-            "certainty": finding.certainty,
-            "since": finding.since,
-            "effect": finding.effect,
-            "references": finding.references,
-            "facts": finding.facts,
-            "clues": [_clue_details(clue) for clue in finding.clues],
-            "steps": [_step_details(step) for step in finding.steps],
-            "caution": finding.caution,
-            "listed_by": finding.listed_by,
-            "made_after": finding.made_after,
-            "first_hsms": finding.first_hsms,
-        }
-    )
+    details = {
+        "kind": finding.kind,
+        "name": finding.name,
+        "says": finding.says,
+        "severity": finding.severity,
+        "source": finding.source,
+        "grade": finding.grade,
+        "repair": finding.repair,
+        "headline": finding.headline,
+        "cause": finding.cause,
+        "troubles": finding.troubles,
+        "hsms": finding.hsms,
+        "candidates": finding.candidates,
+        "certainty": finding.certainty,
+        "since": finding.since,
+        "effect": finding.effect,
+        "references": finding.references,
+        "facts": finding.facts,
+        "clues": [_clue_details(clue) for clue in finding.clues],
+        "steps": [_step_details(step) for step in finding.steps],
+        "caution": finding.caution,
+        "listed_by": finding.listed_by,
+        "made_after": finding.made_after,
+        "first_hsms": finding.first_hsms,
+    }
+    return store_advice({name: encoded(value) for name, value in details.items()})
 
 
 def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
     """The finding that was stored; None if the details are no finding. Fields of later versions are ignored."""
+    details = restore_advice(details)
     try:
         return CoverageFinding(
             kind=EvidenceKind(details["kind"]),
