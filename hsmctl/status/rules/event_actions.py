@@ -14,7 +14,6 @@ from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.host.rules.user import KMS_USER
-from hsmctl.kms.rules.actions import KmsAction
 from hsmctl.status.rules.timeline import SAME_EVENT_SPAN, EventSource, Importance, TimelineEvent
 
 _SETUP_SPAN = timedelta(minutes=30)
@@ -129,14 +128,14 @@ def _is_effect(event: TimelineEvent, operation: Operation, records: Sequence[Tim
         return event.who == operation.caller
     if event.what in _KEY_CHANGES:
         return operation.plan.noun == "key"
+    if operation.plan.noun == "kms":
+        return event.subject == KMS_USER
     return any(event.subject == _changed_user(step) for step in operation.plan.steps)
 
 
 def _changed_user(step: Step) -> str | None:
     if step.action == ClusterAction.ACTIVATE:
         return "admin"
-    if step.action == KmsAction.SET_KMS_USER:
-        return KMS_USER
     return step.inputs.get("user") or step.inputs.get("name")
 
 
