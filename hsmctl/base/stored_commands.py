@@ -46,7 +46,7 @@ def restore_advice(record: Mapping[str, Any], cluster: str | None = None) -> Map
         texts = [joined("", map(_read_part, parts)) for parts in record[_FIELD]]
     except (AttributeError, KeyError, TypeError, ValueError):
         return record
-    advice_by_text = {text: for_cluster(text, cluster) for text in texts if isinstance(text, Advice)}
+    advice_by_text: dict[str, str] = {text: for_cluster(text, cluster) for text in texts if isinstance(text, Advice)}
     return {name: _with_advice(value, advice_by_text) for name, value in record.items() if name != _FIELD}
 
 

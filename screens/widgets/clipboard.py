@@ -26,7 +26,7 @@ def copy_text(app: App[Any], text: str, *, shown_as: str = "", title: str = "") 
         app.notify(f"{outcome}: {shown_as or text}", title=title, markup=False)
 
     app.copy_to_clipboard(text)
-    app.run_worker(copy_and_report, description="")
+    app.run_worker(copy_and_report(), description="")
 
 
 def copy_with_program(text: str) -> bool:
