@@ -42,7 +42,8 @@ def pytest_configure(config):
     if not hasattr(config, "workerinput"):
         servers = ExitStack()
         config.add_cleanup(servers.close)
-        servers.enter_context(fork_server.serving(with_moto=bool(config.getoption("numprocesses", None))))
+        starts_many_labs = bool(config.getoption("numprocesses", None)) or config.option.markexpr == "slow"
+        servers.enter_context(fork_server.serving(with_moto=starts_many_labs))
     if python := os.environ.get(fork_server.VARIABLE):
         lab_program._PROGRAM = (python, *lab_program._PROGRAM[1:])
         agent_channel.AGENT = (python, *agent_channel.AGENT[1:])

@@ -2,6 +2,8 @@
 
 import random
 from collections import defaultdict
+from contextlib import ExitStack
+from functools import lru_cache
 
 import pytest
 from support.advice.incident import NO_SINGLE_READING, follow_incident
@@ -28,6 +30,7 @@ BESIDE = {
     NO_SINGLE_READING: "key-missing",
 }
 """Faults that show only during the repair of another."""
+PAIRS = 6
 FIRST_OF_PAIR = ("key-missing", "key-attribute", "user-missing", "user-locked", "user-mfa")
 SECOND_OF_PAIR = ("node-down", "hsm-degraded", "client-stale", "client-ca", "net-acl", "net-group", "metrics-gaps")
 
@@ -37,42 +40,48 @@ def network_of(fault):
     return "peering" if "peering" in networks else str(next(iter(networks)))
 
 
-def follow_all(network, incidents):
-    """Follows each side of a choice; `-s` prints the figures."""
-    endings = defaultdict(list)
-    failures = []
-    most_steps = 0
-    with two_clusters(network) as lab:
-        for faults in incidents:
-            name = "+".join(faults)
-            try:
-                follower = follow_incident(lab, faults)
-                assert not follower.handed_on or HANDED_ON.intersection(faults), follower.transcript
-                if follower.saw_a_choice:
-                    follow_incident(lab, faults, side=0)
-            except AssertionError as failure:
-                failures.append(f"{name}: {failure}")
-                continue
-            most_steps = max(most_steps, len(follower.steps))
-            if follower.handed_on:
-                endings["handed on"].append(name)
-            else:
-                endings["repaired" if follower.steps else "no alarm"].append(name)
-    for ending, names in endings.items():
-        print(f"{len(names)} {ending}: {', '.join(names)}")  # noqa: T201
-    print(f"at most {most_steps} steps")  # noqa: T201
-    return failures
+@pytest.fixture(scope="module")
+def lab_on():
+    """Gives the lab of a network; one runs at a time."""
+    with ExitStack() as running:
+
+        @lru_cache(maxsize=1)
+        def start(network):
+            running.close()
+            return running.enter_context(two_clusters(network))
+
+        yield start
 
 
-@pytest.mark.parametrize("network", sorted(set(map(network_of, KINDS))))
-def test_every_fault(network):
-    faults = [fault for fault in (*KINDS, NO_SINGLE_READING) if network_of(fault) == network]
-    failures = follow_all(network, [[fault, BESIDE[fault]] if fault in BESIDE else [fault] for fault in faults])
-    assert not failures, "\n".join(failures)
+@pytest.fixture(scope="module")
+def steps_by_ending():
+    """`-s` prints the figures."""
+    endings = defaultdict(dict)
+    yield endings
+    for ending, steps in endings.items():
+        print(f"\n{len(steps)} {ending}, in at most {max(steps.values())} steps: {', '.join(steps)}")  # noqa: T201
 
 
-def test_pairs_of_faults(request):
+def follow_each_side(lab, faults):
+    follower = follow_incident(lab, faults)
+    assert not follower.handed_on or HANDED_ON.intersection(faults), follower.transcript
+    if follower.saw_a_choice:
+        follow_incident(lab, faults, side=0)
+    return follower
+
+
+@pytest.mark.parametrize("number", range(PAIRS))
+def test_pairs_of_faults(lab_on, steps_by_ending, request, number):
     pairs = [[first, second] for first in FIRST_OF_PAIR for second in SECOND_OF_PAIR]
-    chosen = random.Random(request.config.getoption("--seed")).sample(pairs, 6)
-    failures = follow_all("peering", chosen)
-    assert not failures, "\n".join(failures)
+    faults = random.Random(request.config.getoption("--seed")).sample(pairs, PAIRS)[number]
+    follower = follow_each_side(lab_on("peering"), faults)
+    steps_by_ending[f"pairs {follower.ending}"]["+".join(faults)] = len(follower.steps)
+
+
+@pytest.mark.parametrize(
+    "fault", sorted([*KINDS, NO_SINGLE_READING], key=lambda fault: (network_of(fault) != "peering", network_of(fault)))
+)
+def test_every_fault(lab_on, steps_by_ending, fault):
+    faults = [fault, BESIDE[fault]] if fault in BESIDE else [fault]
+    follower = follow_each_side(lab_on(network_of(fault)), faults)
+    steps_by_ending[follower.ending][fault] = len(follower.steps)

@@ -58,6 +58,12 @@ class Follower:
     transcript: str = ""
     _taken: Counter[str] = field(default_factory=Counter)
 
+    @property
+    def ending(self) -> str:
+        if self.handed_on:
+            return "handed on"
+        return "repaired" if self.steps else "no alarm"
+
     def follow(self) -> None:
         """Go on until every check passes, or somebody else must act."""
         alarm = self._first_alarm()
