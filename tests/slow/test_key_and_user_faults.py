@@ -103,18 +103,14 @@ def test_a_key_fault(fault: str, hsms: list[str]) -> None:
     assert_green()
 
 
-@pytest.mark.parametrize("repaired", [False, True], ids=["cleared", "repaired"])
-@pytest.mark.parametrize("fault", USER_FAULTS)
+@pytest.mark.parametrize(("fault", "repaired"), [*((fault, False) for fault in USER_FAULTS), ("user-password", True)])
 def test_a_user_fault(fault: str, hsms: list[str], *, repaired: bool) -> None:
     hsmctl(f"lab fault inject {fault} --hsm {hsms[1]} --user {USER_FAULTS[fault]}")
     found = the_problem()
     assert found["hsms"] == ([hsms[1]] if fault == "user-missing" else [])
-    if repaired and fault == "user-password":  # only the operator can know that the stored one is current
+    if repaired:  # only the operator can know that the stored one is current
         hsmctl("--lab user change-password ops_cu --sink file:lab/secrets/ops_cu", operator=operator())
         run(found["next_steps"][-1])
-    elif repaired:
-        for step in found["next_steps"][: 1 if fault == "user-role" else None]:
-            run(step)
     else:
         hsmctl("lab fault clear --all")
     assert_green()

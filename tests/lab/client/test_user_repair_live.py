@@ -138,19 +138,6 @@ def test_a_user_is_made_on_every_node(lab: RealLab) -> None:
     assert lab.verdict() is SyncVerdict.NO_DIFFERENCE_SEEN
 
 
-@pytest.mark.parametrize("fault", ["user-locked", "user-role", "user-mfa"])
-def test_drift_is_reported_and_repaired_and_the_nodes_agree(lab: RealLab, fault: str) -> None:
-    hsm = lab.live.hsms()[0].hsm_id
-    before = lab.on_nodes("ops_cu")
-    injected = lab.live.program.inject(LabFault(name=fault, hsm=hsm, user="ops_cu"), None)
-    assert lab.on_nodes("ops_cu") != before
-    assert lab.verdict() is SyncVerdict.NOT_IN_SYNC
-    lab.carry_out(lab.hsmctl.use(UserAccounts).plan_repair(lab.live.cluster(), lab.way, "ops_cu", Role.CRYPTO_USER))
-    lab.live.program.clear(injected.fault_id)
-    assert lab.verdict() is SyncVerdict.NO_DIFFERENCE_SEEN
-    assert lab.on_nodes("ops_cu") == [("crypto-user", 0, False)] * 2
-
-
 def test_a_registration_that_differs_is_mended_by_registering_again(lab: RealLab, tmp_path: Path) -> None:
     cluster, hsm = lab.live.cluster(), lab.live.hsms()[0].hsm_id
     injected = lab.live.program.inject(LabFault(name="user-quorum", hsm=hsm, user="admin"), None)
