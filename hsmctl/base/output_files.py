@@ -79,14 +79,14 @@ def protecting(inputs: Iterable[Path], environ: Mapping[str, str]) -> Iterator[N
         _RUNNING.reset(token)
 
 
-def check_outputs(*outputs: tuple[Path, FileKind], inputs: Iterable[Path] = ()) -> None:
-    """Refuse the outputs of a command, with the files beside them; `inputs` are those that no parameter names.
+def check_outputs(*outputs: tuple[Path, FileKind]) -> None:
+    """Refuse the outputs of a command, with the files beside them.
 
     Raises:
         HsmctlError: the `refusal` or the `failure` of the kind.
         UsageError: a folder or a device stands in place of an earlier output.
     """
-    read = (*_RUNNING.get()[0], *inputs)
+    read = _RUNNING.get()[0]
     earlier = list[Path]()
     for main, kind in outputs:
         if _is_stream(main, kind):

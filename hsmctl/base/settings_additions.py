@@ -13,6 +13,7 @@ from typing import Any
 
 from hsmctl.base.errors import Conflict, explained
 from hsmctl.base.private_files import private_folder, write_atomically
+from hsmctl.base.settings_hints import toml_key
 from hsmctl.base.text_file import encoding_of
 
 
@@ -25,7 +26,7 @@ def add_settings(path: Path, name: str, settings: Mapping[str, Any]) -> None:
     text = _text(path)
     expected = tomllib.loads(text)
     expected.setdefault("context", {}).setdefault(name, {}).update(settings)
-    head = re.compile(rf"^[ \t]*\[context\.{re.escape(_key(name))}\][^\n]*(\n|\Z)", re.MULTILINE)
+    head = re.compile(rf"^[ \t]*\[context\.{re.escape(toml_key(name))}\][^\n]*(\n|\Z)", re.MULTILINE)
     changed = head.sub(lambda line: line[0].removesuffix("\n") + "\n" + _lines(settings, text), text, count=1)
     _save(path, changed, expected)
 
@@ -41,7 +42,7 @@ def add_context(path: Path, name: str, settings: Mapping[str, Any], *, like: str
     contexts = expected.setdefault("context", {})
     contexts[name] = {**contexts.get(like, {}), **settings}
     end = _line_end(text)
-    _save(path, f"{text}{end}[context.{_key(name)}]{end}{_lines(contexts[name], text)}", expected)
+    _save(path, f"{text}{end}[context.{toml_key(name)}]{end}{_lines(contexts[name], text)}", expected)
 
 
 def add_client(path: Path, name: str, entry: Mapping[str, Any]) -> None:
@@ -56,8 +57,8 @@ def add_client(path: Path, name: str, entry: Mapping[str, Any]) -> None:
         raise Conflict(str(path), f"it has no context {name}", "hsmctl config init")
     clients = expected["context"][name].setdefault("clients", [])
     end = _line_end(text)
-    changed = f"{text}{end}[[context.{_key(name)}.clients]]{end}{_lines(entry, text)}"
-    head = re.search(rf"^[ \t]*\[context\.{re.escape(_key(name))}\]", text, re.MULTILINE)
+    changed = f"{text}{end}[[context.{toml_key(name)}.clients]]{end}{_lines(entry, text)}"
+    head = re.search(rf"^[ \t]*\[context\.{re.escape(toml_key(name))}\]", text, re.MULTILINE)
     one_line = f"clients = {_value(clients)}"  # as `add_settings` writes it
     clients.append(dict(entry))
     if head and one_line in text[head.end() :].partition("\n[")[0]:
@@ -75,27 +76,25 @@ def add_cluster_table(path: Path, name: str, cluster: str, settings: Mapping[str
     expected = tomllib.loads(text)
     expected.setdefault("context", {}).setdefault(name, {}).setdefault("cluster", {})[cluster] = dict(settings)
     end = _line_end(text)
-    _save(path, f"{text}{end}[context.{_key(name)}.cluster.{_key(cluster)}]{end}{_lines(settings, text)}", expected)
+    _save(
+        path,
+        f"{text}{end}[context.{toml_key(name)}.cluster.{toml_key(cluster)}]{end}{_lines(settings, text)}",
+        expected,
+    )
 
 
 def _lines(settings: Mapping[str, Any], text: str) -> str:
-    return "".join(f"{_key(key)} = {_value(value)}{_line_end(text)}" for key, value in settings.items())
+    return "".join(f"{toml_key(key)} = {_value(value)}{_line_end(text)}" for key, value in settings.items())
 
 
 def _line_end(text: str) -> str:
     return "\r\n" if "\r\n" in text else "\n"
 
 
-def _key(name: str) -> str:
-    if re.fullmatch(r"[\w-]+", name, re.ASCII):
-        return name
-    return json.dumps(name, ensure_ascii=False)
-
-
 def _value(value: object) -> str:
     """A value as TOML on one line."""
     if isinstance(value, dict):
-        return "{ " + ", ".join(f"{_key(key)} = {_value(inner)}" for key, inner in value.items()) + " }"
+        return "{ " + ", ".join(f"{toml_key(key)} = {_value(inner)}" for key, inner in value.items()) + " }"
     if isinstance(value, list):
         return "[" + ", ".join(map(_value, value)) + "]"
     if isinstance(value, date):

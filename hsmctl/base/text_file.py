@@ -33,14 +33,14 @@ LARGEST_DOCUMENT = 64 * MIB
 """Limit of files that hsmctl writes for later, such as snapshots and baselines."""
 
 
-def read_text(path: Path, largest: int = LARGEST, *, strict: bool = True) -> str:
+def read_text(path: Path, largest: int = LARGEST) -> str:
     """The text of a file, as `decoded` returns it.
 
     Raises:
         OSError: the file cannot be read.
         UsageError: it is larger than the limit, or its encoding is not UTF-8 or UTF-16.
     """
-    return decoded(read_bytes(path, largest), str(path), strict=strict)
+    return decoded(read_bytes(path, largest), str(path))
 
 
 def read_bytes(path: Path, largest: int = LARGEST) -> bytes:

@@ -95,7 +95,6 @@ def list_view(
     name: Callable[[T], str],
     *,
     nothing: str = "",
-    check: Callable[[tuple[T, ...]], Check] | None = None,
 ) -> View[tuple[T, ...]]:
     """The view of a list of rows: a table, one row a line for `-o jsonl`, and each row's `name` for `-o name`."""
     return View(
@@ -105,5 +104,4 @@ def list_view(
         names=lambda rows: list(map(name, rows)),
         items=lambda rows: rows,
         nothing=nothing,
-        check=check,
     )

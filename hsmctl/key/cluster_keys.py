@@ -66,7 +66,7 @@ class ClusterKeys(Service):
         """The report of each key; None if cloudhsm-cli lists none for it, or several."""
         with self.session(replica, seconds) as (_console, session):
             reports = reports_for(session, keys)
-        return [_only_match(key, reports) for key in keys]
+        return [only_match(key, reports) for key in keys]
 
     def explain_quorum(self, replicas: Sequence[Replica], name: KeyName, error: DeviceError, seconds: float) -> None:
         """Raise a refusal of the library again with its likely cause, if the named key has a quorum."""
@@ -131,7 +131,8 @@ def matching(key: Key, reports: Reports) -> Sequence[ReportedKey]:
     return candidates
 
 
-def _only_match(key: Key, reports: Reports) -> ReportedKey | None:
+def only_match(key: Key, reports: Reports) -> ReportedKey | None:
+    """The report about a key; None if there is none, or several."""
     candidates = matching(key, reports)
     if len(candidates) == 1:
         return candidates[0]

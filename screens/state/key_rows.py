@@ -23,7 +23,7 @@ from hsmctl.base.text_format import counted
 from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, UNKNOWN
-from hsmctl.key.cluster_keys import ClusterKeys, matching
+from hsmctl.key.cluster_keys import ClusterKeys, only_match
 from hsmctl.key.keys import Keys, Listing
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.rules.key_age import KeyOrigins, ages_of
@@ -243,7 +243,7 @@ def key_rows(
                 return sync_by_cells[row.cells]
         if key.identity.object_class in _NO_KEYS and (evidence or check.through_host):
             return _NOT_LISTED
-        checked_report = _only_report(key, checked_reports)
+        checked_report = only_match(key, checked_reports)
         if evidence and checked_report:
             return _of_report(checked_report) or _of_coverage(checked_report, evidence)
         if report:
@@ -252,7 +252,7 @@ def key_rows(
 
     def row_of(group: KeyGroup) -> KeyRow:
         halves = group.key, *group.public
-        half_reports = [_only_report(half, reports or checked_reports) for half in halves]
+        half_reports = [only_match(half, reports or checked_reports) for half in halves]
         sync = min(map(sync_of, halves, half_reports), key=lambda half_sync: rank(half_sync.mark))
         broken = [violation for half in halves for violation in violations.get((half.identity, half.material), ())]
         broken.sort(key=lambda violation: rank(lint_mark(violation)))
@@ -266,14 +266,6 @@ def key_rows(
     kinds = Counter(row.kind for row in rows)
     left_out = sum(row.sync is _NOT_LISTED for row in rows)
     return KeyRows(rows, marks, kinds, sum(row.sync.differs for row in rows), left_out)
-
-
-def _only_report(key: Key, reports: Reports) -> ReportedKey | None:
-    """Return the report of a key, unless none or several match it."""
-    matches = matching(key, reports)
-    if len(matches) == 1:
-        return matches[0]
-    return None
 
 
 def _order(row: KeyRow) -> tuple[bool, int, bytes, str, bytes]:

@@ -112,8 +112,8 @@ def test_several_answers_in_a_stream_are_told_apart() -> None:
     "text", ['{"error_code":0,"data":"Logout successful"}', '{"data":{"message":"x"},"error_code":0}']
 )
 def test_an_answer_may_be_a_sentence_or_carry_one(text: str) -> None:
-    assert data(text).says in ("Logout successful", "x")
-    assert data('{"error_code": 0}').says == ""
+    assert data(text).data in ("Logout successful", {"message": "x"})
+    assert not data('{"error_code": 0}').data
 
 
 @pytest.mark.parametrize(
@@ -181,7 +181,7 @@ def test_a_token_file_has_two_names(member: str) -> None:
 def test_pages_of_keys_end_and_count_a_key_once() -> None:
     pages = KeyPages()
     assert pages.take(data(KEYS)) == "1"
-    assert not pages.complete
+    assert len(pages.entries) < pages.total
     assert pages.take(data(KEYS)) is None  # the same page again ends the list
     assert list(pages.entries) == ["0x00000000001a2b3c"]
 

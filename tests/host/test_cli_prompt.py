@@ -37,7 +37,7 @@ def test_a_password_is_sent_after_its_question_only(size: int, noise: str) -> No
     texts = ["Enter password:", "\r\nConfirm password:", f'\r\n{{"error_code":0,"data":"ok"}}\r\n{PROMPT}']
     terminal = ScriptedTerminal([f"{noise.replace('>', '')}\n{texts[0]}", *texts[1:]], size)
     dialog = CliDialog(terminal, SystemClock(), 5)
-    assert dialog.ask("user create --username a --role admin", {PASSWORD: Secret("planted")}).says == "ok"
+    assert dialog.ask("user create --username a --role admin", {PASSWORD: Secret("planted")}).data == "ok"
     assert terminal.sent[1:] == [b"planted\n"] * 2
 
 
@@ -83,4 +83,5 @@ def test_log_lines_and_panics_disturb_nothing(message: str, size: int) -> None:
 
 def test_a_label_may_look_like_a_log_line() -> None:
     text = json.dumps({"error_code": 0, "data": {"message": f"> {LOG}"}}, indent=2)
-    assert CliDialog(ScriptedTerminal([f"{text}\n{PROMPT}"], 9), SystemClock(), 5).ask("key list").says == f"> {LOG}"
+    answer = CliDialog(ScriptedTerminal([f"{text}\n{PROMPT}"], 9), SystemClock(), 5).ask("key list")
+    assert answer.data == {"message": f"> {LOG}"}

@@ -58,7 +58,7 @@ def test_a_path_is_blocked_exactly_at_the_blocking_hop(name: str) -> None:
         for path in (pair.forward, pair.reply):
             either = (path.direction, Direction.BOTH)
             blocked = any(found.blocks and found.direction in either for found in pair.findings)
-            assert (path.broken is not None) == blocked
+            assert any(hop.verdict == "blocked" for hop in path.hops) == blocked
             assert path.hops[0].id == (pair.client if path.direction is Direction.FORWARD else pair.hsm)
             assert path.hops[-1].id == (pair.hsm if path.direction is Direction.FORWARD else pair.client)
 

@@ -81,7 +81,8 @@ def test_one_refused_address_of_a_nat_gateway_degrades_the_path() -> None:
     document = behind_nat(addresses=("10.1.9.9", "10.1.9.10"))
     admit_only(document, "10.1.9.9/32")
     pair = ask(document)
-    assert (pair.verdict, pair.forward.broken) == ("degraded", None)
+    assert pair.verdict == "degraded"
+    assert "blocked" not in [hop.verdict for hop in pair.forward.hops]
     run_fixes(document)
     assert ask(document).verdict == "reachable"
 

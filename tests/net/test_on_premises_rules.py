@@ -239,7 +239,7 @@ def test_without_a_reply_path_the_better_gateway_is_used() -> None:
     document["snapshot"]["TransitGatewayAttachments"].insert(0, attachment)
     pair = ask(document)
     assert deciding(pair) == {FindingCode.RT_NO_ROUTE}
-    assert pair.forward.broken is None
+    assert "blocked" not in [hop.verdict for hop in pair.forward.hops]
 
 
 def test_a_vpn_of_another_account_is_unknown() -> None:

@@ -280,8 +280,8 @@ def test_an_unconnected_on_premises_network_has_no_candidate_path() -> None:
     document["snapshot"]["VpnGateways"] = []
     pair = ask(document)
     assert deciding(pair) == {FindingCode.NO_CANDIDATE_PATH, FindingCode.RT_NO_ROUTE}
-    assert pair.forward.broken is not None
-    assert pair.reply.broken is not None
+    assert "blocked" in [hop.verdict for hop in pair.forward.hops]
+    assert "blocked" in [hop.verdict for hop in pair.reply.hops]
 
 
 def test_a_static_route_back_to_the_sender_is_a_loop() -> None:

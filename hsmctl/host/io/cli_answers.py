@@ -62,13 +62,6 @@ class CliAnswer:
         """The members of an object; empty if the answer is a text or nothing."""
         return self.data if isinstance(self.data, dict) else {}
 
-    @property
-    def says(self) -> str:
-        """The text of the answer, or its member `message`."""
-        if isinstance(self.data, str):
-            return self.data
-        return _text(self.members, "message")
-
 
 def answer(what: str, stdout: str, stderr: str = "") -> CliAnswer:
     """Parse the answer of a command; `what` names the command in errors.
@@ -301,11 +294,6 @@ class KeyPages:
         if token not in (None, "") and new_keys:
             return str(token)
         return None
-
-    @property
-    def complete(self) -> bool:
-        """Whether all keys were listed."""
-        return self.total is None or self.total <= len(self.entries)
 
 
 _HSM = ("serial-number", "vendor", "model", "firmware-version-major", "firmware-version-minor", "fips-state")

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass, fields, replace
 
 import click
-from click.core import ParameterSource
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
@@ -15,7 +14,7 @@ from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
-from hsmctl.cli.verb import LONG, verb
+from hsmctl.cli.verb import LONG, typed, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.values import DEMO, LAB_NETWORKS, LabOptions, LabStatus
@@ -184,20 +183,16 @@ def sizes(pss: Spread) -> str:
 def _check_workload(*, workload: bool, empty: bool) -> None:
     if workload and empty:
         raise UsageError("--workload with --empty", "the applications need the lab's cluster", "leave out one of them")
-    if not workload and (_was_typed("key_changes") or _was_typed("copy_time")):
+    if not workload and (typed("key_changes") or typed("copy_time")):
         raise UsageError("--key-changes or --copy-time", "they apply only to a lab with applications", "add --workload")
-
-
-def _was_typed(parameter: str) -> bool:
-    return click.get_current_context().get_parameter_source(parameter) is ParameterSource.COMMANDLINE
 
 
 def _as_made(asked: LabOptions, made: LabOptions | None) -> LabOptions:
     """The typed options, and for all others those of the existing lab, if there is one."""
-    typed = {name for name in _NAMES if _was_typed(_NAMES[name])}
+    typed_names = {name for name in _NAMES if typed(_NAMES[name])}
     if made and asked.key_changes and not made.key_changes:
-        typed.add("key_changes")  # --workload is not ignored for a lab without one
-    return replace(made or asked, **{name: getattr(asked, name) for name in typed})
+        typed_names.add("key_changes")  # --workload is not ignored for a lab without one
+    return replace(made or asked, **{name: getattr(asked, name) for name in typed_names})
 
 
 _NAMES = {each.name: each.name for each in fields(LabOptions)} | {"zones": "azs"}

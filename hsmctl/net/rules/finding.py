@@ -286,11 +286,6 @@ class NetPath(NamedTuple):
     direction: Direction
     hops: tuple[Hop, ...]
 
-    @property
-    def broken(self) -> int | None:
-        """The index of the first hop that stops the packet, or None."""
-        return next((index for index, hop in enumerate(self.hops) if hop.verdict is NetVerdict.BLOCKED), None)
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PairResult:
