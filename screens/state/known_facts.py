@@ -60,6 +60,10 @@ class KnownFacts:
 
     def judge(self, fleet: FleetState, now: datetime) -> FleetState:
         """Return the fleet with the status of each cluster."""
+        for cluster in fleet.clusters or ():
+            facts = self._read.get(cluster.cluster_id)
+            if facts and _serves(cluster) and not _serves(facts.cluster):  # it had no backups or metrics then
+                del self._read[cluster.cluster_id]
         self._judged = {cluster.cluster_id: self._status(cluster, fleet, now) for cluster in fleet.clusters or ()}
         statuses = {cluster_id: status for cluster_id, (_, status) in self._judged.items()}
         return fleet._replace(
@@ -83,6 +87,10 @@ class KnownFacts:
         if newer:
             facts = replace(facts, **newer)
         return sources, cluster_status(_with_own_check(facts, check))
+
+
+def _serves(cluster: Cluster) -> bool:
+    return cluster.state.in_service and bool(cluster.active_hsms)
 
 
 def _hold(cluster: Cluster, fleet: FleetState) -> Outcome[Hold | None]:

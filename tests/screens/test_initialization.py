@@ -7,20 +7,25 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.known_facts import KnownFacts
 from hsmctl.screens.views.initialization_steps import count_line
 from hsmctl.screens.views.plan_change import _show_result, confirm_and_apply, cover_and_run
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 from support.screens.stage import Stage, opened, staged
-from support.world import CLUSTER, World, customer_ca, lab_context, three_hsms
+from support.world import CLUSTER, NOW, World, customer_ca, lab_context, three_hsms
 
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Certificates, ClusterState
 from hsmctl.base.errors import Unreachable
+from hsmctl.base.evidence import Ok
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step
 from hsmctl.initialization.rules.up_steps import NOUN, UpAction
 from hsmctl.state.rules.initialization import Initialization
+from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.status import cluster_status
 
 
 def _unclaimed(state: ClusterState = ClusterState.UNINITIALIZED, **more: object) -> World:
@@ -220,3 +225,12 @@ async def _step(stage: Stage, title: str) -> None:
 def test_the_count_of_steps_is_not_cut_for_the_estimate(width: int, shown: str) -> None:
     line = "".join(text for text, _ in count_line(3, timedelta(minutes=24), width))
     assert " ".join(line.split()) == shown
+
+
+def test_an_activated_cluster_is_not_judged_by_the_backups_from_before() -> None:
+    before = Facts(cluster=replace(three_hsms(), state=ClusterState.UNINITIALIZED), at=NOW, backups=Ok(()))
+    known = KnownFacts()
+    known.take([cluster_status(before)], {})
+    fleet = known.judge(FleetState(account="", region="", clusters=(three_hsms(),)), NOW)
+    assert fleet.problems[CLUSTER] == ()
+    assert CLUSTER not in fleet.statuses

@@ -7,7 +7,7 @@ import pytest
 from support.command_run import hsmctl
 from support.world import CLUSTER, HSMS, NOW, ZONES, World, aws_context, hsm, three_hsms
 
-from hsmctl.aws.cluster import ClusterState, HsmState
+from hsmctl.aws.cluster import BackupState, ClusterState, HsmState
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.status.rules.timeline import CloudTrailEvent
@@ -141,6 +141,16 @@ def test_a_restored_cluster_has_a_day_for_its_first_backup(command):
 def test_a_restored_cluster_has_an_hour_for_its_first_hsm(hsms):
     assert hsmctl(restored(timedelta(minutes=5), hsms=hsms), "status").code == ExitCode.OK
     assert hsmctl(restored(timedelta(hours=2), hsms=hsms), "status").code == ExitCode.NO
+
+
+@pytest.mark.parametrize(("minutes", "code"), [(5, ExitCode.OK), (90, ExitCode.NO)])
+def test_the_first_backup_has_an_hour_to_become_ready(minutes, code):
+    world = Region()
+    begun = NOW - timedelta(minutes=minutes)
+    world.plane.backup_list = (
+        replace(world.plane.backup_list[0], state=BackupState.CREATE_IN_PROGRESS, created=begun),
+    )
+    assert hsmctl(world, "status").code == code
 
 
 def test_a_restored_cluster_that_lost_its_hsms_is_an_alarm():

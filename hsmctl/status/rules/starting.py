@@ -1,4 +1,4 @@
-"""What a new HSM or a restored cluster does not have yet is pending, and no alarm."""
+"""What a new HSM or cluster does not have yet is pending, and no alarm."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from datetime import timedelta
 
-from hsmctl.aws.cluster import HsmState
+from hsmctl.aws.cluster import BackupState, HsmState
 from hsmctl.base.command import Command
-from hsmctl.base.evidence import Ok
+from hsmctl.base.evidence import Ok, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.cluster.rules.backup import was_restored_within
 from hsmctl.status.rules.facts import Facts
@@ -17,6 +17,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, some_hsms
 
 _FIRST_HSMS = timedelta(hours=1)
 """The time that a restored cluster gets for its first HSMs."""
+_FIRST_BACKUP = timedelta(hours=1)
 
 
 def hsms_without_metrics(problem: Problem, facts: Facts) -> frozenset[str]:
@@ -54,8 +55,18 @@ def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[P
             )
         elif lacks_hsms and _awaits_first_hsms(facts):
             yield replace(problem, severity=StatusSeverity.PENDING, says=f"just restored; {problem.says}")
+        elif problem.topic is StatusTopic.BACKUP and problem.cause is Cause.MISSING and _awaits_first_backup(facts):
+            yield replace(problem, severity=StatusSeverity.PENDING, says="AWS is creating the first backup")
         else:
             yield problem
+
+
+def _awaits_first_backup(facts: Facts) -> bool:
+    backups = value_or(facts.backups, ())
+    return bool(backups) and all(
+        backup.state is BackupState.CREATE_IN_PROGRESS and backup.created and facts.at - backup.created <= _FIRST_BACKUP
+        for backup in backups
+    )
 
 
 def _have_counts(hsm_ids: frozenset[str], metric: str, facts: Facts) -> bool:
@@ -66,5 +77,7 @@ def _awaits_first_hsms(facts: Facts) -> bool:
     if not was_restored_within(facts.cluster, facts.at, _FIRST_HSMS):
         return False
     if not facts.cluster.hsms:
+        if facts.backups is None:
+            return True
         return isinstance(facts.backups, Ok) and not facts.backups.value  # a deleted HSM would have left a backup
     return {hsm.state for hsm in facts.cluster.hsms} - {HsmState.ACTIVE} == {HsmState.CREATE_IN_PROGRESS}
