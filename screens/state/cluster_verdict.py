@@ -116,7 +116,7 @@ def _named(problem: Problem) -> str:
     if screen == "backups" or (problem.details and not is_critical):
         return subject
     is_degraded_hsm = screen == "hsm" and problem.cause is Cause.STATE and is_critical
-    if screen in ("sync", "user") or is_degraded_hsm:
+    if screen in ("sync", "user") or is_degraded_hsm or subject in problem.brief:
         return problem.brief  # it names its subject
     return f"{subject} {problem.brief}".strip()
 

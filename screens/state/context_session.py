@@ -55,6 +55,8 @@ _ELSEWHERE_SECONDS = 120.0
 LAB_PACE = 5
 STATUS_EVERY = 300.0
 """Age in seconds from which the status is read again automatically."""
+_METRICS_EVERY = 60.0
+"""The same while a new HSM has no metrics."""
 CHECK_EVERY = timedelta(seconds=60)
 """Age from which a lab cluster is checked again automatically."""
 
@@ -184,7 +186,9 @@ class ContextSession:
             return
         now = self.connection.clock.now()
         read_at = self.fleet.status_read_at
-        too_old = read_at is None or now - read_at >= self.interval(STATUS_EVERY)
+        awaits_metrics = any(status.facts and status.facts.new_hsms for status in self.fleet.statuses.values())
+        every = _METRICS_EVERY if awaits_metrics else STATUS_EVERY
+        too_old = read_at is None or now - read_at >= self.interval(every)
         clusters_changed = self.fleet.statuses.keys() != self._cluster_ids()
         if not (too_old or clusters_changed or self._outdated("status")):
             return

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from hsmctl.screens.state.capitals import capital
+
 from hsmctl.base.command import Command, commands_in
 from hsmctl.base.errors import HsmctlError, TimedOut
 from hsmctl.base.fix import Fix
@@ -71,13 +73,18 @@ def ui_line(fix: Fix) -> str:
     return ""
 
 
+def step_title(title: str) -> str:
+    """Return the title of a step for a place that does not show the other side of a choice."""
+    return capital(title.removeprefix("Or "))
+
+
 def next_step_text(fix: Fix) -> str:
     """Return what to do about a problem."""
     if fix.says and (line := ui_line(fix)):
         return f"{fix.says} (:{line})"
     needs_its_options = isinstance(fix.command, Command) and fix.command.verb in ("hsm add", "hsm remove")
     if fix.title and needs_its_options:
-        return f"{fix.title} (press f)"
+        return f"{step_title(fix.title)} (press f)"
     return ui_hint(str(fix)) or "press r to read it again"
 
 

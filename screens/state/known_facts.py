@@ -15,7 +15,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.change.storage import Hold
 from hsmctl.status.rules.facts import Comparison, Facts
-from hsmctl.status.rules.own_check import with_check
+from hsmctl.status.rules.own_check import with_check, with_cluster
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 
 NewerFacts = Mapping[str, Any]
@@ -83,7 +83,7 @@ class KnownFacts:
         previous = self._judged.get(cluster.cluster_id)
         if previous and previous[0].are(sources):
             return previous
-        facts = replace(status_facts or Facts(cluster=cluster, at=now), cluster=cluster, hold=hold)
+        facts = replace(with_cluster(status_facts or Facts(cluster=cluster, at=now), cluster), hold=hold)
         if newer:
             facts = replace(facts, **newer)
         return sources, cluster_status(_with_own_check(facts, check))

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from hsmctl.screens.state import command_list as commands
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.hints import error_text, ui_line
+from hsmctl.screens.state.hints import error_text, step_title, ui_line
 from hsmctl.screens.state.stopped_lab import LAB_STOPPED, start_lab
 from hsmctl.screens.views.unavailable_command import OWN_WAYS, read_line, why_refused
 from hsmctl.screens.widgets.clipboard import copy_text
@@ -55,13 +55,15 @@ class FixAction(NamedTuple):
 
 def fix_action(fix: Fix) -> FixAction | None:
     """Return what `f` does with a fix; None if it has no command."""
-    fix = replace(fix, title=capital(fix.title.removeprefix("Or ")))  # the other side of the choice is not shown
+    fix = replace(fix, title=step_title(fix.title))
     if line := ui_line(fix):
         return FixAction(fix.title or capital(line), line)
     text = fix.command or fix.says
     suggested = parts_of(text)[0]
     if not isinstance(suggested, Command):
         return FixAction("Copy the command", copied=text) if begins_with_aws(text) else None
+    if suggested.verb == "status" and not suggested.options:
+        return FixAction("Read again", commands.REFRESH.name)
     if suggested.verb == "client check" and suggested.arguments:
         return FixAction("Check the host", commands.CLIENTS.name, client=suggested.arguments[0])
     if suggested.verb == "cluster up" and "--signed-cert" in suggested.options:
@@ -127,6 +129,8 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
             ask_to_release(screen, arguments)
         else:
             runner.when_allowed(partial(open_fix, screen, runner, action))
+    elif command is commands.REFRESH:
+        screen.hsmctl_app.look(afresh=True)
     elif command is commands.CHECK and screen.cluster and not refusal:
         _check(screen, screen.cluster, arguments)
     elif command is commands.EVIDENCE and screen.cluster and not screen.fleet.check(screen.cluster).complete:

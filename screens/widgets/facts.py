@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.hints import error_hint, next_step_text
+from hsmctl.screens.state.hints import error_hint, next_step_text, step_title
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.column import wrap_spans, wrap_text
 from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
@@ -145,7 +145,7 @@ def problem_lines(problems: Iterable[Problem], width: int) -> list[Spans]:
 def done_lines(problem: Problem, width: int) -> list[Spans]:
     """Tick the steps of a problem that are done, as many in a line as fit."""
     lines: list[Spans] = []
-    for title in (step.title for step in problem.steps if step.done):
+    for title in (step_title(step.title) for step in problem.steps if step.done):
         tick = (("   ", TextRole.PLAIN), sign(Mark.REPORTED), (f" {title}", TextRole.MUTED))
         if lines and sum(len(text) for text, _ in (*lines[-1], *tick)) <= width:
             lines[-1] = (*lines[-1], *tick)

@@ -47,6 +47,7 @@ OWN = {
     f"sync hold release {CLUSTER} --reason REASON": ("release", ""),
     f"sync evidence {CLUSTER} --out case.json": ("evidence", ""),
     "operation resume op-1 --region eu-west-1": ("resume", "op-1"),
+    f"status {CLUSTER}": ("refresh", ""),
     "sync check": ("check", ""),
     f"sync check {CLUSTER} --via each-hsm": ("check", "--via each-hsm"),
 }

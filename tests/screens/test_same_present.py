@@ -2,12 +2,15 @@
 
 from dataclasses import replace
 
+from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.views.fix import FixAction, open_fix
 from support.net.connectivity import scenario
 from support.net.network_world import SnapshotNetwork, cluster_of
 from support.screens.stage import NEVER, opened, staged
 from support.state.remembered import keep, said
 from support.world import HSMS, NOW, World, three_hsms
 
+from hsmctl.app import forms
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import ClientEntry
@@ -15,6 +18,10 @@ from hsmctl.net.explain import load
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.state.remember import store
+from hsmctl.status.rules.own_check import with_cluster
+from hsmctl.status.rules.problem import StatusSeverity
+from hsmctl.status.rules.status import cluster_status
+from hsmctl.status.status import StatusChecks, StatusOptions
 from hsmctl.sync.check_sources import plain_levels
 from hsmctl.sync.evidence_check import EvidenceChecks
 
@@ -108,3 +115,34 @@ async def test_a_check_that_passes_elsewhere_while_the_ui_is_open_counts():
         await stage.sees("✓ HEALTHY", "✓ Key sync", "✓ no problems")
         await stage.press("s")
         await stage.sees("✓ PASSED")
+
+
+def test_facts_from_before_a_replacement_make_no_problem_of_either_hsm():
+    world = World()
+    world.estate.keys = {HSMS[0]: [5.0] * 20, HSMS[1]: [5.0] * 20, HSMS[2]: [4.0] * 20}
+    (status,) = world.hsmctl(PROD).use(StatusChecks).look(StatusOptions())
+    assert status.severity is StatusSeverity.CRITICAL
+    *others, faulty = status.cluster.hsms
+    replaced = replace(status.cluster, hsms=(*others, replace(faulty, hsm_id="hsm-new00000001")))
+    assert cluster_status(with_cluster(status.facts, replaced)).severity is StatusSeverity.PENDING
+
+
+async def test_f_reads_each_hsm_once_and_stays_in_the_view():
+    async with opened(World(), PROD, SIZE) as stage:
+        await stage.press("v")
+        screen = stage.app.current_screen
+        await open_fix(screen, screen.runner, FixAction("Read each HSM", "check --via each-hsm"))
+        await stage.until(lambda: screen.check.ended, "the check")
+        assert screen.check.through_host or screen.check.not_read
+        assert screen.check.options is None
+        assert stage.app.current_screen is screen
+
+
+async def test_f_buys_no_hsm_while_an_operation_runs_on_the_cluster():
+    async with opened(World(), PROD, SIZE) as stage:
+        await stage.press("v")
+        screen = stage.app.current_screen
+        plan = forms.fill(screen.session.connection, forms.form(("hsm", "add")), {}).plan
+        screen.session.fleet = screen.session.fleet._replace(runs=(RunningChange(plan=plan, began=NOW),))
+        await open_fix(screen, screen.runner, FixAction("Add", "hsm add"))
+        await stage.sees("The next step is due when this has ended")

@@ -31,7 +31,8 @@ def test_the_demo_goes_from_red_to_green():
 
         assert any("✓ Block deletions" in screen and "✓ Wait 15 minutes" in screen for screen in screens)
         _, after = _lab(terminal)
-        assert not after["faults"]
+        assert not any(node["faults"] for node in after["nodes"])
+        assert not any("an HSM has fewer keys" in screen for screen in screens)
         assert sorted(node["zone"] for node in after["nodes"]) == sorted(node["zone"] for node in before["nodes"])
         assert {node["hsm_id"] for node in before["nodes"]} - {node["hsm_id"] for node in after["nodes"]} == {faulty}
         configuration = (files.client / "opt/cloudhsm/etc/cloudhsm-cli.cfg").read_text()
@@ -46,7 +47,7 @@ def test_a_blocked_client_goes_to_green():
         _start_lab(terminal, "Down")
         terminal.sees("BLOCKED", "× Network", "app1 cannot reach", seconds=300)
         files, _ = _lab(terminal)
-        rules_before = group_rules(files)
+        assert not files.group_rules.exists()
 
         _follow(terminal, until="✓ ALLOWED")
         terminal.press("c")
@@ -55,7 +56,7 @@ def test_a_blocked_client_goes_to_green():
         _follow(terminal, until="✓ HEALTHY")
 
         terminal.sees("✓ Network", r"✓ app1[^│]*3/3 reached")
-        new_rules = group_rules(files) - rules_before
+        new_rules = group_rules(files)
         assert {rule.ports for rule in new_rules} == {"2223-2225"}
         assert all(rule.peer.startswith("sg-") or rule.peer.endswith("/32") for rule in new_rules)
 
@@ -92,5 +93,10 @@ def _follow(terminal, until):
             terminal.press("C-j")
         elif "^j" in screen:
             terminal.press("C-j")
+        elif "r check again" in screen:
+            terminal.press("C-r")
+        time.sleep(2)
+    if _WINDOW.search(screen):  # the last f was one too many
+        terminal.press("Escape")
         time.sleep(2)
     return screens

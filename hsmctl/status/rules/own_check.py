@@ -1,16 +1,23 @@
-"""Adds a sync check that this process ran to the facts that it read before, as a new `status` would find them."""
+"""Adds what this process has just seen to the facts that it read before, as a new `status` would find them."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 from datetime import datetime
 
+from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Ok, Outcome, value_or
 from hsmctl.state.rules.observation import Memory, Topic
 from hsmctl.state.rules.open_problems import unclosed
 from hsmctl.status.rules.facts import Facts
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
+
+
+def with_cluster(facts: Facts, cluster: Cluster) -> Facts:
+    """The facts with a newer description of the cluster. An HSM that has joined since cannot have metrics in them."""
+    joined_ids = {hsm.hsm_id for hsm in cluster.active_hsms} - {hsm.hsm_id for hsm in facts.cluster.active_hsms}
+    return replace(facts, cluster=cluster, new_hsms=facts.new_hsms | joined_ids)
 
 
 def with_check(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:

@@ -6,7 +6,7 @@ from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 
-from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.command import Command
 from hsmctl.base.evidence import Grade, Ok, value_or
 from hsmctl.base.fix import Fix
@@ -54,9 +54,12 @@ def of_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageReport)
         and not problem.found_in.scope.subjects
     }
     stored = [problem for problem in stored if problem.about not in partly_read]
+    present_ids = {hsm.hsm_id for hsm in facts.cluster.hsms if hsm.state is not HsmState.DELETED}
     for finding in report.findings:
         if finding.name in evidence.moving or finding.kind is EvidenceKind.HSM:
             continue  # its state or its health says so already
+        if finding.hsms and present_ids.isdisjoint(finding.hsms):
+            continue  # they were removed after the evidence was read
         if not _counts_are_explained(finding, report, stored):
             yield _of_finding(finding)
     yield from _of_equal_counts(facts.cluster, report)
