@@ -63,7 +63,7 @@ def test_an_unjudged_rule_has_a_reason_and_is_not_ok() -> None:
     assert ran.out.splitlines() == [
         "? KY-09 could not be checked for 5 keys: only cloudhsm-cli reports sharing and quorum values: app1:",
         "  no route to host",
-        "  next: hsmctl client list",
+        "  next  hsmctl client list",
         "",
         "✓ passed: KY-01",
         f"? No findings. Checked 5 of 5 objects as crypto_user on {HSMS[0]}; incomplete: KY-09",

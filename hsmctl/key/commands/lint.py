@@ -212,7 +212,7 @@ def _violation_words(violation: str, rows: Sequence[LintRow], page: Page) -> lis
 def _step_lines(steps: str) -> Iterator[str]:
     """Each step on its own line, not wrapped, so that it can be copied."""
     first, *later = steps.split("; ")
-    yield f"  next: {first}"
+    yield f"  next  {first}"
     for step in later:
         yield f"        {step}"
 
