@@ -38,6 +38,8 @@ _TITLES: Mapping[str, str] = {
     "lab up": "Start the lab",
 }
 """What the UI's own ways do."""
+_AFTER_OPERATIONS = ("hsm ", "client ", "add", "remove", "replace")
+"""The beginnings of steps that still seem due while an operation is doing them."""
 _LAB_START_SECONDS = 180.0
 
 
@@ -110,7 +112,7 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
         return
     for run in screen.session.running:
         is_on_cluster = screen.cluster and run.plan.cluster_id == screen.cluster.cluster_id
-        if is_on_cluster and action.line.startswith(("hsm ", "add", "remove", "replace")):
+        if is_on_cluster and action.line.startswith(_AFTER_OPERATIONS):
             screen.notify("The next step is due when this has ended", title=capital(run.title), markup=False)
             return
     command = None

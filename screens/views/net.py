@@ -344,11 +344,15 @@ class NetScreen(ClusterBaseScreen):
             self._fill()
 
     async def action_fix(self) -> None:
-        """Open hsmctl's own fix of the path, or copy the command where it has none."""
+        """Open hsmctl's own fix of the path, or copy the command where it has none; else go to the next client."""
+        problem = self.problem
+        selected = self.matrix.current
         if self._fix_runs_here:
             await super().action_fix()
         elif command := str(self.selected_fix):
             copy_text(self.app, command, title=self._reachability.more_fixes(command))
+        elif problem and selected and problem.client != selected.name:
+            self.select_client(problem.client)
         elif self._at is None and self._activity:
             self.notify("The network is still being read")
         else:

@@ -112,11 +112,14 @@ def show_problems(table: Table[Problem], problems: Sequence[Problem], columns: S
     selected = table.current
     old_identities = {problem.identity for problem in table.rows.items}
     table.show(problems, columns)
-    if selected and table.is_selection_gone:
-        new_problems = (problem for problem in problems if problem.identity not in old_identities)
-        successors = [problem for problem in new_problems if _has_same_subject(problem, selected)]
-        if len(successors) == 1:
-            table.select(successors[0].identity)
+    if selected is None:
+        return
+    new_problems = [problem for problem in problems if problem.identity not in old_identities]
+    successors = [problem for problem in new_problems if _has_same_subject(problem, selected)]
+    if table.is_selection_gone and len(successors) == 1:
+        table.select(successors[0].identity)
+    elif causes := [problem for problem in new_problems if problem.may_explain(selected)]:
+        table.select(causes[0].identity)
 
 
 def _has_same_subject(problem: Problem, earlier: Problem) -> bool:

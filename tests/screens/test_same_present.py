@@ -11,6 +11,7 @@ from support.state.remembered import keep, said
 from support.world import HSMS, NOW, World, three_hsms
 
 from hsmctl.app import forms
+from hsmctl.base.errors import Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import ClientEntry
@@ -146,3 +147,15 @@ async def test_f_buys_no_hsm_while_an_operation_runs_on_the_cluster():
         screen.session.fleet = screen.session.fleet._replace(runs=(RunningChange(plan=plan, began=NOW),))
         await open_fix(screen, screen.runner, FixAction("Add", "hsm add"))
         await stage.sees("The next step is due when this has ended")
+
+
+async def test_a_blocked_path_takes_the_place_of_the_check_that_could_not_connect():
+    world, _, connection = with_network()
+    world.consoles.cluster.down["app1"] = Unreachable("app1", "HSM is disconnected", "")
+    async with staged(connection, SIZE, every=NEVER) as stage:
+        await stage.press("v", "c")
+        await stage.sees("HSM is disconnected")
+        await stage.press("g")
+        vars(world.network).update(vars(SnapshotNetwork(scenario("client-without-the-group")["snapshot"])))
+        await stage.press("r")
+        await stage.sees("f  Show the blocked hop")

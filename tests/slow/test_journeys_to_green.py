@@ -53,6 +53,7 @@ def test_a_blocked_client_goes_to_green():
         terminal.press("c")
         terminal.sees("✓ REACHED")
         terminal.press("1")
+        terminal.sees("Key sync")
         _follow(terminal, until="✓ HEALTHY")
 
         terminal.sees("✓ Network", r"✓ app1[^│]*3/3 reached")

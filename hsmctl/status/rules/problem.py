@@ -183,6 +183,11 @@ class Problem:
         hides_every_hsm = self.topic is StatusTopic.HSM and self.cause is Cause.UNREAD
         return hides_every_hsm or hsm_id in self.hsms
 
+    def may_explain(self, symptom: Problem) -> bool:
+        """Whether it is a blocked path, and the other problem a check of its cluster that could not connect."""
+        is_same_cluster = self.identity.cluster == symptom.identity.cluster
+        return is_same_cluster and bool(self.cut_off_hsms) and symptom.cause is Cause.NOT_CONNECTED
+
     @property
     def next_step(self) -> Fix:
         """What to offer an operator."""
