@@ -482,7 +482,7 @@ class ClusterUp(Service):
         context_ca = self._context_ca(cluster)
         if anchor:
             ca = checker.describe(anchor)
-            yield Precondition(what=f"the CA is {ca.subject}", holds=True, why=f"SHA-256 {ca.sha256}")
+            yield Precondition.to_compare(f"the CA is {ca.subject}", ca.sha256)
         if context_ca and not (anchor and checker.fingerprint(context_ca) == checker.fingerprint(anchor)):
             yield Precondition(
                 what="the context's customer_ca is this CA",

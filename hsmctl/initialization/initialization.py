@@ -409,7 +409,7 @@ class Initializations(Service):
         if not anchor:
             return ()
         ca = self._certificates.describe(anchor)
-        return (Precondition(what=f"the CA is {ca.subject}", holds=True, why=f"SHA-256 {ca.sha256}"),)
+        return (Precondition.to_compare(f"the CA is {ca.subject}", ca.sha256),)
 
     def _expiry_warnings(self, anchor: str | None) -> tuple[str, ...]:
         if anchor is None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from itertools import pairwise
 
-from hsmctl.base.command import Advice, OptionAdvice, joined, parts_of
+from hsmctl.base.command import Advice, OptionAdvice, for_cluster, joined, parts_of
 from hsmctl.change.rules.plan import Plan, Precondition
 
 CLIENTS_BOX = "Update the client hosts"
@@ -37,12 +37,12 @@ class PlanWording:
     def plan(self, plan: Plan) -> Plan:
         """Return the plan with its title, steps and warnings reworded."""
         steps = tuple(replace(step, says=self.named(step.says)) for step in plan.steps)
-        warnings = tuple(self.named(_with_fields(warning)) for warning in plan.warnings)
+        warnings = tuple(self.named(for_cluster(_with_fields(warning), self.cluster_id)) for warning in plan.warnings)
         return replace(plan, title=self.named(plan.title), steps=steps, warnings=warnings)
 
     def check(self, check: Precondition) -> Precondition:
         """Return the check, reworded."""
-        fix = _with_fields(check.fix)
+        fix = for_cluster(_with_fields(check.fix), self.cluster_id)
         what = self.named(check.what)
         problem = self.named(check.problem)
         return replace(check, what=what, problem=problem, why=self.named(check.why), fix=fix)

@@ -52,11 +52,12 @@ def _read(connection: Connection, cluster: Cluster, more: Sequence[str]) -> Reac
     pairs = explain(inquiry).pairs
     links = client_links(inquiry, pairs)
     refused = {pair.client for pair in pairs if lacks_admission(pair)}
+    admissions = {client: expected.admission(cluster, names[client]) for client in refused & names.keys()}
     return Reachability(
         pairs=for_shell(pairs, connection.context, cluster.cluster_id),
         names=names,
         reach=reach_by_paths(connection, cluster, entries, pairs, links),
-        admissions={client: expected.admission(cluster, names[client]) for client in refused & names.keys()},
+        admissions=for_shell(admissions, connection.context),
         failed_requests=sum(not hole.account for hole in collected.holes),
         links=links,
         histories=connection.use(LinkHistories).read(links, inquiry.snapshot.accounts),

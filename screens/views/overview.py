@@ -71,6 +71,13 @@ _ROOMY = 100
 """Width from which the capacity is shown in counts."""
 
 
+class _LastRow(Area):
+    def on_resize(self) -> None:
+        """Show no frames without room for a line: they would read as "no events"."""
+        for panel in self.children:
+            panel.visible = self.size.height > 2
+
+
 class OverviewScreen(ClusterBaseScreen):
     """The first tab. Keys act on what was selected last: an HSM, a problem or a client."""
 
@@ -168,7 +175,7 @@ class OverviewScreen(ClusterBaseScreen):
             yield Panel("Clients", self._clients, note="HSMs")
             yield Panel("Backups", self._backups)
             yield Panel("Capacity", self._capacity)
-        with Area(classes="row rest"):
+        with _LastRow(classes="row rest"):
             yield Panel("Recent events (UTC)", self._events, id="events")
             yield self._sessions
 

@@ -20,7 +20,7 @@ def copy_text(app: App[Any], text: str, *, shown_as: str = "", title: str = "") 
     """Copy the text, and say whether that is known to have worked."""
 
     async def copy_and_report() -> None:
-        outcome = "Asked the terminal to copy"
+        outcome = "Sent to the terminal's clipboard, if it has one"
         if not app.is_headless and await call(partial(copy_with_program, text)):
             outcome = "Copied"
         app.notify(f"{outcome}: {shown_as or text}", title=title, markup=False)

@@ -251,7 +251,7 @@ class ConfirmWindow(Window[Plan | None]):
             yield VerticalGroup(_part(effects), _part(cost, "if-short"), _part(warnings, "if-short"), classes="effects")
 
     def _folds(self, plan: Plan) -> Iterator[Widget]:
-        passed = [check for check in plan_text.checks_of(plan) if check.holds and not plan_text.to_compare(check)]
+        passed = [check for check in plan_text.checks_of(plan) if check.holds and not check.fingerprint]
         if passed:
             title = f"✓ {len(passed)} of {counted(len(passed) + len(self._failed), 'check')} passed"
             yield _fold(title, partial(plan_text.check_lines, [self._wording.check(check) for check in passed]))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from datetime import timedelta
 from itertools import groupby
@@ -24,7 +23,6 @@ Numbered = tuple[int, Step]
 _MARGIN = 13
 """Width of the names of effects."""
 _HSM_CHANGES = {str(ClusterAction.CREATE_HSM): 1, str(ClusterAction.DELETE_HSM): -1}
-_FINGERPRINT = re.compile(r"SHA-256 ([0-9a-fA-F:]{64,})")
 
 
 def heading(text: str) -> Spans:
@@ -148,16 +146,13 @@ def checks_of(plan: Plan) -> Sequence[Precondition]:
     return list({(check.what, check.why, check.holds): check for check in (*plan.preconditions, *of_steps)}.values())
 
 
-def to_compare(check: Precondition) -> bool:
-    """Return whether only a person can tell that this condition is met, by comparing a fingerprint."""
-    return check.holds and _FINGERPRINT.fullmatch(check.why) is not None
-
-
 def compared_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans]:
     """Show what must be compared, with the whole fingerprint."""
-    for check in filter(to_compare, checks):
+    for check in checks:
+        if not check.fingerprint:
+            continue
         yield from _fact("Compare", capital(check.what), width, TextRole.STRONG)
-        digits = check.why.split()[-1].replace(":", "")
+        digits = check.fingerprint.replace(":", "")
         halves = [" ".join(wrap(half, 4)) for half in wrap(digits, 32)]
         if width >= _MARGIN + 80:
             halves = [" ".join(halves)]

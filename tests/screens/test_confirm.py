@@ -52,17 +52,23 @@ async def test_a_step_goes_on_below_where_it_began() -> None:
 
 
 async def test_what_cannot_be_undone_and_the_whole_fingerprint_stay_in_sight() -> None:
-    ca = Precondition(what="the CA is CN=Root", holds=True, why=f"SHA-256 {'0123' * 15}beef")
+    ca = Precondition.to_compare("the CA is CN=Root", f"{'0123' * 15}beef")
     halves = (
         Step(action=ClusterAction.DELETE_CLUSTER, says=f"delete the {half} key", effect=Effect.DESTROY)
         for half in ("private", "public")
     )
     async with opened() as stage:
         stage.app.push_screen(ConfirmWindow(replace(LONG, preconditions=(ca,), steps=(*LONG.steps, *halves))))
-        await stage.sees("1 Create an HSM", "33 Delete the private key", "34 Delete the public key", "CN=Root", "beef")
+        await stage.sees(
+            "1 Create an HSM",
+            "Step 33 cannot be undone: delete the private key",
+            "Step 34 cannot be undone: delete the public key",
+            "CN=Root",
+            "beef",
+        )
         assert stage.text.count("0123") == 15
         lines = stage.text.splitlines()
-        line_above = lines[lines.index(stage.line("33 Delete the private key")) - 1]
+        line_above = lines[lines.index(stage.line("Step 33 cannot be undone: delete the private key")) - 1]
         assert "─" * 40 in line_above
 
 

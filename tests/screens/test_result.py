@@ -33,7 +33,7 @@ async def test_a_result_is_copied_and_saved_whole_and_replaces_no_file(tmp_path:
         await stage.app.push_screen(window)
         await stage.pilot.press("y", "ctrl+s")
         assert stage.app.clipboard == PEM
-        await stage.sees("Asked the terminal to copy")
+        await stage.sees("Sent to the terminal's clipboard, if it has one")
         await stage.sees("Save as", "export-key-")
         window.query_one(Input).value = str(taken)
         await stage.press("enter")

@@ -56,8 +56,7 @@ def watch_suggestions():
 
     def recording(method):
         def write(out, line):
-            if "hsmctl " in line:
-                printed.append((out, out.runnable(line)))
+            printed.append((out, out.runnable(line)))
             method(out, line)
 
         return write
@@ -66,8 +65,8 @@ def watch_suggestions():
         printed.clear()
         code = real_run(arguments, *others, **named)
         faults = []
-        if printed and threading.current_thread() is threading.main_thread():
-            output = "\n".join(line for _, line in printed)
+        output = "\n".join(line for _, line in printed)
+        if "hsmctl " in output and threading.current_thread() is threading.main_thread():
             out = printed[0][0]
             faults = output_faults(arguments, output, made, _listed_clusters(out), out.environ.get("HSMCTL_CONTEXT"))
         if os.getpid() != own_process:
@@ -249,5 +248,5 @@ def _subject_fault(command, typed, clusters, text_above):
     typed_ids = {ids_by_name.get(word, word) for word in _cluster_words(typed)}
     subjects = mentioned | typed_ids
     if subjects and chosen not in subjects and all(map(is_id, (chosen, *subjects))):
-        return f"it is about {', '.join(sorted(subjects))}"
+        return f"it is about {', '.join(sorted(subjects))}, under {text_above[:300]!r}"
     return ""

@@ -37,6 +37,16 @@ class Precondition:
     """For a check of one of many keys: its result, without the key's name. A summary lists each group once."""
     key_label: str = ""
 
+    @classmethod
+    def to_compare(cls, what: str, sha256: str) -> Precondition:
+        """One that only a person can judge, by comparing a fingerprint."""
+        return cls(what=what, holds=True, why=f"SHA-256 {sha256}", inputs={"compared_sha256": sha256})
+
+    @property
+    def fingerprint(self) -> str:
+        """The SHA-256 that the operator must compare, if any."""
+        return self.inputs.get("compared_sha256", "")
+
     @property
     def met(self) -> bool:
         """Whether it holds or was waived."""
