@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 _ROOMY = 96
 """Width from which times and keys are shown in full."""
 _SHORTEST_TITLE = 16
+_CAUSE_LINES = 3
+"""So many lines are shown of a cause, even if the other problems then scroll out of sight."""
 _GONE = "The problem that was selected is gone."
 
 
@@ -87,7 +89,9 @@ class ProblemPanel(Panel):
                 if not explanation or len(wrap_text(longer, width - 3)) <= most_lines:
                     explanation = longer
         explanation = explanation or f"Next: {next_step_text(problem.next_step)}"
-        lines = wrap_spans((("   ", TextRole.PLAIN), (explanation, TextRole.MUTED)), width, most_lines)
+        lines = wrap_spans(
+            (("   ", TextRole.PLAIN), (explanation, TextRole.MUTED)), width, max(most_lines, _CAUSE_LINES)
+        )
         if self.table.is_selection_gone:
             return [*lines, *done, (("   ", TextRole.PLAIN), *keycap("↓", "Select"), (_GONE, TextRole.MUTED))]
         return [*lines, *done, self._keys(problem, width)]

@@ -246,6 +246,8 @@ def _subject_fault(command, typed, clusters, text_above):
     if any(hsm.hsm_id in command.arguments for cluster in clusters for hsm in cluster.hsms):
         return "its HSM is in another cluster"
     typed_ids = {ids_by_name.get(word, word) for word in _cluster_words(typed)}
+    if chosen in (ids_by_name.get(value, value) for value in typed.values() if isinstance(value, str)):
+        return ""  # such as the source of a copy
     subjects = mentioned | typed_ids
     if subjects and chosen not in subjects and all(map(is_id, (chosen, *subjects))):
         return f"it is about {', '.join(sorted(subjects))}, under {text_above[:300]!r}"
