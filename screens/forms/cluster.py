@@ -205,7 +205,10 @@ def _create(situation: Situation) -> Layout:
             sink = replace(sink, rare=False, required=True, suggested="secretsmanager:hsm/{cluster}/admin")
         backup = replace(form["backup"], label="From backup", rare=True, hidden=existing is not None)
         own_ca = _own_ca_field(context, values)
-        is_bare = existing is None or (signs and "signed_cert" not in situation.typed)
+        gets_table = True
+        if named := _named(first(values, "name"), situation):
+            has_table = named.name in context.cluster or named.cluster_id in context.cluster
+            gets_table = needs_signature(named) and not has_table and "signed_cert" not in situation.typed
         of_creation = ("hsm_type", "network_type", "retention", "tags")
         fields = (
             name,
@@ -213,8 +216,8 @@ def _create(situation: Situation) -> Layout:
             mode.choosing(_MODES),
             subnets,
             *(replace(field, hidden=field.hidden or not signs) for field in _ca_fields(situation, authorities, values)),
-            replace(own_ca, hidden=own_ca.hidden or not (signs and is_bare)),
-            *(replace(field, hidden=field.hidden or not is_bare) for field in _host_fields(context, values)),
+            replace(own_ca, hidden=own_ca.hidden or not (signs and gets_table)),
+            *(replace(field, hidden=field.hidden or not gets_table) for field in _host_fields(context, values)),
             *roots,
             sink,
             backup,

@@ -19,10 +19,10 @@ from support.world import CLUSTER, ZONES, World, lab_context, three_hsms
 from hsmctl.app import forms
 from hsmctl.app.form_fields import FieldKind, FieldValues, Form, command_line, settled
 from hsmctl.app.root import MODULES
-from hsmctl.aws.cluster import Backup, BackupState
+from hsmctl.aws.cluster import Backup, BackupState, ClusterState
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context, ContextKind
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
 from hsmctl.cli.verb import Noun, Verb
 from hsmctl.cluster.io.subnets import _subnet
 from hsmctl.host.rules.user import HsmUser
@@ -185,3 +185,12 @@ def _paths(command: Noun | Verb | None, path: tuple[str, ...]) -> Iterator[tuple
             yield from _paths(command.get_command(None, name), (*path, name))
     else:
         yield path
+
+
+@pytest.mark.parametrize(("table", "is_asked"), [("billing", True), ("orders", False), (CLUSTER, False)])
+def test_hosts_are_chosen_only_for_a_cluster_without_a_table(table: str, is_asked) -> None:
+    hosts = (ClientEntry(name="app1"), ClientEntry(name="app2"))
+    context = replace(ORDINARY, clients=hosts, cluster={table: ClusterEntry()})
+    unfinished = replace(three_hsms(), state=ClusterState.UNINITIALIZED, tags={"Name": "orders"})
+    layout = layout_for(_situation("cluster up", context, clusters=(unfinished,), filled={"name": (CLUSTER,)}))
+    assert ("Client hosts" in _usual(layout({}))) == is_asked
