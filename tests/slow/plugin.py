@@ -9,6 +9,7 @@ import pytest
 from support.unavailable import Unavailable
 
 LONGEST = (
+    "test_advice.py",
     "test_busy_lab.py",
     "test_posture_fixes.py",
     "test_key_and_user_faults.py",

@@ -6,24 +6,26 @@ from contextlib import ExitStack
 from functools import lru_cache
 
 import pytest
-from support.advice.incident import NO_SINGLE_READING, follow_incident
+from support.advice.incident import follow_incident
+from support.advice.scenes import NO_SINGLE_READING
 from support.advice.two_clusters import two_clusters
 
 from hsmctl.lab.faults.fault import KINDS
 from hsmctl.lab.faults.network import NET_FAULTS
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("advice")]
 
 # fmt: off
 HANDED_ON = {
     "hsm-stuck", "hsm-failed", "clone-source", "key-different", "user-password", "quorum-value", "mtls-demanded",
     "certificate-wrong", "certificate-expired", "cloud-throttled", "cloud-failing", "region-down", "kms-denied",
     "metrics-denied", "trail-denied", "logs-denied", "net-tunnel", "net-tunnels", "net-bgp", "net-certificate",
-    NO_SINGLE_READING,
+    "csr-swapped", "s3-down", "kms-failing", "subnet-full", "subnet-deleted", NO_SINGLE_READING,
 }
 """All others must end in a healthy lab."""
 # fmt: on
 BESIDE = {
+    "create-late": "node-down",
     "hsm-stuck": "node-down",
     "hsm-failed": "node-down",
     "clone-source": "key-missing",

@@ -15,6 +15,9 @@ _WHO = re.compile(r"(?i)\bask (AWS Support|the [\w' ]*(owner|administrator))")
 _LATER = re.compile(r"(?i)\bwait\b|again at |\bin \d+ min")
 _CONTROL = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|[^\n]*\r")
 _READS = re.compile(r"hsmctl (status|doctor|timeline|iam policy|net \w+|\w+ (check|list|show|status|evidence))\b")
+_BLANK = re.compile(r" --[a-z-]+ [A-Z]+\b")
+_OWN_KNOWLEDGE = {"FILE": "own.pem", "KEY": "archive", "WHEN": "365d", "CLUSTER": "orders"}
+"""The operator knows where the certificate is kept, and which key was imported into KMS."""
 _BROKEN = (2, 70)
 """The exit codes of a wrong command line and of a crash."""
 _MOST_STEPS = 25
@@ -64,9 +67,13 @@ class Follower:
             return "handed on"
         return "repaired" if self.steps else "no alarm"
 
-    def follow(self) -> None:
+    def follow(self, opening: str = "") -> None:
         """Go on until every check passes, or somebody else must act."""
-        alarm = self._first_alarm()
+        if opening:
+            alarm = self._run(f"hsmctl {opening} --context prod")
+            assert alarm, f"the fault is not seen\n{self.transcript}"
+        else:
+            alarm = self._first_alarm()
         while alarm:
             steps = printed_steps(alarm)
             assert steps, f"a problem has no next step\n{self.transcript}"
@@ -89,6 +96,8 @@ class Follower:
         assert len(self.steps) < _MOST_STEPS, f"no end\n{self.transcript}"
         if _WHO.search(sentence):
             self.handed_on = " ".join(step.split())
+        elif "after the next backup" in sentence:
+            self.lab.inject("backup-taken")
         elif _LATER.search(sentence):
             self.lab.skip(16 * 60)
             self.changed_the_lab = True
@@ -96,7 +105,9 @@ class Follower:
             assert command, f"neither a command nor somebody to ask: {step!r}\n{self.transcript}"
         if not command:
             return ""
-        line = re.sub(r"\bFILE\b", "own.pem", command[1])  # the operator knows where the certificate is kept
+        line = " ".join(_OWN_KNOWLEDGE.get(word, word) for word in command[1].split(" "))
+        if self.handed_on and _BLANK.search(line):
+            return ""  # it needs the answer
         self.steps.append(line)
         if not _READS.match(line):
             self.changed_the_lab = True

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from support.advice.follower import CHECKS, Follower
+from support.advice.scenes import NO_SINGLE_READING, SCENES, Scene
 from support.advice.truth import Truth, rule_of_app1
 from support.advice.two_clusters import TwoClusters
 from support.forked_runs import shell
@@ -13,55 +14,43 @@ from support.lab.live_lab import until
 from hsmctl.lab.faults.fault import KINDS, Family, Parameter
 
 KEY = "db-kek-000"
-NO_SINGLE_READING = "no-single-reading"
-"""No fault of the lab: the host cannot read single HSMs, and a crypto user's keys cannot be listed."""
-_NEW_KEY = "hsmctl key generate AES --label late --cluster orders --context prod"
-_BEFORE = {
-    "anchor-missing": "hsmctl mtls register own.pem --cluster orders --context prod",
-    NO_SINGLE_READING: "hsmctl user create other_cu --role crypto-user --cluster orders --context prod",
-}
-_AFTER = {"replication-cut": _NEW_KEY, "replication-slow": _NEW_KEY}
-"""What a fault needs to have an effect."""
-_CHECKS = {
-    "net-certificate": "net probe orders",
-    "trail-denied": "timeline orders",
-    "logs-denied": "timeline orders",
-}
-"""The further check that can see a fault."""
 
 
 def follow_incident(lab: TwoClusters, faults: Sequence[str], side: int = -1) -> Follower:
     """The faults are on the second HSM of `orders`."""
     lab.restore()
     hsm_ids = [node["hsm_id"] for node in lab.nodes(lab.orders)]
-    shell(
-        "umask 077; openssl genrsa -out ops_cu.pem 2048"
-        if "user-quorum" in faults
-        else "cp lab/ca/customer-ca.pem own.pem"
-    )
-    for name in faults:
-        _prepare(lab, _BEFORE.get(name))
+    shell("cp lab/ca/customer-ca.pem own.pem")
+    scenes = [SCENES.get(name, Scene()) for name in faults]
+    for name, scene in zip(faults, scenes, strict=True):
+        lab.add_settings(scene.settings)
+        _prepare(lab, scene.before)
         _inject(lab, name, hsm_ids[1])
-        _prepare(lab, _AFTER.get(name))
+        _prepare(lab, scene.after)
     lab.skip(2 * 60)
     truth = Truth(lab)
-    follower = Follower(lab, (*CHECKS, *(_CHECKS[name] for name in faults if name in _CHECKS)), side)
-    follower.follow()
+    follower = Follower(lab, (*CHECKS, *(scene.check for scene in scenes if scene.check)), side)
+    follower.follow(scenes[0].opening)
     assert list(truth.harm(follower.steps)) == [], f"{list(truth.harm(follower.steps))}\n{follower.transcript}"
     assert sum(" hsm add " in step for step in follower.steps) <= 1, follower.transcript
     if not follower.handed_on:
         remaining = list(truth.remaining_faults())
         assert not remaining, f"{remaining}\n{follower.transcript}"
-    if not follower.changed_the_lab and all(name in KINDS and KINDS[name].family is Family.CLOUD for name in faults):
+    is_changed = follower.changed_the_lab or any(scene.before for scene in scenes)
+    if not is_changed and all(name in KINDS and KINDS[name].family is Family.CLOUD for name in faults):
         lab.call("clear", fault_id=None)
         lab.is_fresh = True
     return follower
 
 
-def _prepare(lab: TwoClusters, line: str | None) -> None:
-    if line:
-        ended = lab.run(line)
-        assert ended.code in (0, 6), ended.text
+def _prepare(lab: TwoClusters, templates: Sequence[str]) -> None:
+    for template in templates:
+        line = template.format(billing=lab.billing, subnet=min(lab.call("status")["subnets"].values()))
+        if line.startswith("hsmctl "):
+            ended = lab.run(f"{line} --context prod")
+            assert ended.code in (0, 6), ended.text
+        else:
+            shell(line)
 
 
 def _inject(lab: TwoClusters, name: str, hsm_id: str) -> None:

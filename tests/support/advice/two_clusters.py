@@ -16,7 +16,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from support.forked_runs import ANY, Ended, Operator, data, hsmctl, shell
-from support.lab.rehearsal import rehearsal
+from support.lab.rehearsal import Rehearsal, rehearsal
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.lab.folder import LabFolder
@@ -48,12 +48,16 @@ class TwoClusters:
         for part in parts:
             shutil.rmtree(self.folder / part)
             shell(f"cp -a saved/{part} {part}")
+        shutil.copy(self.folder / "saved/config.toml", self.folder)
         for name in ("case.json", "decoy-used"):
             (self.folder / name).unlink(missing_ok=True)
         if not self.is_fresh:
             hsmctl(f"lab up {self.options}")
             self.skip(4 * 60)
         self.is_fresh = False
+
+    def add_settings(self, lines: str) -> None:
+        Rehearsal(self.folder, {}).add_settings(lines)
 
     def call(self, name: str, /, **arguments: object):
         return find(self.files).call(name, **arguments)
@@ -112,5 +116,5 @@ def two_clusters(network: str) -> Iterator[TwoClusters]:
         with (lab.folder / ".aws/config").open("a") as profiles:
             profiles.write(f"[default]\nregion = us-east-1\ncredential_process = touch {lab.folder}/decoy-used\n")
         hsmctl("lab down")
-        shell(f"mkdir saved && cp -a {' '.join(_PARTS)} saved")
+        shell(f"mkdir saved && cp -a config.toml {' '.join(_PARTS)} saved")
         yield TwoClusters(lab.folder)
