@@ -48,6 +48,9 @@ class RecoveryReports(Service):
             away = (copy, *self._standby(cluster, found, max(1, len(cluster.active_hsms)), past, reads))
         else:
             away = (standby.of_no_region(regions, newest),)
+        if proof.is_just_restored(cluster, backups, past, self.clock.now()):
+            home = tuple(proof.before_first_backup(finding, cluster) for finding in home)
+            away = (proof.before_first_backup(away[0], cluster), *away[1:])
         return RecoveryReport(
             cluster_id=cluster.cluster_id,
             level=worst((*home, *away)),

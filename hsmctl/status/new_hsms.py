@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from datetime import timedelta
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.connection import Connection
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
-
-_FIRST_METRICS = timedelta(minutes=30)
-"""The time that an HSM gets from its request to its first values in CloudWatch."""
+from hsmctl.sync.rules.situation import FIRST_METRICS
 
 
 def new_hsms(connection: Connection, hsm_ids: frozenset[str]) -> frozenset[str]:
@@ -26,7 +23,7 @@ def new_hsms(connection: Connection, hsm_ids: frozenset[str]) -> frozenset[str]:
 
 
 def _ids_in_journal(connection: Connection) -> Iterator[str]:
-    since = connection.clock.now() - _FIRST_METRICS
+    since = connection.clock.now() - FIRST_METRICS
     for operation in connection.operations.all():
         if operation.started_at and operation.started_at >= since:
             for record in operation.steps:
@@ -36,6 +33,6 @@ def _ids_in_journal(connection: Connection) -> Iterator[str]:
 
 def _ids_in_cloudtrail(connection: Connection) -> Iterator[str]:
     now = connection.clock.now()
-    for event in connection.use(AwsCloudTrail).of_operation("CreateHsm", now - _FIRST_METRICS, now).events:
+    for event in connection.use(AwsCloudTrail).of_operation("CreateHsm", now - FIRST_METRICS, now).events:
         if not event.error:
             yield from event.mentions

@@ -43,6 +43,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceLevel,
     EvidenceSeverity,
 )
+from hsmctl.sync.rules.evidence.cluster_findings import explain_new_hsms
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 from hsmctl.sync.rules.evidence.key_ages import key_ages, listed_at, listing_details
 from hsmctl.sync.rules.evidence.key_location import MISSING
@@ -264,7 +265,9 @@ class EvidenceChecks(Service):
             situation = replace(situation, hold=self.connection.holds.of(cluster.cluster_id))
         except HsmctlError as error:
             _logger.info("the journal or the holds were not read: %s", error)
-        return replace(report, findings=with_next_steps(report.findings, situation))
+        new_ids = situation.new_hsm_ids
+        findings = [explain_new_hsms(finding, report.evidence, new_ids) for finding in report.findings]
+        return replace(report, findings=with_next_steps(findings, situation))
 
     def _host_deadline(self, deadline: float) -> float:
         """A time before the deadline that leaves AWS time to report why a client host is late."""

@@ -63,6 +63,22 @@ def test_the_list_of_things_to_do_is_in_order_and_ends(world):
     assert missing(world) == {"backup": "bad", "manifest": "warn", "proof": "bad"}
 
 
+@pytest.mark.parametrize(
+    ("hours", "source", "level"),
+    [(23, BackupState.READY, "warn"), (27, BackupState.READY, "bad"), (1, BackupState.PENDING_DELETION, "bad")],
+)
+def test_a_restored_cluster_has_a_day_while_its_source_is_kept(world, hours, source, level):
+    world.plane.backup_list = (replace(COPY, source_cluster="cluster-other", state=source),)
+    created = NOW - timedelta(hours=hours)
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], source_backup_id=COPY.backup_id, created=created)
+    assert missing(world) == {"backup": level, "manifest": "warn", "proof": level, "backup copy": level}
+
+
+def test_a_restored_cluster_with_a_backup_needs_a_drill(world):
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], source_backup_id=BACKUP, created=NOW)
+    assert missing(world)["proof"] == "bad"
+
+
 def test_a_failed_backup_and_its_copy_count_until_it_passes(world):
     older = Backup(backup_id="backup-older", state=BackupState.READY, cluster_id=CLUSTER, created=NOW - timedelta(1))
     world.plane.backup_list += (older,)

@@ -131,7 +131,9 @@ def restored(age, **fields):
     return world
 
 
-@pytest.mark.parametrize("command", ["status", "backup check"])
+@pytest.mark.parametrize(
+    "command", ["status", "backup check", "posture check --rule BK-01", "posture check --rule BK-03"]
+)
 def test_a_restored_cluster_has_a_day_for_its_first_backup(command):
     assert hsmctl(restored(timedelta(hours=23)), *command.split()).code == ExitCode.OK
     assert hsmctl(restored(timedelta(hours=27)), *command.split()).code == ExitCode.NO
@@ -189,3 +191,17 @@ def test_differing_counts_of_a_new_hsm_are_not_called_unknown():
     world.estate.keys = {HSMS[0]: [4.0] * 3, HSMS[1]: [5.0] * 3, HSMS[2]: [5.0] * 3}
     ran = hsmctl(world, "status", context=aws_context())
     assert (ran.code, f"4 on {HSMS[0]}" in ran.out) == (ExitCode.OK, True), ran.out
+
+
+def test_checks_say_why_a_new_hsm_was_not_compared():
+    world = Region()
+    hsmctl(world, "hsm", "add")
+    counts_only = ("sync", "check", "--via", "control")
+    for command in (counts_only, ("posture", "check", "--rule", "AV-03")):
+        ran = hsmctl(world, *command)
+        assert (ran.code, ran.out.count("just joined")) == (ExitCode.PARTIAL, 1), ran.out
+    world.publishing.remove(HSMS[0])
+    assert "just joined" not in hsmctl(world, *counts_only).out
+    world.publishing.add(HSMS[0])
+    world.clock.sleep(31 * 60)
+    assert "just joined" not in hsmctl(world, *counts_only).out

@@ -151,6 +151,11 @@ def checked(cluster: Cluster, backups: Sequence[Backup], now: datetime, max_age:
     return BackupAge(cluster_id=cluster.cluster_id, freshness=freshness, newest=newest, age=age)
 
 
+def awaits_first_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> bool:
+    """Whether the cluster was just restored, and AWS has not yet had to take a backup of it."""
+    return newest_ready(backups, cluster.cluster_id) is None and was_restored_within(cluster, now, _FIRST_BACKUP)
+
+
 def was_restored_within(cluster: Cluster, now: datetime, period: timedelta) -> bool:
     """Whether the cluster was created from a backup at most this long ago."""
     return bool(cluster.source_backup_id and cluster.created and now - cluster.created <= period)

@@ -116,8 +116,8 @@ def _rule_lines(row: PostureRuleRow, shown: PostureShown, page: Page) -> Iterato
     yield from wrapped(_mark(row).glyph, f"{row.rule} {word}: {row.says}{where}".split(), page.width, 2)
     seen = [each for each in row.observations if each.outcome == row.outcome]
     listed = seen if page.wide else seen[:_NAMED]
-    for each in listed:
-        yield from wrapped("  –", each.says.split(), page.width, 4)
+    for says in dict.fromkeys(observation.says for observation in listed):
+        yield from wrapped("  –", says.split(), page.width, 4)
     if len(seen) > len(listed):
         yield f"  – and {len(seen) - len(listed)} more (-o wide)"
     if row.outcome == PostureOutcome.BROKEN:

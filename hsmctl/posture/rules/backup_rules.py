@@ -9,6 +9,7 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.command import Command
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import counted
+from hsmctl.cluster.rules.backup import awaits_first_backup
 from hsmctl.posture.rules.aws_commands import arn, aws
 from hsmctl.posture.rules.facts import BackupCopies, BackupSharing, ClusterFacts
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
@@ -36,6 +37,8 @@ def copies(found: BackupCopies, facts: ClusterFacts) -> Iterator[Observation]:
     newest = next((each for each in mine if each not in found.failed), None)
     if newest is not None and newest.created is not None and facts.at - newest.created <= OLDEST_COPY:
         yield kept(f"{newest.backup_id} is a copy of a backup from {newest.created:%Y-%m-%d}")
+    elif isinstance(facts.backups, Ok) and awaits_first_backup(facts.cluster, facts.backups.value, facts.at):
+        yield not_applicable("the cluster was just restored, and has no backup of its own to copy yet")
     elif found.unread:
         yield _unread(found)
     elif found.denied and not found.regions:

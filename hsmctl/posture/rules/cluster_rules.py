@@ -21,7 +21,7 @@ from hsmctl.host.rules.user import Trouble
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, or_kept, unknown
 from hsmctl.state.rules.observation import RECENT, UNATTRIBUTED_KEYS
-from hsmctl.status.rules.problem import Cause, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
@@ -46,6 +46,14 @@ FIPS_CERTIFICATES = {"hsm1.medium": "FIPS 140-2 certificate #4218, historical si
 _FIPS = "FIPS 140-3 certificate #4703"
 
 
+def _outcome(finding: Problem) -> PostureOutcome:
+    """A new HSM stays unknown, because the rule would otherwise pass on what the other HSMs report."""
+    is_just_restored = finding.topic is StatusTopic.BACKUP and finding.severity is StatusSeverity.PENDING
+    if finding.cause is Cause.PARKED or (is_just_restored and finding.cause is Cause.MISSING):
+        return PostureOutcome.NOT_APPLICABLE
+    return _OUTCOMES[finding.severity]
+
+
 def from_status(
     *topics: StatusTopic, quiet: Observation
 ) -> Callable[[ClusterStatus, ClusterFacts], Iterator[Observation]]:
@@ -54,7 +62,7 @@ def from_status(
     def check(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
         found = (
             Observation(
-                outcome=PostureOutcome.NOT_APPLICABLE if each.cause is Cause.PARKED else _OUTCOMES[each.severity],
+                outcome=_outcome(each),
                 says=each.says,
                 about=each.about,
                 fix=str(each.fix),

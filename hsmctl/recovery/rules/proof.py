@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
-from hsmctl.aws.cluster import Backup, Cluster
+from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.setting_repairs import customer_ca_hint
 from hsmctl.base.text_format import age, counted
-from hsmctl.cluster.rules.backup import Freshness, checked
-from hsmctl.cluster.rules.past_drills import PastDrill
+from hsmctl.cluster.rules.backup import Freshness, awaits_first_backup, checked
+from hsmctl.cluster.rules.past_drills import PastDrill, without_failed
 from hsmctl.cluster.rules.safety_checks import MOST_FRESH
 from hsmctl.recovery.rules.drill import DrillResult, DrillVerdict
 from hsmctl.recovery.rules.finding import BAD, OK, WARN, RecoveryFinding
@@ -68,6 +68,24 @@ def of_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> Rec
         return RecoveryFinding("backup", BAD, "no READY backup (backups that failed a drill are not counted)", fix)
     says = f"{found.newest.backup_id} is {age(now, found.newest.created)} old"
     return RecoveryFinding("backup", *((BAD, says, fix) if found.freshness is Freshness.OLD else (OK, says, "")))
+
+
+def is_just_restored(cluster: Cluster, backups: Sequence[Backup], drills: Sequence[PastDrill], now: datetime) -> bool:
+    """Whether its first backup is not due yet, and the one that it came from could be restored again."""
+    usable_ids = {backup.backup_id for backup in without_failed(backups, drills) if backup.state is BackupState.READY}
+    return cluster.source_backup_id in usable_ids and awaits_first_backup(cluster, backups, now)
+
+
+def before_first_backup(finding: RecoveryFinding, cluster: Cluster) -> RecoveryFinding:
+    """The finding for a cluster that was just restored: what needs a backup of its own is only a warning."""
+    if finding.level is not BAD:
+        return finding
+    if finding.topic == "backup":
+        says = f"just restored from {cluster.source_backup_id}; newer keys are in no backup yet"
+        return replace(finding, level=WARN, says=says, fix="AWS takes the first within 24 hours: " + finding.fix)
+    if finding.topic in ("proof", "backup copy"):
+        return replace(finding, level=WARN, fix="after the first backup: " + finding.fix)
+    return finding
 
 
 def of_manifest(cluster_id: str, newest: datetime | None, now: datetime, most: timedelta) -> RecoveryFinding:

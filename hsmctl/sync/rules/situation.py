@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import datetime, timedelta
 from decimal import Decimal
 from functools import cached_property
 from typing import Any
@@ -22,6 +22,8 @@ from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.last_copy import is_at_risk, uneven_copies
 
+FIRST_METRICS = timedelta(minutes=30)
+"""The time that an HSM gets from its request to its first values in CloudWatch."""
 HOLD_SET = "hold-set"
 """The kind of a hold's record in the journal."""
 READING_FAILED = "reading_failed"
@@ -96,6 +98,11 @@ class Situation:
     def failed_hsms(self) -> list[Hsm]:
         """The degraded and unhealthy HSMs."""
         return [hsm for hsm in self.cluster.hsms if hsm.state is HsmState.DEGRADED or hsm.hsm_id in self.unhealthy]
+
+    @property
+    def new_hsm_ids(self) -> set[str]:
+        """The HSMs that hsmctl ordered so recently that they need not have metrics yet."""
+        return {purchase.hsm_id for purchase in self.actions.purchases if self.now - purchase.began <= FIRST_METRICS}
 
     @property
     def last_check(self) -> Observation | None:

@@ -159,14 +159,31 @@ def _sick_hsms(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
 def _silent_counts(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     """HSMs without a count, unless a client host that is connected to all HSMs reports what the count would show."""
     reported = {KEY_METRIC: evidence.keys is not None, USER_METRIC: evidence.users is not None}
-    for metric, counts in evidence.counts.items():
-        silent = sorted({*evidence.active} - {*counts, *evidence.unhealthy})
+    for metric in evidence.counts:
+        silent = _silent_hsms(evidence, metric)
         if silent and not (evidence.reaches_all and reported.get(metric)):
-            says = f"{', '.join(silent)} did not publish the metric recently"
+            says = _not_published(silent)
             headline = f"CloudWatch has no recent count of {COUNTED[metric]} for {', '.join(silent)}"
             severity = EvidenceSeverity.UNSEEN
             level = EvidenceLevel.CONTROL
             yield CoverageFinding(EvidenceKind.COUNT, metric, says, severity, level, headline=headline)
+
+
+def _silent_hsms(evidence: ClusterEvidence, metric: str) -> list[str]:
+    return sorted({*evidence.active} - {*evidence.counts.get(metric, ()), *evidence.unhealthy})
+
+
+def _not_published(hsm_ids: Sequence[str]) -> str:
+    return f"{', '.join(hsm_ids)} did not publish the metric recently"
+
+
+def explain_new_hsms(finding: CoverageFinding, evidence: ClusterEvidence, new_ids: set[str]) -> CoverageFinding:
+    """The finding with its reason, if only HSMs that have just joined lack a count. They remain unseen."""
+    silent_ids = _silent_hsms(evidence, finding.name)
+    if finding.says != _not_published(silent_ids) or not new_ids.issuperset(silent_ids):
+        return finding
+    headline = f"{', '.join(silent_ids)} just joined; counts are not known yet"
+    return replace(finding, headline=headline, effect="This is expected in the first half hour.")
 
 
 def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumValues) -> Iterator[CoverageFinding]:
