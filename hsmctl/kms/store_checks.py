@@ -101,7 +101,8 @@ class StoreChecks(Service):
             problem=f"KMS cannot use {store.cluster_id}",
             holds=False,
             why=why if backup else f"{why}; this region has no READY backup of it, or only ones that failed a drill",
-            fix=restore
+            fix="ask the network's owner which private subnets in two AZs a new cluster can use, then: "
+            + restore
             + "; "
             + Command("hsm add", cluster=Blank("NEW"), options={"--count": "2"})
             + "; "

@@ -45,6 +45,7 @@ from hsmctl.kms.rules import preflight
 from hsmctl.kms.rules.actions import KmsAction
 from hsmctl.kms.rules.key import KmsKeyState
 from hsmctl.kms.rules.store import (
+    BY_HAND,
     CONNECTED,
     CONNECTING,
     DISCONNECTED,
@@ -55,6 +56,7 @@ from hsmctl.kms.rules.store import (
     KmsPassword,
     StateInputs,
     StoreInputs,
+    after_failure,
     cause,
     check_kms_password,
     check_store_name,
@@ -63,8 +65,6 @@ from hsmctl.kms.rules.store import (
 )
 from hsmctl.kms.store_checks import StoreChecks
 
-_BY_HAND = ("INTERNAL_ERROR", "NETWORK_ERRORS", "USER_LOGGED_IN")
-"""Causes that hsmctl can neither see nor remove."""
 _LIMIT = timedelta(minutes=30)
 """How long to wait for a state; AWS says that connecting takes up to 20 minutes."""
 _ERROR_RECORD = "key-store-error"
@@ -485,9 +485,7 @@ class KeyStores(Service):
             limit=_LIMIT,
         )
         if store.state == FAILED:
-            raise OperationFailed(
-                f"KMS cannot connect {store.name}", cause(store.error), store_command("repair", store)
-            )
+            raise OperationFailed(f"KMS cannot connect {store.name}", cause(store.error), after_failure(store))
         return {"state": store.state}
 
     def _delete(self, step: Step, _: StepResults) -> Wait[StepResults]:
@@ -515,7 +513,7 @@ def _waivable(required: Sequence[Precondition]) -> tuple[Precondition, ...]:
 
 def _repair_warnings(code: str, to: Cluster | None) -> Iterator[str]:
     if code:
-        advice = "; first " + KEY_STORE_ERRORS[code].repair if code in _BY_HAND else ""
+        advice = "; first " + KEY_STORE_ERRORS[code].repair if code in BY_HAND else ""
         yield f"the last connection failed with {cause(code)}" + advice
     if to:
         yield f"only keys that {to.cluster_id} holds will work; afterwards run: " + Command(

@@ -71,7 +71,7 @@ def cluster_requirements(facts: StoreFacts, zones: int) -> tuple[Precondition, .
             "a subnet has no free IP address",
             facts.subnets,
             _full,
-            "free one, or " + _OTHER_SUBNETS,
+            "ask the network's owner to free one, or " + _OTHER_SUBNETS,
         ),
         _judged(
             "the cluster has private subnets in two AZs",

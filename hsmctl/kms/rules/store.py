@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, joined
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.inputs import Inputs
@@ -23,6 +23,12 @@ STATE_CHECK = "key-store-state"
 NEEDS_PASSWORD = ("INVALID_CREDENTIALS", "USER_LOCKED_OUT", "USER_NOT_FOUND")
 NEEDS_CLUSTER = ("CLUSTER_NOT_FOUND", "SUBNET_NOT_FOUND")
 """The ConnectionErrorCodes that only a new password, and only another cluster, can repair."""
+BY_HAND = {
+    "INTERNAL_ERROR": "ask AWS Support if this happens again; to try again in a few minutes",
+    "NETWORK_ERRORS": "ask the network's owner to check the cluster's security group and network ACLs, then",
+    "USER_LOGGED_IN": "ask the cluster's administrators to end that session, then",
+}
+"""Who must act on the causes that hsmctl can neither see nor remove."""
 
 
 class KmsPassword(StrEnum):
@@ -66,6 +72,11 @@ def next_command(store: KeyStore) -> str:
     if verb:
         return store_command(verb, store)
     return ""
+
+
+def after_failure(store: KeyStore) -> str:
+    """The next step after an attempt to connect has failed."""
+    return joined(": ", (BY_HAND.get(store.error, ""), store_command("repair", store)))
 
 
 def has_state(store: KeyStore, *states: str, fix: str = "") -> Precondition:

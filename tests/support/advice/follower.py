@@ -11,12 +11,12 @@ from support.advice.two_clusters import TwoClusters
 CHECKS = ("status", "sync check orders", "status")
 _LABEL = re.compile(r"(?i)^\s*(?:next|hint|fix)(?:: +|  +)(.+)$")
 _COMMAND = re.compile(r"(?:\n|: )((?:hsmctl|aws) [a-z].*)$")
-_WHO = re.compile(r"(?i)\bask (AWS Support|the [\w' ]*(owner|administrator))")
+_WHO = re.compile(r"(?i)\b(ask|contact) (AWS Support|the [\w' ]*(owner|administrator))")
 _LATER = re.compile(r"(?i)\bwait\b|again at |\bin \d+ min")
 _CONTROL = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|[^\n]*\r")
 _READS = re.compile(r"hsmctl (status|doctor|timeline|iam policy|net \w+|\w+ (check|list|show|status|evidence))\b")
 _BLANK = re.compile(r" --[a-z-]+ [A-Z]+\b")
-_OWN_KNOWLEDGE = {"FILE": "own.pem", "KEY": "archive", "WHEN": "365d", "CLUSTER": "orders"}
+_OWN_KNOWLEDGE = {"FILE": "own.pem", "KEY": "archive", "WHEN": "300d", "CLUSTER": "orders"}
 """The operator knows where the certificate is kept, and which key was imported into KMS."""
 _BROKEN = (2, 70)
 """The exit codes of a wrong command line and of a crash."""

@@ -45,7 +45,7 @@ def follow_incident(lab: TwoClusters, faults: Sequence[str], side: int = -1) -> 
 
 def _prepare(lab: TwoClusters, templates: Sequence[str]) -> None:
     for template in templates:
-        line = template.format(billing=lab.billing, subnet=min(lab.call("status")["subnets"].values()))
+        line = template.format(billing=lab.billing, subnet=lab.subnet)
         if line.startswith("hsmctl "):
             ended = lab.run(f"{line} --context prod")
             assert ended.code in (0, 6), ended.text

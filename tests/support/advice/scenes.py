@@ -42,6 +42,13 @@ _DRILL = Scene(
     opening="backup drill orders",
     check="backup check",
 )
+_ADMINS = ("admin", "alice", "bob")
+_QUORUM = (
+    *(f"umask 077; openssl genrsa -out {name}.pem 2048" for name in _ADMINS),
+    *(f"hsmctl user create {name} --role admin --cluster orders" for name in _ADMINS[1:]),
+    *(f"hsmctl quorum register {name} --key {name}.pem --cluster orders" for name in _ADMINS),
+    "hsmctl quorum set user 2 --cluster orders",
+)
 _OPEN_TOKEN = (
     "CLOUDHSM_ROLE=admin CLOUDHSM_PIN=admin:$(cat lab/secrets/admin) lab/client/opt/cloudhsm/bin/cloudhsm-cli"
     " quorum token-sign generate --service user --token token.json"
@@ -54,21 +61,24 @@ SCENES = {
     "backup-key-missing": _DRILL,
     "backup-taken": Scene(check="backup check"),
     "csr-swapped": Scene(
-        before=("hsmctl cluster create --subnet {subnet} --tag Name=fresh", "hsmctl hsm add fresh"),
+        before=(
+            "hsmctl cluster create --subnet {subnet} --tag Name=fresh --allow-single-az test",
+            "hsmctl hsm add fresh",
+        ),
         opening="cluster init verify fresh",
     ),
     "kms-failing": _KEY_STORE,
     "kms-time-up": Scene(
         before=(
             "hsmctl key generate AES --label archive --extractable --cluster orders",
-            "hsmctl kms key import --from archive --alias archive --expires 365d --cluster orders",
+            "hsmctl kms key import --from archive --alias archive --expires 300d --cluster orders",
         ),
         opening="kms key list",
         check="kms key list",
     ),
     "logs-denied": _TIMELINE,
     "net-certificate": Scene(check="net probe orders"),
-    "quorum-expired": Scene(before=(_OPEN_TOKEN,), check="quorum token orders"),
+    "quorum-expired": Scene(before=(*_QUORUM, _OPEN_TOKEN), check="quorum status orders"),
     "replication-cut": _NEW_KEY,
     "replication-slow": _NEW_KEY,
     "s3-down": Scene(settings='state = "s3://hsmctl-lab/team"', before=("hsmctl sync check orders",)),

@@ -56,6 +56,11 @@ class TwoClusters:
             self.skip(4 * 60)
         self.is_fresh = False
 
+    @property
+    def subnet(self) -> str:
+        subnets = LabProgram(self.files.path).status().subnets
+        return subnets[min(subnets)]
+
     def add_settings(self, lines: str) -> None:
         Rehearsal(self.folder, {}).add_settings(lines)
 
