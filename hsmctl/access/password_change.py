@@ -181,7 +181,7 @@ class PasswordChanges(Service):
                 warnings.append(
                     f"IAM allows no copy of the old password, so it is kept only as {kept_in}, one of the"
                     " parameter's last 100 versions; "
-                    + Command("iam policy", Blank("ROLE"), cluster=None)
+                    + Command("iam policy", "provisioner", cluster=None)
                     + " prints a policy that allows the copy"
                 )
             steps.append(access.step(AccessAction.KEEP_PASSWORD, says, Effect.WAIT, inputs))

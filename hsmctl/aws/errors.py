@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from hsmctl.aws.connection_errors import proxy_error
 from hsmctl.aws.foreign_answers import not_from_aws
 from hsmctl.base.aws_profiles import invalid_aws_file
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, joined
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.extras import package_install_command
 
@@ -167,19 +167,21 @@ def _missing_crt() -> UsageError:
     return UsageError("AWS configuration", why, f"{command} (or see credential_process in: hsmctl help configuration)")
 
 
+def _iam_hint(action: str) -> str:
+    from hsmctl.aws.iam_policy import roles_allowing
+
+    roles = [role.value for role in roles_allowing(action)] or [Blank("ROLE")]
+    policies = joined(" or ", (Command("iam policy", role, cluster=None) for role in roles))
+    return f"allow {action} in IAM, or ask the account's administrator to; for the whole policy: " + policies
+
+
 def refusal(action: str, error: ClientError, renewal: str) -> HsmctlError:
     """Translate an AWS error code; `renewal` says how to get other credentials."""
     code = error.response["Error"]["Code"]
     why = error.response["Error"].get("Message", "").rstrip(".")
     metadata = error.response["ResponseMetadata"]
     if code in DENIED:
-        return IamDenial(
-            f"{action} denied",
-            why,
-            f"allow {action} in IAM, or ask the account's administrator to; "
-            + Command("iam policy", Blank("ROLE"), cluster=None)
-            + " prints a policy",
-        )
+        return IamDenial(f"{action} denied", why, _iam_hint(action))
     may_be_clock = code in (EXPIRED_OR_SKEWED, "AuthFailure")
     if code in _SKEWED or (may_be_clock and _clock_differs(error)) or why.startswith(_SKEWED_TEXTS):
         return Denied("the clock of this machine is wrong", why, "set the clock, then try again: timedatectl status")

@@ -11,6 +11,7 @@ from functools import partial
 from typing import TypeVar
 
 from hsmctl.aws.errors import KmsStateRefusal
+from hsmctl.aws.iam_policy import REQUEST_TAG
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
@@ -23,7 +24,6 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.storage import Hold
-from hsmctl.cluster.rules.iam_policy import REQUEST_TAG
 from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.connection import Service
 from hsmctl.kms.io.keys import AwsKmsKeys

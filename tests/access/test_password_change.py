@@ -19,13 +19,13 @@ from hsmctl.access.password_sharing import PasswordSharing
 from hsmctl.access.passwords import Passwords
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import ClusterState
+from hsmctl.aws.iam_policy import PolicyRole, PolicyScope
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.cluster.password_policy import password_statements
-from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.user import Role
 from hsmctl.sync.rules.evidence.cluster_evidence import (

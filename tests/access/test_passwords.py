@@ -12,11 +12,11 @@ from support.aws.memory_secrets import MemorySecrets
 from support.command_run import Ran, hsmctl
 from support.host.memory_clients import ADMIN_PASSWORD
 
+from hsmctl.aws.iam_policy import PolicyRole, PolicyScope
 from hsmctl.aws.secrets import password_in
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Source, SourceKind, parse_source
 from hsmctl.cluster.password_policy import password_statements
-from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope
 
 ADMIN = Source(SourceKind.SECRETS_MANAGER, ("hsm/admin",))
 

@@ -20,6 +20,7 @@ from support.command_run import hsmctl
 
 from hsmctl.access.io.password_storage import PasswordKeyring
 from hsmctl.access.passwords import new_password
+from hsmctl.aws.iam_policy import PolicyRole, PolicyScope
 from hsmctl.aws.secret_formats import password_in, with_password
 from hsmctl.aws.secrets import AwsPassword
 from hsmctl.base.clock import SystemClock
@@ -32,7 +33,6 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings_check import problems
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.cluster.password_policy import password_statements
-from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope
 from hsmctl.token.io.pin_breaker import FileBreaker
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica

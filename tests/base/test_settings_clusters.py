@@ -9,13 +9,13 @@ import pytest
 from support import world
 
 from hsmctl.access.passwords import Passwords
+from hsmctl.aws.iam_policy import PolicyRole, PolicyScope
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.settings_check import problems
 from hsmctl.base.settings_clusters import for_cluster
 from hsmctl.base.settings_loader import folders, read
 from hsmctl.cluster.password_policy import password_statements
-from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope
 from hsmctl.token.rules.replica import Replica
 
 ORDERS = "cluster-orders22222"

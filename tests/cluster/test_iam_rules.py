@@ -12,12 +12,12 @@ from support.command_run import hsmctl
 from support.world import ZONES, World, three_hsms
 
 import hsmctl as hsmctl_package
+from hsmctl.aws.iam_policy import PolicyRole, PolicyScope, policy
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.password_policy import password_statements
-from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, policy
 from hsmctl.net.io.aws_operations import OPERATIONS
 
 REPORT = "iam:GenerateCredentialReport"

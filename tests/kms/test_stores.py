@@ -10,12 +10,12 @@ from support.world import CLUSTER, HSMS, NOW
 
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Certificates
+from hsmctl.aws.iam_policy import PolicyRole, PolicyScope, policy
 from hsmctl.aws.key_store import KEY_STORE_ERRORS
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
-from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, policy
 from hsmctl.host.approval import AdminAccess
 from hsmctl.kms.rules.store import KmsPassword
 from hsmctl.kms.stores import KeyStores

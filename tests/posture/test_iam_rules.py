@@ -14,8 +14,8 @@ from support.sample_cluster import NOW
 from support.world import World, with_clients
 
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.iam_policy import PolicyRole
 from hsmctl.base.evidence import Ok
-from hsmctl.cluster.rules.iam_policy import PolicyRole
 from hsmctl.posture.io.iam import AwsAccountAccess
 from hsmctl.posture.rules.facts import AccountFacts
 from hsmctl.posture.rules.iam_conditions import met

@@ -10,11 +10,11 @@ from support.schema_check import validate
 from support.world import CLUSTER, HSMS, NOW, REGION, ZONES, lab_context
 
 from hsmctl.aws.errors import CloudHsmRefusal
+from hsmctl.aws.iam_policy import PolicyRole, PolicyScope, policy
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.creation_checks import Quota
-from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, policy
 
 BEFORE_CREATION, BEFORE_COMPARISON = 4, 22
 """Moments of a crash."""

@@ -9,11 +9,11 @@ from support.sync.counts import lasting
 from support.world import CLUSTER, HSMS, NOW, three_hsms
 
 from hsmctl.aws.cluster import Backup, BackupState, ClusterState, HsmState
+from hsmctl.aws.iam_policy import DRILL_TAG
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.change.storage import Hold
-from hsmctl.cluster.rules.iam_policy import DRILL_TAG
 from hsmctl.state.rules.observation import Method, Scope
 from hsmctl.status.rules.drill_leftovers import own_backups
 from hsmctl.status.rules.facts import CertificateExpiry, Comparison, Facts

@@ -9,6 +9,16 @@ from ipaddress import ip_network
 
 import click
 
+from hsmctl.aws.iam_policy import (
+    PUBLISH_METRICS,
+    PolicyRole,
+    PolicyScope,
+    Statement,
+    account_statements,
+    network_statements,
+    policy,
+    state_statements,
+)
 from hsmctl.aws.partition import partition_of
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import aws_source
@@ -19,16 +29,6 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.cluster.password_policy import password_statements
-from hsmctl.cluster.rules.iam_policy import (
-    PUBLISH_METRICS,
-    PolicyRole,
-    PolicyScope,
-    Statement,
-    account_statements,
-    network_statements,
-    policy,
-    state_statements,
-)
 from hsmctl.cluster.rules.iam_warnings import policy_warnings
 
 _PRIVATE_NETWORKS = tuple(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hsmctl.cluster.rules.iam_policy import DRILL_TAG, PolicyRole, PolicyScope
+from hsmctl.aws.iam_policy import DRILL_TAG, PolicyRole, PolicyScope
 
 
 def policy_warnings(role: PolicyRole, scope: PolicyScope) -> Iterator[str]:

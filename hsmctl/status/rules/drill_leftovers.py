@@ -6,10 +6,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
+from hsmctl.aws.iam_policy import DRILL_TAG
 from hsmctl.base.command import Command
 from hsmctl.change.rules.operation import Operation, OperationState, StepState
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.iam_policy import DRILL_TAG
 
 NOUN = "recovery"
 TAG = DRILL_TAG

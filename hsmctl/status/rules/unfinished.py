@@ -9,12 +9,12 @@ from decimal import Decimal
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.iam_policy import DRILL_TAG
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import clipped, counted
 from hsmctl.change.rules.operation import Operation
-from hsmctl.cluster.rules.iam_policy import DRILL_TAG
 from hsmctl.status.rules.drill_leftovers import drill_of
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, of_error, ranked
 from hsmctl.status.rules.status import ClusterStatus

@@ -153,6 +153,14 @@ def policy(role: PolicyRole, scope: PolicyScope) -> tuple[Statement, ...]:
     }[role](scope)
 
 
+def roles_allowing(action: str) -> list[PolicyRole]:
+    """The roles that allow an action in every context; only the viewer or the scaler if that is enough."""
+    roles = [role for role in PolicyRole if any(action in part.actions for part in policy(role, PolicyScope()))]
+    if roles and roles[0] in (PolicyRole.VIEWER, PolicyRole.SCALER):
+        return roles[:1]
+    return roles
+
+
 def _network(_: PolicyScope) -> tuple[Statement, ...]:
     return (
         Statement(sid="NetworkRead", actions=_NETWORK),
