@@ -77,7 +77,7 @@ def _enrolment(user: HsmUser, report: CoverageReport) -> str:
         return command
     needed = largest(report.evidence.values or {})
     if needed and len(approvers(report.evidence.users or ())) <= needed + 1:
-        return f"{_register(report)}  # first one more approver: enabling MFA ends a registration"
+        return _register(report) + "  # first one more approver: enabling MFA ends a registration"
     return command + " && " + _registration(user.name, report, with_mfa=True)
 
 
