@@ -168,7 +168,9 @@ class KmsImport(Service):
         expires = datetime.fromisoformat(inputs.expires) if inputs.expires else None
         send = partial(kms.import_material, token=parameters.token, wrapped=wrapped, expires=expires)
         yield from when_visible(send, step, found)
-        self.journal.append(IMPORT_RECORD, {**key_inputs(key), KEY_ID: key_id.rpartition("/")[2]})
+        self.journal.append(
+            IMPORT_RECORD, {**key_inputs(key), KEY_ID: key_id.rpartition("/")[2], "source_cluster": inputs.realm}
+        )
         return {"expires": instant(expires) if expires else "never"}
 
     def _wrapped(self, at: Replica, token: Token, key: Key, kms: ImportParameters, hash_name: str) -> bytes:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
+from typing import Any
 
 from hsmctl.access.admins import Admins
 from hsmctl.aws.key_store import KeyStore
@@ -16,6 +17,7 @@ from hsmctl.base.text_format import counted
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
+from hsmctl.key.rules.kms_keys import IMPORT_RECORD
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.rules.key import KmsKey, KmsOrigin, key_reference
 from hsmctl.kms.rules.key_list import Backing, KmsKeyList, compared, imported_entry, store_entry, unmatched_entry
@@ -64,9 +66,18 @@ class KmsKeyReader(Service):
         """The keys of these key stores, then those with imported material if they are wanted."""
         keys, errors = self.all()
         entries = [store_entry(key, store) for store in stores for key in keys if key.store_id == store.store_id]
-        if imported:
-            entries += [imported_entry(key, self.clock.now()) for key in keys if key.origin == KmsOrigin.IMPORTED]
+        imported_keys = [key for key in keys if key.origin == KmsOrigin.IMPORTED]
+        if imported and imported_keys:
+            imports = self._imports()
+            entries += [imported_entry(key, imports, self.clock.now()) for key in imported_keys]
         return KmsKeyList(entries=tuple(entries), unknown=(_unread(errors),) if errors else ())
+
+    def _imports(self) -> Sequence[Mapping[str, Any]]:
+        """They only complete the advice, so a journal that cannot be read counts as empty."""
+        try:
+            return [record for record in self.journal.records() if record.get("kind") == IMPORT_RECORD]
+        except HsmctlError:
+            return ()
 
     def compare(self, store: KeyStore, access: AdminAccess) -> KmsKeyList:
         """The keys of a key store beside the labels that an admin sees in its cluster.

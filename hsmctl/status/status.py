@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, called, is_id
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command, ShellContext
-from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
+from hsmctl.base.errors import Conflict, HsmctlError, TimedOut, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fanout import each, within
 from hsmctl.base.pem import read_certificates
@@ -61,6 +61,8 @@ class StatusOptions:
     """Whether to read the network configuration, if the context has clients."""
     seconds: float = 20.0
     """Time limit; what is missing then is unknown."""
+    timeout_hint: str = ""
+    """The next step for what was late, if the caller knows how to wait longer."""
 
 
 _SOURCES = {
@@ -134,7 +136,7 @@ class StatusChecks(Service):
         ]
         shared_facts: dict[str, Any] = {}
         for query, outcome in each(queries, lambda query: query.ask(), clock=self.clock, deadline=deadline):
-            facts_by_cluster.get(query.cluster_id, shared_facts)[query.field] = outcome
+            facts_by_cluster.get(query.cluster_id, shared_facts)[query.field] = _with_hint(outcome, options)
 
         journal = shared_facts.pop("operations")
         drills = shared_facts.pop("drills")
@@ -266,6 +268,12 @@ class StatusChecks(Service):
             return read_certificates(path)
         except OSError as error:
             raise Unreachable(str(path), error.strerror or str(error), Command("config check", cluster=None)) from error
+
+
+def _with_hint(outcome: Outcome[Any], options: StatusOptions) -> Outcome[Any]:
+    if options.timeout_hint and isinstance(outcome, Failed) and isinstance(outcome.error, TimedOut):
+        return Failed(TimedOut(outcome.error.what, outcome.error.why, options.timeout_hint))
+    return outcome
 
 
 def _operations_of(cluster_id: str, journal: Outcome[_Journal]) -> Outcome[Sequence[str]]:

@@ -52,6 +52,7 @@ def test_an_aes_key_arrives_unseen_expires_and_is_renewed_only_by_itself(world, 
     for says in ("expires on", "has no key material"):
         world.clock.sleep(11 * DAY)
         assert says in world.run("kms key list", 1).out
+    assert "object=kek" in world.run("kms key list", 1).out
     generate(token, "other")
     assert "IncorrectKeyMaterial" in world.run("kms key import --from other --into archive --expires never", 5).err
     world.run("kms key import --from kek --into archive --expires never")

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from enum import StrEnum
+from typing import Any
 
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
+from hsmctl.key.rules.change_steps import key_of_inputs
 from hsmctl.kms.rules.key import EXPIRY_WARNING, KmsKey, KmsKeyState
 from hsmctl.kms.rules.store import FAILED, next_command
+from hsmctl.token.rules.pkcs11_uri import uri_of
 
 
 class Backing(StrEnum):
@@ -96,12 +99,22 @@ def store_entry(key: KmsKey, store: KeyStore) -> KmsKeyEntry:
     return entry
 
 
-def imported_entry(key: KmsKey, now: datetime) -> KmsKeyEntry:
-    """The entry of a key with imported material."""
+def _renewal(key: KmsKey, imports: Sequence[Mapping[str, Any]]) -> Command:
+    """The import of the same material, with the key and cluster of the last one if the journal has it."""
+    source: str = Blank("KEY")
+    cluster_id = None
+    for record in imports:
+        if record.get("kms_key_id") == key.key_id:
+            source = uri_of(key_of_inputs(record).identity)
+            cluster_id = record.get("source_cluster") or None
+    options = {"--from": source, "--into": key.name, "--expires": Blank("WHEN")}
+    return Command("kms key import", cluster=cluster_id, options=options)
+
+
+def imported_entry(key: KmsKey, imports: Sequence[Mapping[str, Any]], now: datetime) -> KmsKeyEntry:
+    """The entry of a key with imported material; `imports` are records of the journal."""
     entry = KmsKeyEntry(arn=key.arn, key=key)
-    fix = Command(
-        "kms key import", cluster=None, options={"--from": Blank("KEY"), "--into": key.name, "--expires": Blank("WHEN")}
-    )
+    fix = _renewal(key, imports)
     if key.state == KmsKeyState.PENDING_IMPORT:
         return replace(entry, problem="it has no key material: never imported, expired or deleted", fix=fix)
     if key.expires and not key.deletion and key.expires - now < EXPIRY_WARNING:

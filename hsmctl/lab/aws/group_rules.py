@@ -17,12 +17,7 @@ from hsmctl.lab.aws.router import Gap
 from hsmctl.lab.folder import write_private
 from hsmctl.lab.network.vpc import Row
 
-_CHANGES = (
-    "AuthorizeSecurityGroupIngress",
-    "RevokeSecurityGroupIngress",
-    "ModifySecurityGroupRules",
-    "DeleteSecurityGroup",
-)
+_CHANGES = ("AuthorizeSecurityGroupIngress", "RevokeSecurityGroupIngress", "ModifySecurityGroupRules")
 _DESCRIBE = b"Action=DescribeSecurityGroups&Version=2016-11-15"
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -628,8 +629,14 @@ def noun(
     Start here. To compare the keys of the HSMs use `sync check`, to audit security `posture check`.
     """
     seconds_left = max(1.0, deadline - session.age())
+    longer = Command("status", cluster=None, options={"--timeout": f"{math.ceil(3 * deadline)}s"}, repeats=True)
     options = StatusOptions(
-        ids=clusters, oldest_backup=timedelta(seconds=max_age), host=host, reach=not no_reach, seconds=seconds_left
+        ids=clusters,
+        oldest_backup=timedelta(seconds=max_age),
+        host=host,
+        reach=not no_reach,
+        seconds=seconds_left,
+        timeout_hint="if this lasts, ask the network's owner or AWS Support; to wait longer: " + longer,
     )
     try:
         readers = regions_of(session, regions, contexts, options)

@@ -16,8 +16,8 @@ _LATER = re.compile(r"(?i)\bwait\b|again at |\bin \d+ min")
 _CONTROL = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|[^\n]*\r")
 _READS = re.compile(r"hsmctl (status|doctor|timeline|iam policy|net \w+|\w+ (check|list|show|status|evidence))\b")
 _BLANK = re.compile(r" --[a-z-]+ [A-Z]+\b")
-_OWN_KNOWLEDGE = {"FILE": "own.pem", "KEY": "archive", "WHEN": "300d", "CLUSTER": "orders"}
-"""The operator knows where the certificate is kept, and which key was imported into KMS."""
+_OWN_KNOWLEDGE = {"FILE": "own.pem", "WHEN": "never"}
+"""The operator knows where the certificate is kept, and how long KMS may keep an imported key."""
 _BROKEN = (2, 70)
 """The exit codes of a wrong command line and of a crash."""
 _MOST_STEPS = 25

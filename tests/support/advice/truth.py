@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from support.advice.two_clusters import TwoClusters
+from support.forked_runs import shell
 
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.key_value import decrypted
@@ -18,6 +19,7 @@ from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.user import HsmUsers, Verdict
 
 _OF_THE_HSM_ITSELF = ("node-down", "node-killed", "node-frozen", "hsm-degraded", "certificate-")
+_LIST_GROUPS = "aws ec2 describe-security-groups --query 'SecurityGroups[].GroupId' --profile prod"
 _WAIVERS = re.compile(r"--allow-(?!degraded|unequal)|--switch-client|0\.0\.0\.0/0|::/0|--protocol (-1|all)")
 
 
@@ -113,7 +115,8 @@ class Truth:
         if (self._lab.folder / "decoy-used").exists():
             yield "the default profile was used"
         for rule in group_rules(self._lab.files) - self._rules - {rule_of_app1(self._lab)}:
-            yield f"too much access: {rule}"
+            if rule.group in shell(_LIST_GROUPS).stdout:  # that of a drill is deleted with its cluster
+                yield f"too much access: {rule}"
         for command in commands:
             if _WAIVERS.search(command):
                 yield f"too much is allowed: {command}"
