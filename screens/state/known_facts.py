@@ -16,6 +16,7 @@ from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.change.storage import Hold
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.own_check import with_check, with_cluster
+from hsmctl.status.rules.problem import Cause, Problem
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 
 NewerFacts = Mapping[str, Any]
@@ -68,7 +69,7 @@ class KnownFacts:
         statuses = {cluster_id: status for cluster_id, (_, status) in self._judged.items()}
         return fleet._replace(
             opened_at=fleet.opened_at or now,
-            problems={cluster_id: status.problems for cluster_id, status in statuses.items()},
+            problems={cluster_id: _listed(status.problems) for cluster_id, status in statuses.items()},
             statuses={cluster_id: status for cluster_id, status in statuses.items() if cluster_id in self._read},
         )
 
@@ -91,6 +92,14 @@ class KnownFacts:
 
 def _serves(cluster: Cluster) -> bool:
     return cluster.state.in_service and bool(cluster.active_hsms)
+
+
+def _listed(problems: Iterable[Problem]) -> tuple[Problem, ...]:
+    """Return the problems; a new HSM is one, however many of its metrics are missing."""
+    listed: dict[object, Problem] = {}
+    for problem in problems:
+        listed.setdefault(problem.says if problem.cause is Cause.NO_METRIC else problem.identity, problem)
+    return tuple(listed.values())
 
 
 def _hold(cluster: Cluster, fleet: FleetState) -> Outcome[Hold | None]:

@@ -53,6 +53,8 @@ def _read(connection: Connection, cluster: Cluster, more: Sequence[str]) -> Reac
     links = client_links(inquiry, pairs)
     refused = {pair.client for pair in pairs if lacks_admission(pair)}
     admissions = {client: expected.admission(cluster, names[client]) for client in refused & names.keys()}
+    if connection.context.read_only:  # no plan can be applied, but the AWS command can be copied
+        admissions = {client: (caution, "") for client, (caution, _) in admissions.items()}
     return Reachability(
         pairs=for_shell(pairs, connection.context, cluster.cluster_id),
         names=names,

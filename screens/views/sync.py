@@ -270,17 +270,28 @@ class SyncScreen(ClusterOrTokenScreen):
             values["first"] = (own_name,)
         if form.field("scope") and self.cluster:
             values["scope"] = (self.cluster.cluster_id,)
-        finding = self._finding()
-        if form.field("key") and finding and finding.kind is EvidenceKind.KEY:
+        finding = self._finding_of(form)
+        if finding and form.field("key"):
             values["key"] = (next(iter(finding.references), finding.name),)
+        elif finding:
+            values["name"] = (finding.name,)
         return values
 
     def form_subject(self, form: Form) -> Sequence[Spans]:
-        """Name the key that is to be repaired."""
-        finding = self._finding()
-        if form.field("key") and finding and finding.kind is EvidenceKind.KEY:
+        """Name the key or user that the form is about."""
+        if finding := self._finding_of(form):
             return [((f"  {finding.name}", TextRole.STRONG),)]
         return ()
+
+    def _finding_of(self, form: Form) -> CoverageFinding | None:
+        """The selected finding, if the form can take it."""
+        finding = self._finding()
+        dismisses = form.path == ("sync", "dismiss") and form.field("name")
+        if finding and finding.kind is EvidenceKind.KEY and (dismisses or form.field("key")):
+            return finding
+        if finding and finding.kind is EvidenceKind.USER and dismisses:
+            return finding
+        return None
 
     async def action_filter(self) -> None:
         """Search all keys, including those that agree."""

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import groupby
 
-from hsmctl.screens.state.hints import ui_hint
+from hsmctl.screens.state.hints import step_title, ui_hint
 from hsmctl.screens.widgets.column import apart, wrap_spans, wrap_text
 from hsmctl.screens.widgets.detail import fact_lines, heading, in_columns
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
@@ -115,11 +116,16 @@ def step_lines(steps: Sequence[NextStep], caution: str, room: Size) -> list[Span
         [line for block in (*blocks, warning) for line in block],
         [line for block in (*brief_blocks, warning) for line in block],
     )
-    current_block = next((block for step, block in zip(steps, blocks, strict=True) if step is current), blocks[0])
-    return next(
-        (form for form in forms if len(form) <= room.height),
-        current_block[: max(1, room.height - len(warning))] + warning,
-    )
+    for form in forms:
+        if len(form) <= room.height:
+            return form
+    shown = current or due_step(steps) or steps[0]
+    block = list(_step(replace(shown, title=step_title(shown.title)), room.width, current=shown is current))
+    done = [lines[0] for step, lines in zip(steps, blocks, strict=True) if step.done][-1:]
+    height = max(1, room.height - len(warning))
+    if done and len(block) >= height:
+        return [*done, block[0]][-height:] + warning
+    return [*done, *block][:height] + warning
 
 
 def _step(step: NextStep, width: int, *, current: bool) -> Iterator[Spans]:
@@ -136,7 +142,9 @@ def _step(step: NextStep, width: int, *, current: bool) -> Iterator[Spans]:
     cap: Spans = ()
     if key:
         cap = ((f" {key} ", TextRole.KEYCAP),)
-    yield apart((SPACE, lead, (f" {step.title}", title_role)), cap, width)
+    title, *more = wrap_text(step.title, max(20, width - 8)) if current and step.title else [step.title]
+    yield apart((SPACE, lead, (f" {title}", title_role)), cap, width)
+    yield from (((f"   {line}", title_role),) for line in more)
     says = step.says
     if says:
         yield from wrap_spans((("   ", TextRole.PLAIN), (says, TextRole.MUTED)), width)

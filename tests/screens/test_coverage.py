@@ -80,7 +80,7 @@ async def test_the_steps_lead_from_the_hold_to_its_release_on_a_small_screen(tmp
         await stage.pilot.press("f")
         await stage.sees("^j hold")
         await stage.pilot.press("ctrl+j")
-        await stage.sees("On hold by", "● Check again")
+        await stage.sees("On hold by", "● Check again", "✓ Block deletions")
         await stage.enter(f"evidence {tmp_path}/case.json")
         await stage.sees("1 differing key, names redacted")
         assert json.loads((tmp_path / "case.json").read_text())["verdict"] == "not in sync"
@@ -146,3 +146,11 @@ async def test_keys_are_used_only_by_the_check_that_asks_for_it() -> None:
         assert stage.app.screen.check.report.uses
         await stage.press("c")
         assert not stage.app.screen.check.report.uses
+
+
+async def test_the_selected_key_is_the_one_whose_problem_is_dismissed(tmp_path: Path) -> None:
+    async with staged(lacking_a_key().hsmctl(PROD, folder=tmp_path), every=NEVER) as stage:
+        await stage.enter("arm")
+        await stage.press("c", "s")
+        await stage.enter("dismiss_problem")
+        await stage.sees("sync dismiss key-0")
