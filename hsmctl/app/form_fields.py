@@ -64,6 +64,8 @@ class Field:
     """What a text can be picked from; for a choice, the names and meanings of its choices."""
     takes: str = ""
     """What the value is, as the command declares it: the kind that the shell completes, or its metavar."""
+    takes_new: bool = False
+    """Whether the value may be a new name, which no similar pick must replace."""
     written: bool = False
     """Whether it names a file that the command writes."""
     hidden: bool = False

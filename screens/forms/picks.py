@@ -31,6 +31,7 @@ _KINDS: Mapping[str, ArgumentKind] = {
     "ZONE": ArgumentKind.ZONE,
 }
 """By what a field takes."""
+_NEW_NAMES = (("client", "add", "host"), ("user", "create", "name"))
 LISTED = (ArgumentKind.HSM, ArgumentKind.KEY, ArgumentKind.TOKEN, ArgumentKind.REGION, ArgumentKind.USER)
 """The kinds whose values come from the screen."""
 
@@ -54,7 +55,8 @@ def with_picks(situation: Situation) -> Form:
         if _may_be_file(form, field):
             fields.append(replace(field, kind=FieldKind.FILE))
         elif field.kind is FieldKind.TEXT and field.name not in situation.filled:
-            fields.append(replace(field, picks=_picks(situation, argument_kind(form, field))))
+            picks = _picks(situation, argument_kind(form, field))
+            fields.append(replace(field, picks=picks, takes_new=(*form.path, field.name) in _NEW_NAMES))
         else:
             fields.append(field)
     return replace(form, fields=tuple(fields))

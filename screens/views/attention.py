@@ -29,6 +29,7 @@ class AttentionScreen(OverallScreen):
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, FIX, CHECK, FILTER)
     commands: ClassVar[tuple[UiCommand, ...]] = (*OverallScreen.commands, CHECK)
     has_verdict = True
+    spans_clusters = True
 
     def __init__(self, sessions: SessionGroup) -> None:
         self.problems: Table[Problem] = Table(

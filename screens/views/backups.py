@@ -89,6 +89,7 @@ class BackupsScreen(ClusterBaseScreen):
         self._drills: Sequence[PastDrill] = ()
         self._calendar = Detail()
         self.backups: Table[Backup] = Table(self._columns(), lambda backup: backup.backup_id, id="backups")
+        self.backups.lists_targets = True
         self.own = OwnData(self, "the backups", self._ask, show=self._listed, judge=self._verdict, empty=_NONE)
         super().__init__(session, cluster, self.backups)
 

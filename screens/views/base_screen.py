@@ -167,7 +167,9 @@ class BaseScreen(DataScreen):
         """Return the cluster, the selected HSM and the token, as far as the form takes them."""
         values: dict[str, Sequence[str]] = {}
         if self.cluster:
-            ids = {"cluster": self.cluster.cluster_id, "hsm": self.hsm_id, "hsms": self.hsm_id}
+            ids = {"cluster": self.cluster.cluster_id, "hsm": self.hsm_id}
+            if form.path[0] == "hsm":  # elsewhere it is a number
+                ids["hsms"] = self.hsm_id
             values |= {name: (value,) for name, value in ids.items() if value and form.field(name)}
         if self.token:
             values |= token_values(form, self.token.name)
@@ -323,7 +325,7 @@ class BaseScreen(DataScreen):
         except HsmctlError as error:
             self._refuse_check(error)
             return
-        cluster = self.cluster
+        cluster = self.chosen_cluster
         if name:
             cluster = self.session.fleet.cluster(name)
         if cluster:

@@ -103,6 +103,7 @@ class ClientsScreen(BaseScreen):
         COLLECT,
     )
     has_verdict = True
+    spans_clusters = True
 
     def __init__(self, session: ContextSession) -> None:
         self._readings: RowData[HostReading] = RowData(self)

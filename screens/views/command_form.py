@@ -24,7 +24,7 @@ from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.result_window import ResultWindow
 
-from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, command_line, first
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, command_line, first, settled
 from hsmctl.base.errors import Conflict, HsmctlError, LoginBlocked, PinRefused, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, ContextKind
@@ -152,6 +152,14 @@ def _refusal(form: Form, why: str) -> UsageError:
     return UsageError(" ".join(form.path), f"{why[:1].lower()}{why[1:]}".rstrip("."), "press : and ↑ to correct it")
 
 
+_RESULT_NAMES: dict[tuple[str, ...], tuple[str, str]] = {
+    **{("key", verb): ("keys", "label") for verb in ("generate", "import", "unwrap", "derive", "rename")},
+    ("key", "cert", "import"): ("keys", "label"),
+    ("key", "rotate"): ("keys", "rename_old"),  # it is the old key that is disabled or deleted next
+    ("user", "create"): ("users", "name"),
+    ("client", "add"): ("clients", "host"),
+}
+"""By command: the table that lists its result, and the field with the name of that row."""
 _APPROVAL = "bundle"
 """The field with the file of a quorum approval."""
 
@@ -190,16 +198,20 @@ async def _run_form(
     if filled is None:
         return
     not_filled = typed_names
-    if is_undeclared(command):  # its `hsms` may be a number, and its `hsm` need not be the selected one
+    if is_undeclared(command):  # its HSM need not be the selected one
         not_filled = typed_names | {"hsm", "hsms"}
     filled = {name: values for name, values in filled.items() if name not in not_filled}
+    is_about_row = not screen.spans_clusters or suggested or screen.hsm_id or "host" in filled
+    chosen = screen.chosen_cluster
+    if filled.get("cluster") and chosen and screen.session.fleet.cluster(chosen.cluster_id) and not is_about_row:
+        filled["cluster"] = (chosen.cluster_id,)
     subject: Sequence[Spans] = ()
     if is_own_command:
         subject = screen.form_subject(rest)
     other_contexts = screen.hsmctl_app.other_contexts
     environ = other_contexts.command.environ if other_contexts else os.environ
     settings = TypedSettings(screen.session.connection, config_path(environ))
-    run = _FormRun(screen, screen.session, window, form, filled, subject, settings)
+    run = _FormRun(screen, screen.session, window, form, filled, subject, settings, screen.table.rows.items)
     has_all_values = is_complete(form, {**typed, **filled}) and all(typed.values())
     at_once = has_all_values and (bool(arguments) or command.at_once)
     if is_undeclared(command) and not form.plans:  # nothing else would show what it is going to do
@@ -225,6 +237,7 @@ class _FormRun:
     """What the screen knows; it is not asked for."""
     about: Sequence[Spans]
     settings: TypedSettings
+    earlier_rows: Sequence[object]
 
     async def plan(self, typed: FieldValues) -> None:
         """Show the plan without the form; if a value or a password is refused, the form."""
@@ -238,13 +251,20 @@ class _FormRun:
         if answer is not None and answer.plan is not None:
             await self._confirm(answer.plan, values)
         else:
-            self._finish(answer)
+            self._finish(answer, values)
 
     async def ask(self, typed: FieldValues, *, at_once: bool = False, refused: HsmctlError | None = None) -> None:
         """Show the form, and again with the same values if its plan is cancelled."""
         layout = await self.window.wait(call(partial(layout_for, self._situation(typed), at_once=at_once)))
         if layout is None:
             return
+        opening = settled(layout, {**self.filled, **typed})
+        asks_nothing = all(field.rare and not (field.required or field.suggested) for field in opening.shown)
+        if self.form.plans and asks_nothing and not (refused or typed):
+            await self.plan(opening.fixed)
+            return
+        if not (self.form.changes or opening.shown or refused):
+            at_once = True
         allowed = None
         if self.form.changes:
             allowed = partial(changes_allowed, self.session, self.window)
@@ -257,13 +277,17 @@ class _FormRun:
                 typed=typed,
                 begin=context_options(self.session.connection.context),
                 about=self.about,
+                where=self._where(opening),
                 at_once=at_once,
                 refused=refused,
                 allowed=allowed,
             )
             answer = await self.window.ask(form_window)
-            if not isinstance(answer, FormAnswer) or answer.plan is None:
-                self._finish(answer)
+            if not isinstance(answer, FormAnswer):
+                self._finish(answer, {})
+                return
+            if answer.plan is None:
+                self._finish(answer, form_window.filled)
                 return
             if await self._confirm(answer.plan, form_window.filled):
                 return
@@ -276,10 +300,34 @@ class _FormRun:
         public_values = {name: texts for name, texts in values.items() if name not in secret_names}
         line = command_line(self.form, public_values, context_options(self.session.connection.context))
         again = partial(self._plan_again, values)
+
+        def before() -> None:
+            self.settings.save()
+            self._select_result(values)
+
         try:
-            return await confirm_and_apply(self.screen, self.window, again, line, made=plan, before=self.settings.save)
+            return await confirm_and_apply(self.screen, self.window, again, line, made=plan, before=before)
         finally:
             self.settings.drop()
+
+    def _select_result(self, values: FieldValues) -> None:
+        table_id, field_name = _RESULT_NAMES.get(self.form.path, ("", ""))
+        name = first(values, field_name)
+        if name and self.screen.table.id == table_id:
+            self.screen.table.select_result(name, self.earlier_rows)
+
+    def _where(self, form: Form) -> str:
+        """Name the cluster and the token that the screen has filled in, unless a field shows them."""
+        asked = {field.name for field in form.shown}
+        places = []
+        for field_name in ("cluster", "on", "replica", "source"):
+            place = first(self.filled, field_name)
+            if place and field_name not in asked:
+                cluster = self.session.fleet.cluster(place)
+                if cluster and len(self.session.fleet.called(cluster.name)) == 1:
+                    place = cluster.name
+                places.append(place)
+        return " · ".join(dict.fromkeys(places))
 
     def _plan_again(self, values: FieldValues) -> Plan:
         answer = self._run(values)
@@ -315,14 +363,14 @@ class _FormRun:
         app.approval_file = first(values, _APPROVAL) or app.approval_file
         return self.settings.run(values, partial(forms.fill, self.session.connection, self.form, values))
 
-    def _finish(self, answer: FormAnswer | Future[FormAnswer] | None) -> None:
+    def _finish(self, answer: FormAnswer | Future[FormAnswer] | None, values: FieldValues) -> None:
         self.settings.drop()
         app = self.screen.hsmctl_app
         if isinstance(answer, FormAnswer):
             self.window.leave()
             show_answer(self.screen, self.form, answer)
             if self.form.changes:
-                self.screen.table.select_next_new()
+                self._select_result(values)
                 app.look_anew()
             else:
                 self.screen.reload()

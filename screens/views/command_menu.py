@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 from hsmctl.screens.state.command import Offer, UiCommand, keycaps, uses_aws
 from hsmctl.screens.state.command_list import BACKUPS, COMMON, FLEET, LAB, OTHER_SCREENS, TIMELINE
@@ -65,8 +66,7 @@ class CommandMenu:
         from hsmctl.screens.widgets.actions_window import menu_of
 
         screen = self._screen
-        screen.table.keep_selection()
-        self.open(f"Actions · {screen.selected_id or screen.opened_by.title}", menu_of(self.offers()))
+        self.open(f"Actions · {screen.target_name or screen.opened_by.title}", menu_of(self.offers()))
 
     def open_other_screens(self) -> None:
         """Open the menu of the screens that have no tab."""
@@ -79,10 +79,14 @@ class CommandMenu:
         """Open a menu of these commands."""
         from hsmctl.screens.widgets.actions_window import ActionsWindow
 
-        self._screen.app.push_screen(ActionsWindow(title, offers, self._choose))
+        self._screen.table.keep_selection()
+        self._screen.app.push_screen(ActionsWindow(title, offers, partial(self._choose, self._screen.target_name)))
 
-    def _choose(self, command: UiCommand) -> None:
-        self._screen.post_message(KeyLine.Chosen(command))
+    def _choose(self, target_name: str | None, command: UiCommand) -> None:
+        if (command.form or command.changes) and target_name not in (None, self._screen.target_name):
+            self._screen.warn(f"the list has changed since the menu opened for {target_name}; select again")
+        else:
+            self._screen.post_message(KeyLine.Chosen(command))
 
     def _all_keys(self, command: UiCommand) -> tuple[str, ...]:
         return keycaps(self._screen.hsmctl_app.key_of(command.name, command.key))

@@ -58,20 +58,27 @@ class CommandRunner:
             screen.hsmctl_app.look_anew()
         if command.name in (REFRESH.name, CHECK.name):
             screen.session.connection.passwords.forget_refused()
+        if command.changes or command.form:
+            screen.table.keep_selection()
         if command.changes and not screen.session.arming.armed:
             self.when_allowed(partial(self.perform, command, argument, suggested=suggested))
         elif command.form:
             self.open_form(command, argument, suggested=suggested)
+        elif suggested and command.noun and not argument and screen.spans_clusters and screen.cluster:
+            screen.hsmctl_app.go(command.name, screen.cluster)
         elif any(own_command.name == command.name for own_command in screen.commands):
             await screen.app.run_action(command.action(argument), screen)
         else:
-            self.hand_over(screen_of(command.name), command, argument)
+            self.hand_over(screen_of(command.name), command, argument, suggested=suggested)
 
-    def hand_over(self, noun: str, command: UiCommand, argument: str) -> None:
-        """Open another screen, and run a command there."""
+    def hand_over(self, noun: str, command: UiCommand, argument: str, *, suggested: bool = False) -> None:
+        """Open another screen, and run a command there; a `suggested` one in the cluster of the selected row."""
         screen = self._screen
         app = screen.hsmctl_app
-        app.go(noun, screen.cluster or app.last_cluster, screen.hsm_id)
+        cluster = screen.chosen_cluster
+        if suggested or screen.hsm_id:
+            cluster = screen.cluster or cluster
+        app.go(noun, cluster, screen.hsm_id)
         if isinstance(app.screen, DataScreen) and app.screen is not screen:
             app.screen.post_message(HandedOver(command.name, argument))
 

@@ -87,6 +87,8 @@ class DataScreen(Screen[None]):
     """Whether the screen draws a verdict in its banner."""
     split: ClassVar[str] = "-fitted"
     """How table and details share the room: a class of `Split`."""
+    spans_clusters: ClassVar[bool] = False
+    """Whether its rows belong to several clusters, without being a choice between them."""
     noun = "fleet"
     """The name it was opened by."""
 
@@ -129,6 +131,18 @@ class DataScreen(Screen[None]):
         return None
 
     @property
+    def chosen_cluster(self) -> Cluster | None:
+        """The cluster that the operator works on, to which the tabs lead."""
+        if self.spans_clusters:
+            return self.hsmctl_app.last_cluster or self.cluster
+        return self.cluster or self.hsmctl_app.last_cluster
+
+    @property
+    def target_name(self) -> str | None:
+        """What an action would be about."""
+        return self.selected_id
+
+    @property
     def token(self) -> ShownToken | None:
         """The screen's token, or the selected one."""
         return None
@@ -148,7 +162,7 @@ class DataScreen(Screen[None]):
     @property
     def location(self) -> Location:
         """What leads back here."""
-        return Location(self.noun, self.cluster, self.table.current_identity, self.token)
+        return Location(self.noun, self.chosen_cluster, self.table.current_identity, self.token)
 
     @property
     def opened_by(self) -> UiCommand:
@@ -179,7 +193,7 @@ class DataScreen(Screen[None]):
 
     def cluster_problems(self) -> Sequence[Problem]:
         """Return the problems of the screen's cluster, and those that belong to none; worst first."""
-        cluster = self.cluster or self.hsmctl_app.last_cluster
+        cluster = self.chosen_cluster
         problems = self.hsmctl_app.sessions.problems
         if cluster is None:
             return list(problems)
@@ -232,13 +246,6 @@ class DataScreen(Screen[None]):
 
     def select_client(self, name: str) -> None:
         """Select a client as soon as it is listed, if the screen lists clients."""
-
-    def empty_table(self) -> None:
-        """Remove all rows; the selected one is selected again when it returns."""
-        selected = self.table.current_identity
-        self.table.expect_other_items()
-        self.table.show(())
-        self.table.select_when_listed(selected)
 
     def arguments(self, takes: ArgumentKind) -> Sequence[str]:  # noqa: ARG002 - for the screens that have some
         """Return the values that completion offers for an argument."""

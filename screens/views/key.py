@@ -280,6 +280,7 @@ class KeyScreen(ClusterOrTokenScreen):
         self._reported_in: int | None = None
         """The epoch in which cloudhsm-cli was asked. It is slow, so only a change or `r` asks it again."""
         self.keys_table: Table[KeyRow] = Table(_COLUMNS, lambda row: (row.key.identity, row.key.material), id="keys")
+        self.keys_table.lists_targets = True
         self.keys_table.rows.properties = RowProperties(PROPERTIES, _meeting)
         self.own = OwnData(self, "the keys", self._ask, show=self._listed, judge=self._verdict)
         super().__init__(session, subject, self.keys_table)
@@ -313,6 +314,23 @@ class KeyScreen(ClusterOrTokenScreen):
             return (self.keys_table.current,)
         return ()
 
+    @property
+    def target_name(self) -> str | None:
+        """The label of the chosen key, or the number of several."""
+        rows = self.chosen
+        if len(rows) > 1:
+            return counted(len(rows), "marked key")
+        return next((str(row.key.identity) for row in rows), None)
+
+    def _why_no_target(self, verb: str, *, several: bool) -> str:
+        if hidden := self.keys_table.hidden_marks:
+            return f"the filter hides {counted(hidden, 'marked key')}; esc removes the filter"
+        if not self.chosen:
+            return "no key is selected"
+        if len(self.chosen) > 1 and not several:
+            return f"{verb} takes one key"
+        return ""
+
     def show(self) -> None:
         """Show what a new check has found."""
         check = self.check
@@ -321,8 +339,8 @@ class KeyScreen(ClusterOrTokenScreen):
 
     def list_note(self, shown: int, total: int) -> str:
         """Count the marked rows, and the rows by kind."""
-        if self.keys_table.marked:
-            return f"{len(self.keys_table.marked):,} marked · {super().list_note(shown, total)}"
+        if marked_rows := self.keys_table.marked_items:
+            return f"{len(marked_rows):,} marked · {super().list_note(shown, total)}"
         if shown < total:
             return super().list_note(shown, total)
         return ", ".join(counted(count, _KINDS.get(kind, kind)) for kind, count in self._rows.kinds.most_common(3))
@@ -380,9 +398,11 @@ class KeyScreen(ClusterOrTokenScreen):
 
     def why_unfit(self, command: UiCommand) -> str:
         """Say that the selected key does not allow the use that a command needs."""
-        row = self.keys_table.current
         use = _NEEDS.get(command.name)
-        if row is None or use is None or use in row.uses or any(use in half.unknown for half in row.halves):
+        if use is None or len(self.chosen) != 1:
+            return ""
+        row = self.chosen[0]
+        if use in row.uses or any(use in half.unknown for half in row.halves):
             return ""
         if use == "verify" and row.kind == "private":  # its public values may do
             return ""
@@ -390,10 +410,10 @@ class KeyScreen(ClusterOrTokenScreen):
 
     def action_use(self) -> None:
         """Open the menu of what the selected key can do."""
-        row = self.keys_table.current
-        if row is None:
-            self.warn("no key is selected")
+        if why := self._why_no_target("use", several=False):
+            self.warn(why)
             return
+        row = self.chosen[0]
         if row.kind == "secret":
             not_for_its_kind = {"csr", "selfsign", "issue", "sign", "verify"}
         else:
@@ -413,6 +433,8 @@ class KeyScreen(ClusterOrTokenScreen):
         row = self.keys_table.current
         if row and row.sync.differs:
             self.action_go(SYNC.name)
+        elif row and row.violations and self.chosen != (row,):
+            self.warn(f"f fixes only {row.key.identity}; unmark the other keys first")
         elif row and row.violations:
             command, arguments = read_line(lint_fix(row.violations[0])[1], self.commands, self)
             if command is None:
@@ -437,11 +459,8 @@ class KeyScreen(ClusterOrTokenScreen):
         if field is None or form.path == _STORE_CERTIFICATE:
             return values
         verb = form.path[-1]
-        if not self.chosen:
-            self.warn("no key is selected")
-            return None
-        if len(self.chosen) > 1 and not field.several:
-            self.warn(f"{verb} takes one key")
+        if why := self._why_no_target(verb, several=field.several):
+            self.warn(why)
             return None
         if verb in _OF_BOTH_HALVES:
             keys = [half for row in self.chosen for half in row.halves]

@@ -231,6 +231,7 @@ class LabScreen(BaseScreen):
     reload_seconds = 5.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (INJECT, CLEAR, PLAY, FILTER)
     own: OwnData[LabState]
+    spans_clusters = True
 
     def __init__(self, session: ContextSession) -> None:
         self._scenario_messages: tuple[str, ...] = ()

@@ -103,7 +103,7 @@ class Navigation:
         screen = self._screen
         if name:
             return screen.session.fleet.cluster(name) or screen.hsmctl_app.sessions.fleet.cluster(name)
-        if cluster := screen.cluster or screen.hsmctl_app.last_cluster:
+        if cluster := screen.chosen_cluster:
             return cluster
         clusters = screen.hsmctl_app.sessions.fleet.clusters or ()
         if screen.token and len(clusters) == 1:
@@ -141,8 +141,8 @@ class Navigation:
         clusters: list[Cluster] = []
         if name:
             clusters += fleet.clusters or ()
-        elif screen.cluster:
-            clusters.append(screen.cluster)
+        elif screen.chosen_cluster:
+            clusters.append(screen.chosen_cluster)
         matches = [
             (cluster, hsm)
             for cluster in clusters

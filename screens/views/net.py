@@ -326,7 +326,7 @@ class NetScreen(ClusterBaseScreen):
         self._error = None
         self._hsm = ""
         self.matrix.set_empty_text(())
-        self.empty_table()
+        self.table.clear()
         self._fill()
 
     def select_client(self, name: str) -> None:

@@ -57,7 +57,7 @@ class OwnData(Generic[Data]):
         self.at = None
         self.error = None
         self._screen.table.set_empty_text(())
-        self._screen.empty_table()
+        self._screen.table.clear()
 
     async def _read(self) -> None:
         screen = self._screen

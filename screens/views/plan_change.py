@@ -19,10 +19,10 @@ from textual.worker import WorkerError
 from hsmctl.app.plan_secrets import PlanSecrets, Question, Refusal
 from hsmctl.app.plans import client_choice, with_warnings
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.text_format import clipped
 from hsmctl.change.rules.operation import Operation, StepState, new_operation
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.key.rules.change_steps import KeyAction
 
 if TYPE_CHECKING:
     from hsmctl.screens.state.context_session import ContextSession
@@ -39,7 +39,6 @@ PLAN_SECONDS = 300.0
 """Time limit for making a plan, which reads safety checks from AWS and HSMs and may list all keys twice."""
 CANCELLED = "cancelled; nothing was changed"
 _HSM_ACTIONS = (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM)
-_NEW_KEY_ACTIONS = (KeyAction.MAKE_KEY, KeyAction.MAKE_QUORUM_KEY)
 _OPERATIONS = "operation"
 """The group of the workers that wait for operations and commands."""
 
@@ -111,9 +110,6 @@ async def confirm_and_apply(
     if confirmed is None or not await changes_allowed(session, window):
         screen.notify(CANCELLED)
         return False
-    is_rotation = confirmed.noun == "key" and any(step.action in _NEW_KEY_ACTIONS for step in confirmed.steps)
-    if not is_rotation:  # after one, it is the old key that is disabled or deleted next
-        screen.table.select_next_new()
     if before:
         before()
     _show_bring_up(screen, window, confirmed, confirmed.cluster_id or "")
@@ -127,7 +123,7 @@ async def confirm_and_apply(
 
 
 async def _wait_for_result(app: SessionApp, window: WaitWindow, change: Coroutine[None, None, RunningChange]) -> None:
-    """End a change of keys in a window, like the jobs for keys that have no plan. Escape leaves it running."""
+    """Wait for a change of keys, and show in a window what went wrong. Escape leaves it running."""
     from hsmctl.screens.widgets.plan_result import result_lines
     from hsmctl.screens.widgets.result_window import ResultWindow
 
@@ -136,7 +132,10 @@ async def _wait_for_result(app: SessionApp, window: WaitWindow, change: Coroutin
     window.say("Applying the plan", "esc leaves it running")
     if run := await window.wait(awaited):
         window.leave()
-        app.push_screen(ResultWindow(capital(run.title), list(result_lines(run))))
+        if lines := list(result_lines(run)):
+            app.push_screen(ResultWindow(capital(run.title), lines))
+        else:
+            app.notify(f"Done: {clipped(run.title)}", markup=False)
 
 
 async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation: Operation) -> None:

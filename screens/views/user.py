@@ -240,6 +240,7 @@ class UserScreen(ClusterBaseScreen):
         self._quorum = Detail()
         self._activity = Detail()
         self.users: Table[HsmUser] = Table(_COLUMNS, lambda user: (user.name, user.role), id="users")
+        self.users.lists_targets = True
         self.own = OwnData(self, "the users with cloudhsm-cli", self._ask, show=self._listed, judge=self._verdict)
         super().__init__(session, cluster, self.users)
 

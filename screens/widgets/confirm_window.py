@@ -13,7 +13,8 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator,
 from dataclasses import dataclass
 from functools import partial
 from itertools import groupby
-from typing import TYPE_CHECKING, ClassVar
+from time import monotonic
+from typing import TYPE_CHECKING, ClassVar, cast
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hints import error_text
@@ -31,7 +32,7 @@ from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import HorizontalGroup, VerticalGroup
-from textual.events import Key, Mount
+from textual.events import Key
 from textual.message import Message
 from textual.widget import Widget
 from textual.widgets import Button, Collapsible, Input, Static
@@ -44,6 +45,8 @@ from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition
 from hsmctl.change.rules.plan_summary import summarized
 
 if TYPE_CHECKING:
+    from hsmctl.screens.widgets.base_app import BaseApp
+
     from hsmctl.app.plan_secrets import Question, Refusal
 
 
@@ -187,6 +190,8 @@ class ConfirmWindow(Window[Plan | None]):
             self._apply = Button("Apply", "primary", id="apply", compact=True)
         if plan.cluster_id and plan.cluster_id not in plan.title:
             title += f" in {self._offer.cluster_name or plan.cluster_id}"
+        elif plan.noun == "key" and not plan.cluster_id and plan.subject not in ("", *plan.title.split()):
+            title += f" on {plan.subject}"
         if self._where:
             title = f"{title} ({self._where})"
         self._frame = Frame(title, (), frame_class)
@@ -314,13 +319,13 @@ class ConfirmWindow(Window[Plan | None]):
             return f"^{letter}"
         return letter
 
-    def on_mount(self, event: Mount) -> None:
+    def on_mount(self) -> None:
         """Put the cursor where something must be typed, else on Cancel."""
-        self._begin(event.time)
+        self._begin()
+        self._shown_at = monotonic()
 
-    def _begin(self, now: float, focus: str = "") -> None:
+    def _begin(self, focus: str = "") -> None:
         """Start with a plan that was just composed."""
-        self._shown_at = now
         self._update_verdict()
         candidates: list[Widget] = [*self._missing(), self.query_one("#cancel")]
         if focus:
@@ -328,14 +333,14 @@ class ConfirmWindow(Window[Plan | None]):
         self.set_focus(candidates[0], scroll_visible=False)
         self.watch(self._frame, "show_vertical_scrollbar", self._fit)
 
-    async def _show_anew(self, now: float, focus: str = "") -> None:
+    async def _show_anew(self, focus: str = "") -> None:
         """Show the plan that is chosen now, with what was typed."""
         self._texts.update({field.name: field.value for field in self.query(Input) if field.name})
         self.set_focus(None)
         self._build()
         await self.recompose()
         if self.children:  # none if the window was closed meanwhile
-            self._begin(now, focus)
+            self._begin(focus)
 
     def on_resize(self) -> None:
         """Try whether the plan fits now."""
@@ -349,8 +354,8 @@ class ConfirmWindow(Window[Plan | None]):
         self._name_keys()
 
     def on_key(self, event: Key) -> None:
-        """Apply the plan with ^j, unless that was pressed before the plan could be seen."""
-        if event.key == "ctrl+j" and event.time > self._shown_at:
+        """Apply the plan with ^j."""
+        if event.key == "ctrl+j":
             self._submit()
 
     def action_page(self, by: int) -> None:
@@ -422,8 +427,12 @@ class ConfirmWindow(Window[Plan | None]):
         """Apply the plan, or go to what is missing."""
         if self._busy or not self._can_apply or not self.is_active:
             return
+        keys = cast("BaseApp[None]", self.app).key_queue
         if missing := self._missing():
             self._go_to(missing[0])
+        elif keys.pressed_at < self._shown_at + keys.reaction_seconds:
+            self._shown_at = max(self._shown_at, keys.pressed_at)  # so that a key that is held down stays too early
+            self._say(Mark.ATTENTION, "Not applied: the plan had only just appeared. Read it, then press ^j")
         elif question := self._passwords.mistyped:
             self._passwords.clear(question)
             self._say(Mark.BAD, f"The two entries of the {question.prompt} differ")
@@ -474,7 +483,8 @@ class ConfirmWindow(Window[Plan | None]):
     @on(PlanReplaced)
     async def _replaced(self, event: PlanReplaced) -> None:
         self._offer = event.offer
-        await self._show_anew(event.time)
+        await self._show_anew()
+        self._shown_at = monotonic()
         if self._failed:
             self._say(Mark.ATTENTION, f"Checked again: {counted(len(self._failed), 'check')} still failed")
         else:
@@ -508,7 +518,7 @@ class ConfirmWindow(Window[Plan | None]):
                 event.checkbox.value = self._updates_clients
             return
         self._updates_clients = event.value
-        await self._show_anew(event.time, "#clients")
+        await self._show_anew("#clients")
 
     @on(Button.Pressed, "#cancel")
     def _cancelled(self) -> None:

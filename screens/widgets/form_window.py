@@ -62,6 +62,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
         typed: FieldValues | None = None,
         begin: Sequence[str] = (),
         about: Sequence[Spans] = (),
+        where: str = "",
         at_once: bool = False,
         refused: HsmctlError | None = None,
         allowed: Callable[[], Awaitable[bool]] | None = None,
@@ -72,6 +73,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
         `run` is called on a thread, if `allowed` agrees. `begin` are options before the noun in the shell command;
         `about` is shown above the fields. `at_once` runs the command without waiting for a key; `refused` is the error
         of an earlier try. A form that is no shell command shows a `note` in the place of that command.
+        `where` is the cluster or token, for the title.
         """
         super().__init__()
         self._form = form
@@ -85,7 +87,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
         self._warned_of_discarding = False
         self._at_once = at_once
         self._fields = FieldList(layout or (lambda _: form), filled, typed or {})
-        self._frame = Frame(self._fields.form.title, ())
+        self._frame = Frame(" · ".join(filter(None, (self._fields.form.title, where))), ())
         self._outcome = Static(classes="outcome")
         self._help = Static(classes="help")
         self._line = Detail(classes="line")

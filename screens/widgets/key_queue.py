@@ -33,6 +33,10 @@ class KeyQueue:
         self._app = app
         self._deliver = deliver
         self._waiting: deque[Key | Paste] = deque()
+        self.pressed_at = 0.0
+        """When the key or click that is being handled was made."""
+        self.reaction_seconds = 0.4
+        """A key that comes sooner after something has appeared is no answer to it."""
         self._drop_until = 0.0
         self._focused_screen: DOMNode | None = None
         """The screen that is known to have set its focus."""
@@ -60,6 +64,7 @@ class KeyQueue:
         if not target.is_attached:  # removed, and still drawn; Textual would fail to select its text
             return
         involved = _way_up(target)
+        self.pressed_at = event.time
         await self._deliver(event)
         if isinstance(event, MouseUp):
             for node in involved:
@@ -74,6 +79,7 @@ class KeyQueue:
                 self._focused_screen = screen
                 continue
             event = self._waiting.popleft()
+            self.pressed_at = event.time
             involved = self._involved(event)
             await self._deliver(event)
             for node in involved:

@@ -106,7 +106,7 @@ class Picker(Input):
         self.close()
 
     def on_input_changed(self) -> None:
-        """Filter the list by what was typed. A file's name may be a new one, so no file is preselected."""
+        """Filter the list by what was typed. Where the name may be a new one, as of a file, nothing is preselected."""
         if self.value == self._listed_for or not (self.has_focus and self.has_list):
             return
         word = self._word
@@ -114,7 +114,7 @@ class Picker(Input):
         if [pick.value for pick in matches] == [word]:
             matches = ()
         cursor = None
-        if word and matches and not self._takes_files:
+        if word and matches and not (self._takes_files or self.field.takes_new):
             cursor = 0
         self._show(matches, cursor, used=True)
 
@@ -164,7 +164,7 @@ class Picker(Input):
     def complete(self) -> bool:
         """Take the entry that was moved to, or complete the text as a shell does; returns whether the text changed."""
         before = self.value
-        if self._cursor:
+        if self._cursor or (self.field.takes_new and self._word):
             self.take()
         elif self._word and before != self.field.suggested:
             completed = self._completion.next(self._word)

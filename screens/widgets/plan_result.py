@@ -10,18 +10,14 @@ from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import clipped, counted
-from hsmctl.change.rules.plan_summary import summarized
+from hsmctl.base.text_format import counted
 
 
 def result_lines(run: RunningChange) -> Iterator[Spans]:
-    """Show the steps that were done, or why the plan has stopped."""
+    """Show the danger that is left, and why the plan has stopped; nothing if all went as planned."""
     if run.risk:
         yield sign(Mark.BAD), (f" {run.risk}", TextRole.PLAIN)
     if run.error is None:
-        yield sign(Mark.REPORTED), (f" Done: {clipped(run.title)}", TextRole.PLAIN)
-        for step in summarized(run.plan).steps:
-            yield ((f"  {clipped(step.says)}", TextRole.MUTED),)
         return
     yield sign(Mark.BAD), (f" {capital(error_text(run.error))}", TextRole.PLAIN)
     if run.operation_id:

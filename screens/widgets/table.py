@@ -8,7 +8,6 @@ The cursor never moves by itself: if a refresh takes its item away, nothing is s
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
@@ -36,8 +35,6 @@ if TYPE_CHECKING:
 Item = TypeVar("Item")
 
 _NUMBER = r"(\d[\d,]*)"
-_NEW_ITEM_SECONDS = 15.0
-"""How long after a change a new item counts as its result."""
 
 
 class SortOrder(NamedTuple):
@@ -455,6 +452,8 @@ class Table(TableView[Item], can_focus=True):
         """Called after the sort order or the hidden columns have changed."""
         self.shows_newest = False
         """Whether new items arrive at the top and should be in sight, even if that scrolls the cursor out of it."""
+        self.lists_targets = False
+        """Whether its items can be deleted. Then no other takes the selection, even after the table was empty."""
         self._gone_identity: Hashable = None
         self._expects_other_items = False
         self._awaited: Callable[[], Hashable] | None = None
@@ -480,6 +479,11 @@ class Table(TableView[Item], can_focus=True):
         if self.marked:
             return tuple(item for item in self.rows.items if self._identity(item) in self.marked)
         return ()
+
+    @property
+    def hidden_marks(self) -> int:
+        """The number of marked items that the filter hides."""
+        return len(self.marked_items) - sum(self._identity(item) in self.marked for item in self._shown)
 
     def mark(self, items: Iterable[Item]) -> None:
         """Mark these items, or unmark them if all are marked."""
@@ -548,20 +552,26 @@ class Table(TableView[Item], can_focus=True):
         self._awaited = None if identity is None else listed
         self._select_awaited()
 
-    def select_next_new(self) -> None:
-        """Select the item that a change is about to add, unless the cursor is moved before or several appear."""
-        old_identities = frozenset(map(self._identity, self.rows.items))
-        deadline = time.monotonic() + _NEW_ITEM_SECONDS
+    def select_result(self, name: str, earlier: Iterable[Item]) -> None:
+        """Select the item that a command gave this name, once it is listed; not a namesake among the `earlier` ones."""
+        name_of = self.rows.columns[0].text
+        namesakes = {self._identity(item) for item in earlier if name_of(item) == name}
 
-        def added() -> Hashable:
-            new_identities = frozenset(map(self._identity, self.rows.items)) - old_identities
-            if time.monotonic() > deadline:
-                self._awaited = None
-            elif len(new_identities) == 1:
-                return next(iter(new_identities))
+        def result() -> Hashable:
+            identities = {self._identity(item) for item in self._shown if name_of(item) == name} - namesakes
+            if len(identities) == 1:
+                return identities.pop()
             return None
 
-        self._awaited = added
+        self._awaited = result
+        self._select_awaited()
+
+    def clear(self) -> None:
+        """Remove all rows; the selected one is selected again when it returns."""
+        selected = self.current_identity
+        self.show(())
+        if self._awaited is None:
+            self.select_when_listed(selected)
 
     def expect_other_items(self) -> None:
         """The user asked for the next items: if the selected one is not among them, select the one in its place."""
@@ -595,6 +605,8 @@ class Table(TableView[Item], can_focus=True):
 
         selected = self._selected_identity
         properties = self.rows.properties.names if self.rows.properties else ()
+        if query != self.rows.query:
+            self.keep_selection()
         self.rows.query = query
         self.rows.filter = Filter.parse(query, self.rows.names, properties)
         self.rows.filter_rows()
@@ -666,7 +678,7 @@ class Table(TableView[Item], can_focus=True):
         """Keep the cursor on its item. Another one takes its place only if the user `asked` for other rows."""
         index = self._index_of(selected, -1)
         is_missing = selected is not None and index < 0
-        self.is_selection_gone = is_missing and bool(self._shown) and not asked
+        self.is_selection_gone = is_missing and (self.lists_targets or bool(self._shown)) and not asked
         self._gone_identity = selected
         if index < 0:
             index = self.cursor

@@ -177,9 +177,7 @@ async def test_marks_are_what_a_change_is_about_and_the_plan_names_them() -> Non
         await stage.enter("rename")
         await stage.sees("rename takes one key")
         await stage.enter("disable")
-        await stage.sees("key disable", "a-one", "b-two")
-        await stage.pilot.press("ctrl+j")
-        await stage.sees("Disable 2 keys", "Cancel")
+        await stage.sees("Disable 2 keys", "a-one", "b-two", "Cancel")
         assert isinstance(stage.app.screen, ConfirmWindow)
 
 
@@ -195,10 +193,10 @@ async def test_all_that_a_filter_keeps_is_marked_and_again_none() -> None:
 
 async def test_a_label_that_looks_like_markup_or_an_option_is_a_label_in_a_form() -> None:
     async with _at_keys(World([aes("[/x] --all")])) as stage:
-        await stage.enter("disable")
-        await stage.sees("AES-256 secret key", "key disable '[/x] --all'")
+        await stage.enter("delete")
+        await stage.sees("AES-256 secret key", "key delete '[/x] --all'")
         await stage.pilot.press("ctrl+j")
-        await stage.sees("Disable [/x] --all", "What happens")
+        await stage.sees("Delete [/x] --all", "What happens")
 
 
 async def test_what_uses_a_key_needs_no_arming_and_says_what_the_command_says(tmp_path: Path) -> None:

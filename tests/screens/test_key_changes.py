@@ -17,7 +17,7 @@ from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.change.rules.plan import Plan, Step
 
 
-async def test_a_deletion_ends_in_a_window_and_its_failed_check_offers_to_disable_the_keys(tmp_path):
+async def test_a_deletion_ends_without_a_window_and_its_failed_check_offers_to_disable_the_keys(tmp_path):
     world = World([aes("a-one"), aes("b-two"), aes("c-three")])
     async with staged(world.hsmctl(folder=tmp_path), (100, 40)) as stage:
         stage.app.session.arming.arm()
@@ -31,7 +31,7 @@ async def test_a_deletion_ends_in_a_window_and_its_failed_check_offers_to_disabl
         await stage.pilot.press("escape", "x", "enter", *CLUSTER[-6:], "enter")
         await stage.sees("Done: delete 2 keys")
         assert [str(key.identity) for key in world.tokens.held[HSMS[0]]] == ["c-three"]
-        await stage.press("escape")
+        assert not isinstance(stage.app.screen, ResultWindow)
         await stage.shows("key")
 
 
@@ -46,7 +46,7 @@ async def test_after_a_rotation_the_old_key_is_still_selected(tmp_path):
         await stage.sees("What happens")
         await stage.pilot.press("ctrl+j")
         await stage.sees("Done: rotate")
-        await stage.press("escape")
+        assert not isinstance(stage.app.screen, ResultWindow)
         await stage.until(lambda: len(stage.app.current_screen.table.rows.items) == 2, "the new key")
         assert stage.app.current_screen.selected_id == "data-1"
 

@@ -94,7 +94,7 @@ async def test_a_screen_reads_again_at_its_interval_and_after_a_fault_from_outsi
     async with opened(world) as stage:
         await stage.press("K")
         await stage.sees("db-kek-004")
-        stage.app.current_screen.table.select_next_new()
+        stage.app.current_screen.table.select_result("newer", ())
         world.tokens.held[HSMS[0]].append(aes("newer"))
         world.clock.sleep(NEVER)
         stage.app.current_screen.tick()

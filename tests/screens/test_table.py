@@ -97,15 +97,15 @@ async def test_the_cursor_stays_with_its_item_and_no_other_takes_its_place() -> 
         assert table.current == 6
 
 
-async def test_the_result_of_a_change_is_selected_only_if_it_is_the_one_new_item() -> None:
+async def test_only_the_named_result_of_a_change_is_selected() -> None:
     app = TableApp([1, 2])
     async with app.run_test():
-        app.table.select_next_new()
+        app.table.select_result(app.table.rows.columns[0].text(4), [1, 2])
         app.table.show([1, 2, 3])
-        assert app.table.current == 3
-        app.table.select_next_new()
+        assert app.table.current == 1
+        app.table.clear()
         app.table.show([1, 2, 3, 4, 5])
-        assert app.table.current == 3
+        assert app.table.current == 4
 
 
 async def test_a_filter_keeps_the_cursor_and_says_when_nothing_matches() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from support.screens.random_use import confine, use_at_random
+from support.screens.target_watch import watch_targets
 
 pytestmark = pytest.mark.slow
 
@@ -14,9 +15,11 @@ FRAME_SECONDS = 0.125
 
 
 @pytest.mark.parametrize("part", range(PARTS))
-async def test_the_ui_neither_crashes_nor_hangs(tmp_path, monkeypatch, seed, scale, part):
+async def test_the_ui_neither_crashes_nor_hangs_nor_changes_a_target(tmp_path, monkeypatch, seed, scale, part):
     confine(monkeypatch, tmp_path)
     monkeypatch.setattr("textual.screen.UPDATE_PERIOD", FRAME_SECONDS)
+    compared = watch_targets(monkeypatch)
     user = await use_at_random(tmp_path, 1 + seed * PARTS + part, round(EVENTS * scale))
-    print(f"{user.sent} events; on top: {dict(user.seen.most_common())}")  # noqa: T201
+    print(f"{user.sent} events; targets: {dict(compared)}; on top: {dict(user.seen.most_common())}")  # noqa: T201
     assert len(user.seen) > 1
+    assert compared.total()

@@ -19,6 +19,7 @@ from support.screens.contexts import configured
 from support.screens.late_answers import LateAnswers
 from support.screens.random_user import RandomUser
 from support.screens.stage import staged
+from support.screens.target_watch import WORKLOAD
 from support.world import CLUSTER, World, aes, aws_context, lab_context
 from support.world_faults import FAULTS, healthy
 from textual.worker import WorkerFailed
@@ -87,25 +88,31 @@ async def use_at_random(folder: Path, seed: int, count: int) -> RandomUser:
 async def _session(user: RandomUser, chance: random.Random, folder: Path, until: int) -> None:
     answers = LateAnswers(chance.randrange(2**32))
     failing = healthy()
-    connections = [answers.delay(connection) for connection in _connections(failing, folder)]
+    lab = World(keys=(*World().keys, aes("鍵🔑-wide"), aes("[/bold]"), aes("\x1b[2J")))
+    desk = World()
+    _add_second_cluster(failing)
+    _add_second_cluster(lab)
+    connections = [answers.delay(connection) for connection in _connections(failing, lab, desk, folder)]
     other_contexts = configured(folder, *(each for each in connections if each.context.name != "lab"))
     chance.shuffle(connections)
     others = connections[1 : chance.choice((1, 1, 2))]
     options = {"every": 2.0, "others": others, "other_contexts": other_contexts, "start_on": "overview"}
     async with staged(connections[0], settled=False, **options) as stage:
         while user.sent < until and _is_open(stage.app):
+            if chance.randrange(4) == 0:
+                _make_and_delete_keys((failing, lab, desk), f"{user.sent}{WORKLOAD}")
+                if stage.noun == "key" and stage.app.current_screen.is_mounted:
+                    stage.app.current_screen.reload()
             await user.act(stage.app)
             if chance.randrange(_BURSTS_BETWEEN_FAULTS) == 0:
                 _break(failing, chance)
     assert not answers.on_ui_thread
 
 
-def _connections(failing: World, folder: Path) -> list[Connection]:
-    """A cluster with a client host, the lab with odd labels, a region without clusters, and tokens without AWS."""
-    lab = World(keys=(*World().keys, aes("鍵🔑-wide"), aes("[/bold]"), aes("\x1b[2J")))
+def _connections(failing: World, lab: World, desk: World, folder: Path) -> list[Connection]:
+    """Clusters with a client host, the lab with odd labels, a region without clusters, and tokens without AWS."""
     empty = World()
     empty.plane.held = {}
-    desk = World()
     desk.tokens.held = {"dev": [aes("desk-key"), aes("both")], "spare": [aes("both")]}
     tokens = tuple(TokenEntry(name=name, module="libsofthsm2.so") for name in desk.tokens.held)
     return [
@@ -114,6 +121,21 @@ def _connections(failing: World, folder: Path) -> list[Connection]:
         lab.hsmctl(lab_context(), folder=folder),
         empty.hsmctl(replace(aws_context(), name="new"), folder=folder),
     ]
+
+
+def _add_second_cluster(world: World) -> None:
+    first = world.plane.held[CLUSTER]
+    hsm = replace(first.hsms[0], hsm_id="hsm-c2c3c4c5c6c", address="127.17.1.10")
+    second = replace(first, cluster_id="cluster-c2c3c4c5c6c", hsms=(hsm,), tags={"Name": "second"})
+    world.plane.held[second.cluster_id] = second
+
+
+def _make_and_delete_keys(worlds: tuple[World, ...], label: str) -> None:
+    """An application creates a key on every token, and keeps its three newest."""
+    for world in worlds:
+        for keys in list(world.tokens.held.values()):
+            own_keys = [key for key in keys if str(key.identity).endswith(WORKLOAD)]
+            keys[:] = [*(key for key in keys if key not in own_keys[:-2]), aes(label)]
 
 
 def _break(world: World, chance: random.Random) -> None:

@@ -86,7 +86,13 @@ class RandomUser:
         if app.screen.is_modal or isinstance(app.focused, Input):
             weights = {self._answer: 10, self._move: 6, self._paste: 3, self._confirm: 3}
         else:
-            weights = {self._command_key: 10, self._command_line: 4, self._move: 5, self._answer: 2}
+            weights = {
+                self._command_key: 10,
+                self._command_line: 4,
+                self._move: 5,
+                self._answer: 2,
+                self._act_on_row: 8,
+            }
         weights |= {self._any_key: 3, self._click: 3, self._scroll: 1, self._resize: 1}
         (gesture,) = self._random.choices(list(weights), list(weights.values()))
         return gesture(app)
@@ -121,6 +127,13 @@ class RandomUser:
         yield _key("colon")
         yield events.Paste(line)
         yield _key("enter")
+
+    def _act_on_row(self, app: HsmctlApp) -> Iterator[Message]:
+        """Go to the keys or the HSMs; there, mark a row or begin to change it."""
+        if app.current_screen.noun in ("key", "cluster"):
+            yield _key(self._random.choice(("D", "D", "T", "U", "ctrl+d", "space")))
+        else:
+            yield _key(self._random.choice("KK2"))
 
     def _paste(self, _: HsmctlApp) -> Iterator[Message]:
         yield events.Paste(self._random.choice(ODD_TEXTS))

@@ -50,6 +50,8 @@ class RealTerminal:
 
     def press(self, *keys: str) -> None:
         """Press keys by tmux's names, such as Enter or C-j. After Escape, wait for the screen before the next key."""
+        if {"C-j", "Enter"} & {*keys}:
+            time.sleep(0.5)  # a plan takes no answer that comes faster than a person's
         self._tmux("send-keys", "--", *keys)
 
     def type(self, text: str) -> None:

@@ -142,6 +142,7 @@ async def staged(
 ) -> AsyncIterator[Stage]:
     """Run the app with a connection and further options; without `start_on` it stays on the list of clusters."""
     app = HsmctlApp(connection, **{"start_on": "", **options})
+    app.key_queue.reaction_seconds = 0.0  # a test reads a plan at once
     async with app.run_test(size=size, notifications=True) as pilot:
         stage = Stage(app, pilot)
         if settled:

@@ -1,0 +1,122 @@
+"""Only the operator changes what an action is about."""
+
+from __future__ import annotations
+
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import pytest
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow
+from support.screens.stage import opened, staged
+from support.world import CLUSTER, HSMS, World, aes, aws_context
+
+from hsmctl.app import forms
+from hsmctl.base.settings import Context
+from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+
+WITH_HOST = replace(aws_context(), clients=(ClientEntry(name="app10", host="app10"),))
+
+
+@asynccontextmanager
+async def on_keys(folder):
+    world = World()
+    world.tokens.held = {"dev": [aes("a-one"), aes("b-two")]}
+    context = Context(name="soft", tokens=(TokenEntry(name="dev", module="libsofthsm2.so"),))
+    async with staged(world.hsmctl(context, folder=folder), start_on="overview") as stage:
+        stage.app.session.arming.arm()
+        await stage.sees("b-two")
+        yield stage, world.tokens.held
+
+
+@pytest.mark.parametrize(
+    ("line", "selected"),
+    [
+        ("rotate --rename-old old", "old"),
+        ("rename a-one new", "new"),
+        ("generate aes --label new", "new"),
+        ("disable", "a-one"),
+    ],
+)
+async def test_the_result_is_selected_and_not_a_key_of_an_application(tmp_path, line, selected):
+    async with on_keys(tmp_path) as (stage, held):
+        screen = stage.app.current_screen
+        held["dev"].append(aes("0-in-use"))
+        await stage.enter(line)
+        if line.startswith("generate"):
+            await stage.settle()
+            await stage.press("escape")
+        else:
+            await stage.sees("What happens", "on dev")
+            await stage.press("ctrl+j")
+        await stage.sees("0-in-use")
+        await stage.until(lambda: screen.selected_id == selected, selected)
+
+
+async def test_no_key_takes_the_place_of_one_that_went_while_the_list_was_read_anew(tmp_path):
+    async with on_keys(tmp_path) as (stage, held):
+        del held["dev"][0]
+        stage.app.current_screen.forget()
+        await stage.press("r")
+        await stage.sees("b-two")
+        assert stage.app.current_screen.selected_id is None
+
+
+async def test_hidden_marks_are_not_acted_on(tmp_path):
+    async with on_keys(tmp_path) as (stage, _):
+        await stage.press("space", "slash", *"two", "enter", "D")
+        await stage.sees("the filter hides 1 marked key")
+
+
+async def test_a_menu_is_about_the_marked_key_and_never_about_the_next(tmp_path):
+    async with on_keys(tmp_path) as (stage, held):
+        await stage.press("space", "U")
+        await stage.sees("Use a-one")
+        del held["dev"][0]
+        stage.app.current_screen.reload()
+        await stage.settle()
+        await stage.pilot.press("enter")
+        await stage.sees("the list has changed")
+
+
+@pytest.mark.parametrize("keys", [("ctrl+j",), ("tab", "enter")])
+async def test_a_plan_that_has_only_just_appeared_is_not_applied(tmp_path, keys):
+    async with on_keys(tmp_path) as (stage, _):
+        stage.app.key_queue.reaction_seconds = 60.0
+        await stage.pilot.press("D", *keys)
+        await stage.sees("Not applied")
+        assert isinstance(stage.app.screen, ConfirmWindow)
+
+
+@pytest.mark.parametrize("key", ["enter", "tab"])
+async def test_a_new_name_is_not_replaced_by_a_similar_one(key):
+    async with opened(World(), WITH_HOST) as stage:
+        stage.app.session.arming.arm()
+        await stage.press("2")
+        await stage.enter("add_client")
+        await stage.sees("client add")
+        await stage.pilot.press("ctrl+u", *"app1", key)
+        assert stage.app.screen.controls["host"].value == "app1"
+
+
+async def test_clients_keeps_the_cluster_and_a_form_names_it():
+    world = World()
+    world.clients.hosts["app10"] = (world.plane.held[CLUSTER].hsms[0].address,)
+    second = replace(world.plane.held[CLUSTER], cluster_id="cluster-c2c3c4c5c6c", hsms=(), tags={"Name": "second"})
+    world.plane.held[second.cluster_id] = second
+    async with opened(world, WITH_HOST) as stage:
+        stage.app.session.arming.arm()
+        await stage.enter("overview second")
+        await stage.press("at")
+        await stage.until(lambda: stage.app.current_screen.cluster.cluster_id == CLUSTER, "the host's cluster")
+        await stage.enter("add_trust_anchor")
+        await stage.sees("· second ─")
+        await stage.press("escape")
+        await stage.press("2")
+        assert stage.app.current_screen.cluster.name == "second"
+
+
+async def test_the_selected_hsm_is_no_number_of_hsms():
+    async with opened() as stage:
+        await stage.press("2")
+        assert "hsms" not in stage.app.current_screen.cluster_values(forms.form(("cluster", "up")))
+        assert stage.app.current_screen.cluster_values(forms.form(("hsm", "remove")))["hsms"] == (HSMS[0],)
