@@ -106,6 +106,7 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "remove": ("", f"Delete {HSMS[0]}"),
         "replace": ("", "Create an HSM"),
         **{each.name: ("", f"$ hsmctl --lab {' '.join(each.form)}") for each in FORMS},
+        "delete_cluster": ("", "has 3 HSMs"),
     },
     "sync": {
         "check": ("", _checked),
@@ -120,6 +121,8 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "check": ("", _checked),
         "mark_all": ("", "5 marked"),
         **{each.name: ("", f"$ hsmctl --lab {' '.join(each.form)}") for each in KEYS if each.form},
+        "disable": ("", "What happens"),
+        "enable": ("", lambda stage: "disabled" in stage.messages),
     },
     "net": {
         "client": ("10.0.0.9", "10.0.0.9"),
@@ -186,6 +189,8 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
     "clients": {"check_clients": ("", "not checked"), "probe": ("", "no SSH host to test from")},
     "backups": {
         **{each.name: ("", f"$ hsmctl --lab {' '.join(each.form)}") for each in BACKUP_FORMS},
+        "retain_backup": ("", "Retain backup-"),
+        "release_backup": ("", "Release backup-"),
         "delete_backup": ("", "1 Delete backup-"),
     },
     "hsm": {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import faulthandler
 import os
@@ -15,6 +16,7 @@ from pathlib import Path
 
 import pytest
 from hsmctl.screens.app import HsmctlApp
+from hsmctl.screens.widgets.wait_window import WaitWindow
 from support.screens.contexts import configured
 from support.screens.late_answers import LateAnswers
 from support.screens.random_user import RandomUser
@@ -31,6 +33,8 @@ from hsmctl.connection import Connection
 _SESSION = 500
 """Events after which the UI is closed wherever it is, and opened on another world."""
 _BURSTS_BETWEEN_FAULTS = 60
+_PATIENCE = 0.5
+"""Seconds that the user sometimes waits for a form or plan, which would otherwise mostly be cancelled unseen."""
 _FROZEN_SECONDS = 600.0
 """A frozen event loop lets no timeout run. A session that takes this long ends the process with its stack."""
 
@@ -104,6 +108,8 @@ async def _session(user: RandomUser, chance: random.Random, folder: Path, until:
                 if stage.noun == "key" and stage.app.current_screen.is_mounted:
                     stage.app.current_screen.reload()
             await user.act(stage.app)
+            if isinstance(stage.app.screen, WaitWindow) and chance.randrange(2):
+                await asyncio.sleep(_PATIENCE)
             if chance.randrange(_BURSTS_BETWEEN_FAULTS) == 0:
                 _break(failing, chance)
     assert not answers.on_ui_thread

@@ -84,7 +84,7 @@ class RandomUser:
 
     def _gesture(self, app: HsmctlApp) -> Iterator[Message]:
         if app.screen.is_modal or isinstance(app.focused, Input):
-            weights = {self._answer: 10, self._move: 6, self._paste: 3, self._confirm: 3}
+            weights = {self._answer: 10, self._move: 6, self._paste: 3, self._confirm: 3, self._leave: 6}
         else:
             weights = {
                 self._command_key: 10,
@@ -99,6 +99,11 @@ class RandomUser:
 
     def _answer(self, _: HsmctlApp) -> Iterator[Message]:
         yield _key(self._random.choice(_ANSWERING))
+
+    def _leave(self, _: HsmctlApp) -> Iterator[Message]:
+        """A form with typed text closes at the second escape."""
+        yield _key("escape")
+        yield _key("escape")
 
     def _move(self, _: HsmctlApp) -> Iterator[Message]:
         yield _key(self._random.choice(_MOVING))
