@@ -263,8 +263,6 @@ class _FormRun:
         if self.form.plans and asks_nothing and not (refused or typed):
             await self.plan(opening.fixed)
             return
-        if not (self.form.changes or opening.shown or refused):
-            at_once = True
         allowed = None
         if self.form.changes:
             allowed = partial(changes_allowed, self.session, self.window)
