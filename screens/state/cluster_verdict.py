@@ -54,7 +54,7 @@ def cluster_verdict(cluster: Cluster, fleet: FleetState) -> Verdict:
     if risk := risk_of(cluster):
         return Verdict(Mark.BAD, "unsafe", f"{risk}. Press I to activate it.")
     if cluster.state.awaits_activation:
-        return Verdict(mark, "not ready", "The cluster cannot hold keys yet. Press I to finish setting it up.")
+        return Verdict(mark, "not ready", "The cluster cannot hold keys yet. Press I to finish it.")
     if fleet.error:
         return Verdict(Mark.UNREADABLE, "unknown", f"AWS could not be read, so this may be outdated: {fleet.error}")
     if problems:

@@ -195,6 +195,8 @@ class OverviewScreen(ClusterBaseScreen):
         now = self.session.connection.clock.now
         self.verdict.draw(cache(self._verdict))  # it shows no age, so the same lines serve until there is new data
         self._problems_panel.show(self.cluster_problems())
+        if needs_initialization(self) and self.table.is_selection_gone:  # all that can be done is to finish it
+            self._select_problem()
         if self.table.current and self.focused is None:
             self.set_focus(self._part or self.table)
         self._show_zones()

@@ -127,8 +127,6 @@ def show_problems(table: Table[Problem], problems: Sequence[Problem], columns: S
 
 
 def _has_same_subject(problem: Problem, earlier: Problem) -> bool:
-    if earlier.cluster is None and earlier.about:  # an operation is listed before the status of its cluster is read
-        return (problem.cause, problem.about) == (earlier.cause, earlier.about)
     return bool(problem.hsms) and (problem.topic, problem.hsms) == (earlier.topic, earlier.hsms)
 
 
@@ -210,7 +208,7 @@ def sentence(text: str) -> str:
 
 
 _OPENERS = frozenset({"a", "all", "could", "initialized", "key", "keys", "last", "no", "on", "only", "operation"})
-_OPENERS |= {"rule", "the", "there", "user"}
+_OPENERS |= {"not", "rule", "the", "there", "user"}
 
 
 def _whose(problem: Problem) -> str:

@@ -155,6 +155,13 @@ def test_the_first_backup_has_an_hour_to_become_ready(minutes, code):
     assert hsmctl(world, "status").code == code
 
 
+def test_no_backup_is_expected_during_the_initialization():
+    world = Region()
+    world.plane.backup_list = ()
+    world.change(state=ClusterState.INITIALIZE_IN_PROGRESS)
+    assert hsmctl(world, "backup", "check").code == ExitCode.OK
+
+
 def test_a_restored_cluster_that_lost_its_hsms_is_an_alarm():
     world = Region()
     world.change(source_backup_id="backup-22222222222", created=NOW, hsms=())

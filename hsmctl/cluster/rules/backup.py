@@ -138,7 +138,7 @@ def checked(cluster: Cluster, backups: Sequence[Backup], now: datetime, max_age:
         age = now - newest.created
     if (
         not existing_hsms(cluster)
-        or cluster.state in (ClusterState.UNINITIALIZED, ClusterState.INITIALIZED)
+        or cluster.state.awaits_activation
         or (age is None and was_restored_within(cluster, now, min(max_age, _FIRST_BACKUP)))
     ):
         freshness = Freshness.NOT_APPLICABLE

@@ -46,7 +46,9 @@ def of_state(cluster: Cluster) -> Problem:
         return replace(
             finding,
             suggestion=Fix(
-                command=Command("cluster init run", cluster=cluster.cluster_id), says="finish setting it up"
+                command=Command("cluster init run", cluster=cluster.cluster_id),
+                says="finish setting it up",
+                title="Continue",
             ),
         )
     if finding.severity is StatusSeverity.UNKNOWN:
@@ -62,9 +64,10 @@ def continue_as_begun(state_finding: Problem, facts: Facts) -> Problem:
     if operation_ids := value_or(facts.open_operations, ()):
         resume = Command("operation resume", operation_ids[0], cluster=None)
         return replace(state_finding, fix=Fix(command=resume), suggestion=NO_FIX)
-    command = continuation(cluster, value_or(facts.operations, ()))
+    operations = value_or(facts.operations, ())
+    command = continuation(cluster, operations)
     if command and cluster.state is ClusterState.UNINITIALIZED:
-        says = "the cluster is uninitialized, and waits for the certificate from your offline CA"
+        says = "the cluster waits for its certificate from your offline CA"
         return replace(state_finding, says=says, suggestion=Fix(command=command))
     return state_finding
 
