@@ -282,7 +282,7 @@ class UserAccounts(AdminPlans):
     ) -> Plan:
         """A plan that sets the user's stored password again, which must not undo a change of it."""
         warnings = self.use(PasswordChanges).check_stored_is_current(cluster, effects.user)
-        plan = self._user_plan(cluster, access, title, steps, effects)
+        plan = self._user_plan(cluster, access, title, steps, replace(effects, repair="yes"))
         return replace(plan, warnings=(*plan.warnings, *warnings))
 
     def _user_plan(

@@ -69,6 +69,7 @@ class _Checked(Inputs):
     user: str = ""
     loses: str = ""
     service: str = ""
+    repair: str | None = None
 
 
 def host_uses(step: Step, _: StepResults) -> Uses:
@@ -98,6 +99,8 @@ class ChangeEffects:
     """The user who may stop being an approver."""
     service: str = ""
     """The quorum service whose approvals it needs."""
+    repair: str | None = None
+    """Set for the repair of a user, which the removal of a DEGRADED HSM can need first."""
 
 
 class ChangePreconditions(Service):
@@ -225,7 +228,16 @@ def _approved(precondition: Precondition, _: Cluster, console: CliConsole) -> Pr
 
 
 def _connected(precondition: Precondition, cluster: Cluster, console: CliConsole) -> Precondition:
-    """Check that the host is connected to every ACTIVE HSM."""
+    """Check that the host is connected to every HSM: its count does not show that only a DEGRADED one is missing."""
+    members = len(cluster.active_hsms)
+    states = "ACTIVE"
+    fix = Command("net probe", cluster=SAME_CLUSTER, options={"--client": console.host}) + "; "
+    fix += Command("client check", console.host, cluster=SAME_CLUSTER)
+    degraded_ids = [hsm.hsm_id for hsm in cluster.hsms if hsm.is_degraded_member]
+    if degraded_ids and not _Checked.of(precondition.inputs).repair:
+        members += len(degraded_ids)
+        states = "ACTIVE or DEGRADED"
+        fix += f"; or replace {', '.join(degraded_ids)} first"
     try:
         connected_count = len(console.hsms())
         why = ""
@@ -234,13 +246,11 @@ def _connected(precondition: Precondition, cluster: Cluster, console: CliConsole
         why = str(error)
     return replace(
         precondition,
-        what=f"{console.host} is connected to all {len(cluster.active_hsms)} ACTIVE HSMs",
-        problem=f"{console.host} is not connected to all {len(cluster.active_hsms)} ACTIVE HSMs",
-        holds=connected_count >= len(cluster.active_hsms),
+        what=f"{console.host} is connected to all {members} {states} HSMs",
+        problem=f"{console.host} is not connected to all {members} {states} HSMs",
+        holds=connected_count >= members,
         why=why or f"connected to {connected_count}",
-        fix=Command("net probe", cluster=SAME_CLUSTER, options={"--client": console.host})
-        + "; "
-        + Command("client check", console.host, cluster=SAME_CLUSTER),
+        fix=fix,
     )
 
 

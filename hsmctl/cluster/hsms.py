@@ -206,8 +206,11 @@ class Hsms(Service):
         if not hsms:
             return ()
         removal = Removal(hsm_ids=frozenset(hsm.hsm_id for hsm in hsms), keep=dict(keep), joining=dict(joining))
-        preconditions = self.use(SafetyChecks).before_removal(cluster, removal, waivers)
         to_nothing = not sum(keep.values()) and has_keys_on_hsms(cluster)
+        if to_nothing and len(hsms) > 1:
+            hsms = sorted(hsms, key=lambda hsm: not hsm.creation_failed)
+            removal = replace(removal, last=hsms[-1].hsm_id)
+        preconditions = self.use(SafetyChecks).before_removal(cluster, removal, waivers)
         steps = remove_steps(cluster, hsms, preconditions, joining, to_nothing=to_nothing)
         if to_nothing:
             return (*steps, wait_backup_step(cluster))

@@ -87,11 +87,14 @@ class KeyShare(Service):
 
     def reaches_all(self, cluster_id: str, host: str, connected: int) -> Precondition:
         """The client changes each HSM itself, and nothing repairs one that it has missed."""
-        active = len(self.account.cluster(cluster_id).active_hsms)
+        cluster = self.account.cluster(cluster_id)
+        degraded = sum(hsm.is_degraded_member for hsm in cluster.hsms)
+        members = len(cluster.active_hsms) + degraded
+        states = "ACTIVE or DEGRADED" if degraded else "ACTIVE"
         return Precondition(
-            what=f"{host} is connected to all {active} ACTIVE HSMs",
-            problem=f"{host} is not connected to all {active} ACTIVE HSMs",
-            holds=connected >= active,
+            what=f"{host} is connected to all {members} {states} HSMs",
+            problem=f"{host} is not connected to all {members} {states} HSMs",
+            holds=connected >= members,
             why=f"connected to {connected}",
             fix=Command("client check", host, cluster=SAME_CLUSTER),
         )

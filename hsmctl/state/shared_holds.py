@@ -30,7 +30,8 @@ class SharedHolds:
         try:
             self.journal.read()
         except HsmctlError as error:
-            raise HoldsUnread(error, self._last_read()) from error
+            offline = isinstance(error, BucketFailed) and bool(self.journal.bucket.offline_until())
+            raise HoldsUnread(error, self._last_read(), offline=offline) from error
         return self._last_read()
 
     def of(self, cluster_id: str) -> Hold | None:

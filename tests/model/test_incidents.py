@@ -97,3 +97,49 @@ def test_a_user_that_was_repaired_and_then_deleted_is_not_lost(scene):
     scene.cluster.delete("cu_batch", others)
     scene.run("sync check orders")
     assert named_by_status(scene) == set()
+
+
+def test_only_a_repair_changes_users_while_an_active_hsm_may_be_unreachable(scene):
+    first, second, third = scene.cluster.hsms
+    degrade(scene, first)
+    scene.cluster.hsms[second].is_cut_off = True
+    assert "not connected to all 3" in scene.run("user delete cu_batch orders --confirm 4d5e6f").err
+    assert len(scene.cluster.copies("cu_batch")) == 3
+    scene.cluster.lose("cu_pay", [third])
+    assert scene.run("user repair cu_pay orders --dry-run").code == ExitCode.OK
+
+
+def test_the_hsm_with_the_most_keys_must_be_the_last_to_go(scene):
+    first, *others = scene.cluster.hsms
+    scene.cluster.lose("kek-1", others)
+    scene.cloud.timeline.sleep(3600)
+    without_owner = Scene(scene.walk, machine=1)
+    line = "hsm remove {} {} {} --cluster orders --allow-outage x --allow-single-az x --allow-unequal x --dry-run"
+    refused = without_owner.run(line.format(first, *others))
+    assert "holds more token keys" in refused.out + refused.err
+    assert without_owner.run(line.format(*others, first)).code == ExitCode.OK
+
+
+def test_a_deletion_that_was_undone_does_not_explain_a_loss(scene):
+    first, second, _ = scene.cluster.hsms
+    scene.cluster.delete("kek-1", [first])
+    scene.cluster.repair("kek-1")
+    scene.cluster.lose("kek-1", [second])
+    scene.run("sync check orders")
+    scene.cluster.lose("kek-1", scene.cluster.hsms)
+    scene.cloud.timeline.sleep(600)
+    scene.run("sync check orders")
+    assert named_by_status(scene) == {"kek-1"}
+
+
+def test_a_half_deleted_key_that_came_back_and_was_deleted_again_is_not_lost(scene):
+    first, *others = scene.cluster.hsms
+    scene.cluster.delete("kek-1", [first])
+    scene.cloud.timeline.sleep(120)
+    assert "half deleted" in scene.run("sync check orders").out
+    scene.cluster.repair("kek-1")
+    scene.cluster.lose("kek-1", others)
+    scene.cluster.delete("kek-1", [first])
+    scene.cloud.timeline.sleep(600)
+    scene.run("sync check orders")
+    assert named_by_status(scene) == set()

@@ -43,12 +43,17 @@ class Removal:
     """By zone, how many HSMs remain. Ids are not enough: CloudHSM can replace an HSM, which changes its id."""
     joining: Mapping[str, int] = field(default_factory=dict)
     """By zone, how many HSMs the plan adds before it removes the first; used only when the change is planned."""
+    last: str = ""
+    """If no HSM remains, the one that is deleted last: the cluster is restored from its backup."""
 
     @property
     def inputs(self) -> dict[str, str]:
         """The stored form, for the check before a step; the HSMs in `joining` exist by then."""
         keep = " ".join(f"{zone}={count}" for zone, count in sorted(self.keep.items()))
-        return {"leaving": " ".join(sorted(self.hsm_ids)), "keep": keep}
+        inputs = {"leaving": " ".join(sorted(self.hsm_ids)), "keep": keep}
+        if self.last:
+            inputs["last"] = self.last
+        return inputs
 
     def left(self, cluster: Cluster) -> Mapping[str, int]:
         """By zone, how many ACTIVE HSMs remain."""
@@ -69,7 +74,7 @@ def removal_of(inputs: Mapping[str, str]) -> Removal:
     """The removal that `Removal.inputs` stored."""
     pairs = (pair.rpartition("=") for pair in inputs.get("keep", "").split())
     keep = {zone: int(count) for zone, _, count in pairs}
-    return Removal(hsm_ids=frozenset(inputs.get("leaving", "").split()), keep=keep)
+    return Removal(hsm_ids=frozenset(inputs.get("leaving", "").split()), keep=keep, last=inputs.get("last", ""))
 
 
 def settled(cluster: Cluster) -> Precondition:
@@ -373,12 +378,14 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
     ids_with_keys = {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
     # If only DEGRADED HSMs remain, the cluster goes on with their keys and is not restored from a backup.
     remaining = {*remaining_hsms(cluster, leaving.hsm_ids)} or ids_with_keys - leaving.hsm_ids
+    if not remaining and len(ids_with_keys) > 1:
+        remaining = ids_with_keys & {leaving.last}
     if not remaining:
         return replace(base, holds=True, why="no HSM remains")
     uncounted = replace(base, waiver="--allow-unequal", fix="wait for the metrics, or " + waive("--allow-unequal"))
     if isinstance(samples, Failed):
         return unreadable(uncounted, samples)
-    removed = ids_with_keys & leaving.hsm_ids
+    removed = (ids_with_keys & leaving.hsm_ids) - remaining
     if not removed:
         return replace(base, holds=True, why="AWS could not create it, so it holds no keys")
     counts = _current_counts(samples.value, removed | remaining, now)

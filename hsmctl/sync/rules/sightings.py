@@ -12,7 +12,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
 from hsmctl.state.rules.observation import Finding, Observation, SeenKey, Sighting, Subject, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
-from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, CREATES, TOMBSTONE, handle_of
+from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, CREATES, INSERT, TOMBSTONE, handle_of
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED
 from hsmctl.token.rules.key import ObjectClass, text
 
@@ -116,8 +116,7 @@ def logged_sighting(
     """What the logs say about a key or user that a look no longer lists. Those of HSMs that are gone count too."""
     key = problem.finding.key
     hsms_then = {*problem.found_in.scope.hsms}
-    deleted_earlier = problem.finding.hsms if problem.finding.cause == HALF_DELETED else ()
-    if any(_has_deletion(problem, log) for hsm_id, log in logs.items() if hsm_id not in deleted_earlier):
+    if _has_deletion(problem, logs):
         return Sighting.DELETED
     if key and key.owner and key.object_class != ObjectClass.PUBLIC and keys_of(key.owner) not in look.scope.subjects:
         # Its owner may only have stopped sharing it.
@@ -130,17 +129,43 @@ def logged_sighting(
     return Sighting.ABSENT
 
 
-def _has_deletion(problem: OpenProblem, log: Sequence[AuditEntry]) -> bool:
+def _has_deletion(problem: OpenProblem, logs: Mapping[str, Sequence[AuditEntry]]) -> bool:
     """Whether an HSM deleted it or its owner."""
+    finding = problem.finding
     last_seen = problem.found_in.at
-    key = problem.finding.key
-    entries = [entry for entry in log if entry.code == SUCCESS and entry.at >= last_seen - CLOCKS_APART]
-    handle = handle_of(ReportedKey(reference=key.reference)) if key else 0
-    about_key = [entry for entry in entries if handle and handle in entry.handles]
-    about_owner = [entry for entry in entries if not entry.handles and entry.user.lower() == problem.finding.owner]
-    if key is None and about_owner:
-        return _ends_deleted(about_owner, about_owner[-1].at)  # a user is repaired by creating it again
-    return _ends_deleted(about_key, last_seen) or _ends_deleted(about_owner, last_seen)
+    handle = handle_of(ReportedKey(reference=finding.key.reference)) if finding.key else 0
+    reuses = [
+        entry.at
+        for log in logs.values()
+        for entry in log
+        if entry.opcode in CREATES and handle in entry.handles and entry.at > last_seen + CLOCK_DIFFERENCE
+    ]
+    for hsm_id, log in logs.items():
+        entries = [entry for entry in log if entry.code == SUCCESS and entry.at >= last_seen - CLOCKS_APART]
+        about_key = [entry for entry in entries if handle and handle in entry.handles]
+        about_owner = [entry for entry in entries if not entry.handles and entry.user.lower() == finding.owner]
+        if reuses:  # copies from then on are those of another key
+            reused_at = min(reuses) - CLOCK_DIFFERENCE
+            about_key = [entry for entry in about_key if entry.opcode != INSERT or entry.at < reused_at]
+        if finding.cause == HALF_DELETED and hsm_id in finding.hsms:
+            about_key = _since_return(about_key, last_seen)
+            about_owner = []
+        owner_seen = last_seen
+        if finding.key is None and about_owner:
+            owner_seen = about_owner[-1].at  # a user is repaired by creating it again
+        if _ends_deleted(about_key, last_seen) or _ends_deleted(about_owner, owner_seen):
+            return True
+    return False
+
+
+def _since_return(entries: Sequence[AuditEntry], last_seen: datetime) -> list[AuditEntry]:
+    """The entries since a half deleted key was copied back to an HSM that had deleted it."""
+    was_deleted = False
+    for index, entry in enumerate(entries):
+        if entry.opcode == INSERT and (was_deleted or entry.at > last_seen):
+            return list(entries[index:])
+        was_deleted = entry.opcode == TOMBSTONE or was_deleted
+    return []
 
 
 def _ends_deleted(entries: Sequence[AuditEntry], last_seen: datetime) -> bool:
@@ -149,7 +174,7 @@ def _ends_deleted(entries: Sequence[AuditEntry], last_seen: datetime) -> bool:
     for entry in entries:
         if entry.opcode in _CREATES and entry.at > last_seen + CLOCK_DIFFERENCE:
             break
-        if entry.opcode in _CREATES:
+        if entry.opcode in _CREATES or entry.opcode == INSERT:
             is_deleted = False
         elif entry.opcode in _DELETES:
             is_deleted = True

@@ -185,7 +185,9 @@ class Judge:
             if first.clock.ahead == second.clock.ahead:
                 views.append({(line.cluster_id, line.about, line.severity) for line in about_sync})
             else:
-                views.append({(line.cluster_id, name) for line in about_sync for name in line.names})
+                # Counts end the doubt about a new key, and a slow clock gets them later.
+                reported = [line for line in about_sync if "new and not yet on every HSM" not in line.says]
+                views.append({(line.cluster_id, name) for line in reported for name in line.names})
         self._situations["two machines showed a problem"] += bool(views[0])
         assert views[0] == views[1], f"two machines disagree: {views[0] ^ views[1]} in {lines_by_machine}"
 

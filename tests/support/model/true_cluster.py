@@ -176,10 +176,11 @@ class TrueCluster:
             self.record(hsm_id)
 
     def delete(self, name, hsm_ids):
+        was_lost = is_key(name) and not any(copy.is_genuine for copy in self.copies(name).values())
         for hsm_id, copy in self.copies(name, hsm_ids).items():
             del self.hsms[hsm_id].shelf(name)[name]
             self.deleted_at[name] = self._timeline.now
-            if not self.copies(name):
+            if not self.copies(name) and not was_lost:
                 self.wholly_deleted.add(name)
             if is_key(name):
                 self.record(hsm_id, "CN_TOMBSTONE_OBJECT", name, copy.handle)

@@ -199,12 +199,22 @@ class Walk:
             alarms = [line for line in lines if line.is_alarm and line.is_about_sync]
             assert not alarms, f"an alarm outlives all faults: on {scene.machine.name}, {alarms}"
 
+    def _follow_hints(self, cluster_id):
+        """Wait for the counts of a new HSM, and check as every owner."""
+        self.cloud.timeline.sleep(15 * MINUTE)
+        self.judge.follow_truth()
+        for index, cluster in enumerate(self.clusters):
+            if cluster.cluster_id == cluster_id and cluster.hsms:
+                looks.check(Scene(self, 0, 0, index))
+                looks.check(Scene(self, 0, 1, index))
+
     def _end_operation(self, scene, operation):
         for _ in range(_RESUMES):
             ran = changes.resume_operation(scene, operation, Mishaps())
             self.judge.follow_truth()
             if operation["operation_id"] not in self.cloud.open_operations:
                 return
+            self._follow_hints(operation["target"])
         cluster = self.cloud.true.get(operation["target"])
         error = ran.err[ran.err.rfind("hsmctl: ") :]
         is_excused = cluster and not self._can_show_health(cluster)

@@ -10,7 +10,7 @@ from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
 
 CREATES = frozenset({"CN_GENERATE_KEY", "CN_GENERATE_KEY_PAIR", "CN_UNWRAP_KEY", "CN_CREATE_OBJECT", "CN_DERIVE_KEY"})
-_INSERT = "CN_INSERT_MASKED_OBJECT_USER"
+INSERT = "CN_INSERT_MASKED_OBJECT_USER"
 TOMBSTONE = "CN_TOMBSTONE_OBJECT"
 CLOCK_DIFFERENCE = timedelta(minutes=1)
 """How far the clock of an HSM can be from that of this machine."""
@@ -63,7 +63,7 @@ def handle_of(key: ReportedKey) -> int:
 def _events(logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[int, _Events]:
     """The creations, copies and deletions, by handle."""
     events: dict[int, list[tuple[str, AuditEntry]]] = {}
-    wanted = {*CREATES, _INSERT, TOMBSTONE}
+    wanted = {*CREATES, INSERT, TOMBSTONE}
     entries = [(hsm_id, entry) for hsm_id, log in logs.items() for entry in log if entry.opcode in wanted]
     for hsm_id, entry in sorted(entries, key=_in_time_order):
         for handle in entry.handles:
@@ -82,7 +82,7 @@ def _replayed(events: _Events) -> LoggedKey:
     failed = set[str]()
     for hsm_id, entry in events:
         if entry.code != SUCCESS:
-            if entry.opcode == _INSERT:
+            if entry.opcode == INSERT:
                 failed.add(hsm_id)
             continue
         if entry.opcode in CREATES:  # handles are used again

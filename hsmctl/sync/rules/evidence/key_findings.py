@@ -45,7 +45,7 @@ def key_findings(evidence: ClusterEvidence, locator: KeyLocator) -> Iterator[Cov
     for key in evidence.keys or ():
         finding: CoverageFinding | None
         if key.reference in missing:
-            finding = _missing(key, locator.locate(key), evidence, is_busy=locator.is_busy)
+            finding = _missing(key, locator.locate(key), evidence)
         else:
             finding = _present(key, evidence)
         if finding:
@@ -92,7 +92,7 @@ def _base_finding(
     )
 
 
-def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence, *, is_busy: bool) -> CoverageFinding:
+def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence) -> CoverageFinding:
     age = evidence.ages.get(key.reference, KeyAge())
     if evidence.is_new(key) and location.cause == MISSING and not _differing_value(key):
         return _being_copied(key, age, location, evidence)
@@ -104,7 +104,7 @@ def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence,
     if may_be_new and not location.settled:
         says += "; AWS may still be copying it"
     severity = EvidenceSeverity.DRIFT
-    if is_busy and evidence.is_young(key) and location.cause == MISSING and not material:
+    if evidence.is_young(key) and location.cause == MISSING and not material:
         # It was reported before the audit log showed its age. That makes it unknown, never OK.
         severity = EvidenceSeverity.UNSEEN
         says = "is still not on every HSM, but it is new and AWS may be copying it"

@@ -59,7 +59,6 @@ class KeyLocator:
         counted_keys = evidence.missing_keys if history.is_quiet else evidence.overdue_keys
         self._counted = {key.reference for key in counted_keys}
         self._missing = len(counted_keys)
-        self.is_busy = not history.is_quiet
         self._has_new_keys = len(evidence.overdue_keys) < len(evidence.missing_keys)
         self._whole_logs = {name: log for name, log in evidence.logs.items() if not any(gaps(log))}
         made_after = {reference: age.made_after for reference, age in evidence.ages.items() if age.made_after}
