@@ -13,7 +13,7 @@ from hsmctl.screens.state.sync_check import SyncCheck
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.change.storage import Hold
+from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.own_check import with_check, with_cluster
 from hsmctl.status.rules.problem import Cause, Problem
@@ -104,7 +104,8 @@ def _listed(problems: Iterable[Problem]) -> tuple[Problem, ...]:
 
 def _hold(cluster: Cluster, fleet: FleetState) -> Outcome[Hold | None]:
     hold = fleet.holds.get(cluster.cluster_id)
-    if hold is None and fleet.holds_error:
+    works_offline = isinstance(fleet.holds_error, HoldsUnread) and fleet.holds_error.offline
+    if fleet.holds_error and not (hold and works_offline):
         return Failed(fleet.holds_error)
     return Ok(hold)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from support.model import events
 from support.model.cloud import Mishaps
-from support.model.monitors import read_status
+from support.model.monitors import read_all_monitors, read_status
 from support.model.walk import Scene, Setting, walking
 
 from hsmctl.aws.cluster import HsmState
@@ -143,3 +143,22 @@ def test_a_half_deleted_key_that_came_back_and_was_deleted_again_is_not_lost(sce
     scene.cloud.timeline.sleep(600)
     scene.run("sync check orders")
     assert named_by_status(scene) == set()
+
+
+def test_without_s3_no_monitor_shows_an_earlier_hold_as_current():
+    with walking(Setting(shares_state=True)) as walk:
+        scene = Scene(walk)
+        scene.run("sync hold set orders --reason x")
+        assert scene.machine.ui_problems()
+        events.stop_s3(scene)
+        assert {line.severity for line in read_all_monitors(scene.machine) if line.topic == "hold"} == {"unknown"}
+
+
+def test_a_reported_key_of_a_quiet_cluster_is_unknown_once_the_log_shows_that_it_is_new(scene):
+    first, *_ = scene.cluster.hsms
+    scene.cloud.obstacles.add("logs denied")
+    scene.cluster.create_key(first, "cu_ops")
+    assert scene.run("sync check orders").code == ExitCode.NO
+    events.end_outages(scene)
+    scene.cloud.timeline.sleep(60)
+    assert scene.run("sync check orders").code == ExitCode.PARTIAL

@@ -193,7 +193,9 @@ def test_a_new_key_may_go_and_a_fresh_machine_knows_its_age(office):
 def test_a_reported_key_does_not_become_new(office):
     office.check("ann", MISSING)
     office.log("CN_GENERATE_KEY", handles=(7,))
-    assert office.check("ben", MISSING).code == ExitCode.NO
+    ran = office.check("ben", MISSING)
+    assert ran.code == ExitCode.PARTIAL
+    assert "is still not on every HSM" in ran.out
 
 
 def test_a_key_whose_owner_went_with_an_hsm_is_missed_until_that_deletion_is_logged(office):
