@@ -13,6 +13,7 @@ _LABEL = re.compile(r"(?i)^\s*(?:next|hint|fix)(?:: +|  +)(.+)$")
 _COMMAND = re.compile(r"(?:\n|: )((?:hsmctl|aws) [a-z].*)$")
 _WHO = re.compile(r"(?i)\b(ask|contact) (AWS Support|the [\w' ]*(owner|administrator))")
 _LATER = re.compile(r"(?i)\bwait\b|again at |\bin \d+ min")
+_UNFINISHED = re.compile(r"not finished; to continue: .*")
 _CONTROL = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|[^\n]*\r")
 _READS = re.compile(r"hsmctl (status|doctor|timeline|iam policy|net \w+|\w+ (check|list|show|status|evidence))\b")
 _BLANK = re.compile(r" --[a-z-]+ [A-Z]+\b")
@@ -78,6 +79,8 @@ class Follower:
             steps = printed_steps(alarm)
             assert steps, f"a problem has no next step\n{self.transcript}"
             sides = min(steps, key=_reluctance)
+            if "try again" in sides[0] and (unfinished := _UNFINISHED.search(alarm)):
+                sides = [unfinished[0]]
             self.saw_a_choice |= len(sides) > 1
             alarm = self._take(sides[self.side])
             if self.handed_on:
