@@ -37,7 +37,6 @@ async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Se
         if not _is_key(key):
             hint = "give single characters, or names such as enter, escape, down, tab, space, comma and ctrl+j"
             raise UsageError(f"--press {key}", "there is no such key", hint)
-    app.key_queue.reaction_seconds = 0.0  # the keys are a script
     async with app.run_test(size=size) as pilot:
         await _wait_for_data(app, pilot)
         await _open(app, line)

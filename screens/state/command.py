@@ -113,7 +113,11 @@ def accepts_hsm_changes(screen: CommandTarget) -> bool:
     """Whether HSMs can be added to and deleted from the screen's cluster."""
     from hsmctl.aws.cluster import ClusterState
 
-    return screen.cluster is not None and screen.cluster.state in (ClusterState.ACTIVE, ClusterState.DEGRADED)
+    cluster = screen.cluster
+    if cluster is None:
+        return False
+    awaits_first_hsm = cluster.state is ClusterState.UNINITIALIZED and not cluster.hsms
+    return awaits_first_hsm or cluster.state in (ClusterState.ACTIVE, ClusterState.DEGRADED)
 
 
 class UiCommand(NamedTuple):

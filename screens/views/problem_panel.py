@@ -28,11 +28,6 @@ _CAUSE_LINES = 3
 _GONE = "The problem that was selected is gone."
 
 
-class _ProblemTable(ExplainedTable["Problem"]):
-    def select_next_new(self) -> None:
-        """Select nothing: a new problem is not what a change was made for."""
-
-
 class ProblemPanel(Panel):
     """The panel; it is hidden while there is no problem."""
 
@@ -53,7 +48,9 @@ class ProblemPanel(Panel):
         self._of_several = of_several
         self._keys = keys or problem_keys
         self._instead = instead
-        self.table = _ProblemTable(lambda problem: problem.identity, self._explanation, id="attention")
+        self.table: ExplainedTable[Problem] = ExplainedTable(
+            lambda problem: problem.identity, self._explanation, id="attention"
+        )
         super().__init__("Problems", self.table, classes="fitted")
         self.display = False
 
