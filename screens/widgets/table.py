@@ -506,6 +506,9 @@ class Table(TableView[Item], can_focus=True):
             self.rows.set_items(items, self.rows.columns)
         else:
             self.rows.set_items(items, tuple(columns))
+        if items and self.marked and not self.marked_items:  # the row at the cursor must not take their place
+            selected = next(iter(self.marked))
+            self.marked = frozenset()
         self._arrange()
         self._place_cursor(selected, asked=self._expects_other_items)
         self._expects_other_items = False
@@ -570,7 +573,7 @@ class Table(TableView[Item], can_focus=True):
         """Remove all rows; the selected one is selected again when it returns."""
         selected = self.current_identity
         self.show(())
-        if self._awaited is None:
+        if self._awaited is None and not self.lists_targets:
             self.select_when_listed(selected)
 
     def expect_other_items(self) -> None:

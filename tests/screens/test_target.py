@@ -76,6 +76,7 @@ async def test_a_menu_is_about_the_marked_key_and_never_about_the_next(tmp_path)
         await stage.settle()
         await stage.pilot.press("enter")
         await stage.sees("the list has changed")
+        assert stage.app.current_screen.chosen == ()
 
 
 @pytest.mark.parametrize("keys", [("ctrl+j",), ("tab", "enter")])
