@@ -162,3 +162,16 @@ def test_a_reported_key_of_a_quiet_cluster_is_unknown_once_the_log_shows_that_it
     events.end_outages(scene)
     scene.cloud.timeline.sleep(60)
     assert scene.run("sync check orders").code == ExitCode.PARTIAL
+
+
+def test_a_key_stays_reported_if_its_owner_leaves_with_an_hsm_that_joined_later(scene):
+    old_ids = list(scene.cluster.hsms)
+    scene.cluster.lose("kek-1", old_ids[:1])
+    scene.run("sync check orders")
+    events.add_hsm_outside(scene)
+    scene.cloud.timeline.sleep(3600)
+    *_, new_id = scene.cluster.hsms
+    scene.cluster.lose("cu_pay", old_ids)
+    scene.cloud.start_deletion(scene.cluster.cluster_id, new_id)
+    scene.run("sync check orders --via host")
+    assert "kek-1" in named_by_status(scene)

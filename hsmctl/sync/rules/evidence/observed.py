@@ -218,5 +218,6 @@ def _user_sightings(evidence: ClusterEvidence, problems: Sequence[OpenProblem]) 
             if not finding.owner or finding.owner in users:
                 continue
             hsms_then = {*problem.found_in.scope.hsms}
-            may_be_lost = finding.owner in reported_users or not (hsms_then and hsms_then <= {*evidence.active})
+            hsms_changed = bool(evidence.moving) or hsms_then != {*evidence.active}
+            may_be_lost = finding.owner in reported_users or hsms_changed
             yield finding.problem_id, Sighting.ABSENT if finding.key and may_be_lost else Sighting.DELETED
