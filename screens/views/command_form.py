@@ -208,6 +208,9 @@ async def _run_form(
     subject: Sequence[Spans] = ()
     if is_own_command:
         subject = screen.form_subject(rest)
+    if subject and screen.table.lists_targets and screen.target_name != screen.runner.form_target:
+        screen.warn("the list has changed since that key was pressed; select again")
+        return
     other_contexts = screen.hsmctl_app.other_contexts
     environ = other_contexts.command.environ if other_contexts else os.environ
     settings = TypedSettings(screen.session.connection, config_path(environ))

@@ -47,6 +47,8 @@ class CommandRunner:
 
     def __init__(self, screen: DataScreen) -> None:
         self._screen = screen
+        self.form_target: str | None = None
+        """What was selected when the last form was asked for."""
 
     async def perform(self, command: UiCommand, argument: str = "", *, suggested: bool = False) -> None:
         """Run a command; a change asks to allow changes first. One of another screen opens it, unless it is a form.
@@ -97,6 +99,7 @@ class CommandRunner:
         """Cover the screen, and ask the app for the form of a shell command. Returns the cover."""
         from hsmctl.screens.widgets.wait_window import WaitWindow
 
+        self.form_target = self._screen.target_name
         window = WaitWindow()
         self._screen.app.push_screen(window)
         self._screen.app.post_message(FormOpened(self._screen, command, arguments, window, suggested=suggested))

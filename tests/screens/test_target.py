@@ -121,3 +121,10 @@ async def test_the_selected_hsm_is_no_number_of_hsms():
         await stage.press("2")
         assert "hsms" not in stage.app.current_screen.cluster_values(forms.form(("cluster", "up")))
         assert stage.app.current_screen.cluster_values(forms.form(("hsm", "remove")))["hsms"] == (HSMS[0],)
+
+
+async def test_no_form_opens_on_a_key_that_was_selected_after_it_was_asked_for(tmp_path):
+    async with on_keys(tmp_path) as (stage, _):
+        stage.app.current_screen.action_form("delete")
+        stage.app.current_screen.table.action_move(1)
+        await stage.sees("the list has changed")
