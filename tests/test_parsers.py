@@ -48,7 +48,7 @@ def test_the_properties_hold_for_any_bytes_alone_and_inside_a_valid_input(data, 
 
 
 def test_an_answer_is_found_after_any_number_of_log_lines_with_braces():
-    assert answer("user list", "Connection { id: 1 }\n" * 200_000 + '{"error_code": 0, "data": "x"}').says == "x"
+    assert answer("user list", "Connection { id: 1 }\n" * 200_000 + '{"error_code": 0, "data": "x"}').data == "x"
 
 
 def test_a_block_that_is_cut_off_is_not_dropped_from_a_key_file():

@@ -11,7 +11,7 @@ The record is a text of entries with an empty line between:
     grows data.kinds                              a list, or a count of things, to which later versions may add
     {"schema": …}                                 its answer, as far as programs read it
 
-`<varies>` stands for what differed between two recordings, `[]` in a corrected path for every element of a list.
+`<varies>` stands for what differed between two recordings, `[]` in a path for every element of a list.
 Lines with `#` are comments.
 """
 
@@ -297,7 +297,8 @@ def compare(then: object, now: object, where: str, found: dict[str, str], grows:
     """Put every difference into `found`."""
     if then in (now, VARIES) or (isinstance(then, str) and isinstance(now, str) and for_people(then, where)):
         return
-    if where in grows and isinstance(then, int) and isinstance(now, int) and now > then:
+    may_grow = bool({where or "answer", re.sub(r"\[\d+\]", "[]", where)} & {*grows})
+    if may_grow and isinstance(then, int) and isinstance(now, int) and now > then:
         return
     if isinstance(then, dict) and isinstance(now, dict):
         for name, each in then.items():
@@ -306,10 +307,10 @@ def compare(then: object, now: object, where: str, found: dict[str, str], grows:
                 compare(each, now[name], path, found, grows)
             else:
                 found[path] = "gone"
-    elif isinstance(then, list) and isinstance(now, list) and (where or "answer") in grows:
+    elif isinstance(then, list) and isinstance(now, list) and may_grow:
         for place, each in enumerate(then):
             path = f"{where}[{place}]"
-            found.update(min((missing(each, other, path) for other in now), key=len, default={path: "gone"}))
+            found.update(min((missing(each, other, path, grows) for other in now), key=len, default={path: "gone"}))
     elif isinstance(then, list) and isinstance(now, list) and len(then) == len(now):
         for place, (each, other) in enumerate(zip(then, aligned(then, now), strict=True)):
             compare(each, other, f"{where}[{place}]", found, grows)
@@ -334,10 +335,10 @@ def aligned(then: list[Any], now: list[Any]) -> list[Any]:
     return placed
 
 
-def missing(then: object, now: object, where: str = ".") -> dict[str, str]:
+def missing(then: object, now: object, where: str = ".", grows: Sequence[str] = ()) -> dict[str, str]:
     """What `compare` finds."""
     found: dict[str, str] = {}
-    compare(then, now, where, found)
+    compare(then, now, where, found, grows)
     return found
 
 

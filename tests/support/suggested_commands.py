@@ -222,7 +222,7 @@ def _text_above(output):
     for line in reversed(output.split("\n")):
         indent = len(line) - len(line.lstrip())
         if indent <= depth:
-            lines.append(line.partition("hsmctl ")[0])
+            lines.append(re.sub(r"hsmctl [^;]*", "", line))  # a line for Nagios has several problems
             depth = indent
         if depth == 0 and not line.startswith(("hint:", "next:")):
             break

@@ -54,7 +54,7 @@ def healthy() -> FaultyWorld:
         replace(each, created=NOW - timedelta(hours=4)) for each in made.plane.backup_list[:1]
     )
     key = ReportedKey(reference="0x1", label=KEY, coverage="full", owners={USER: "full"})
-    made.estate.keys = dict.fromkeys(HSMS, (1.0, 1.0))
+    made.estate.keys = dict.fromkeys(HSMS, (1.0,) * 20)
     made.consoles.cluster.keys = (key,)
     made.consoles.cluster.anchors = {"0x01": ("anchor", set(HSMS))}
     made.clients.hosts = {"app1": tuple(f"10.0.{number}.10" for number in (1, 2, 3))}
@@ -123,7 +123,7 @@ def _key(count: float | None, **changes: object) -> Fault:
         (key,) = world.consoles.cluster.keys
         world.consoles.cluster.keys = (replace(key, **changes),)  # type: ignore[arg-type]
         if count is not None:
-            world.estate.keys[SICK] = (count, count)
+            world.estate.keys[SICK] = (count,) * 20
 
     return change
 
@@ -212,7 +212,7 @@ FAULTS: dict[str, Fault] = {
     "key-different": _key(None, differing=("check-value",)),
     "key-attribute": _key(None, differing=("extractable",)),
     "key-sole": _key(2.0, coverage="inconsistent"),
-    "replication-slow": lambda world: world.estate.keys.update({SICK: (1.0, 0.0)}),
+    "replication-slow": lambda world: world.estate.keys.update({SICK: (*[1.0] * 19, 0.0)}),
     "replication-cut": _key(0.0, coverage="inconsistent"),
     "user-missing": lambda world: world.consoles.cluster.users[SICK].pop(USER),
     "user-locked": _user(failures=5),

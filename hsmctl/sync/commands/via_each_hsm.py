@@ -42,7 +42,7 @@ def check_each_hsm(session: Session, cluster_name: str | None, options: Evidence
     except HsmctlError as error:
         warning = f"Could not read the HSMs individually, so this result is for the cluster as a whole. Cause: {error}"
         if error.hint:
-            warning += ". Fix: " + error.hint
+            warning += "; next: " + error.hint
         return check_evidence(session, cluster_name, frozenset(EvidenceLevel), options, seconds, (warning,))
     requirements = CheckRequirements(full_scope=options.full_scope)
     if options.require_keys:

@@ -76,7 +76,9 @@ def read_all_monitors(machine):
         Shown(problem.identity.cluster, str(problem.topic), problem.about, str(problem.severity), problem.says)
         for problem in machine.ui_problems()
     }
-    in_status = set(lines)
+    # JSON has a line for each metric that a new HSM lacks; people read their common sentence once.
+    pending = {(line.cluster_id, line.says) for line in in_ui if line.severity == "pending"}
+    in_status = {line for line in lines if line in in_ui or (line.cluster_id, line.says) not in pending}
     assert in_ui == in_status, f"the UI and status disagree: UI {in_ui - in_status}, status {in_status - in_ui}"
     return lines
 
