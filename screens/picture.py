@@ -37,11 +37,16 @@ async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Se
         if not _is_key(key):
             hint = "give single characters, or names such as enter, escape, down, tab, space, comma and ctrl+j"
             raise UsageError(f"--press {key}", "there is no such key", hint)
+    app.key_queue.reaction_seconds = 0.0  # each key waits for the result of the one before it
     async with app.run_test(size=size) as pilot:
         await _wait_for_data(app, pilot)
         await _open(app, line)
         await _wait_for_data(app, pilot)
         for key in keys:
+            if app.key_queue.skipped_form and key in ("ctrl+j", "enter"):
+                # In a script for 0.1.0 this key sends the empty form; it must not apply the plan.
+                app.key_queue.skipped_form = False
+                continue
             await pilot.press(key)
             await _wait_for_data(app, pilot)
         return svg(app, f"hsmctl {line}")

@@ -264,7 +264,9 @@ class _FormRun:
         opening = settled(layout, {**self.filled, **typed})
         asks_nothing = all(field.rare and not (field.required or field.suggested) for field in opening.shown)
         if self.form.plans and asks_nothing and not (refused or typed):
+            self.screen.hsmctl_app.key_queue.skipped_form = True
             await self.plan(opening.fixed)
+            self.screen.hsmctl_app.key_queue.skipped_form = False
             return
         allowed = None
         if self.form.changes:

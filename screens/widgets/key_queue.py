@@ -37,6 +37,8 @@ class KeyQueue:
         """When the key or click that is being handled was made."""
         self.reaction_seconds = 0.4
         """A key that comes sooner after something has appeared is no answer to it."""
+        self.skipped_form = False
+        """Whether the open plan came without its form, which had no field."""
         self._drop_until = 0.0
         self._focused_screen: DOMNode | None = None
         """The screen that is known to have set its focus."""

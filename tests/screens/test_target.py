@@ -6,6 +6,8 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
+from hsmctl.screens.app import HsmctlApp
+from hsmctl.screens.picture import draw_screen
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from support.screens.stage import opened, staged
 from support.world import CLUSTER, HSMS, World, aes, aws_context
@@ -128,3 +130,15 @@ async def test_no_form_opens_on_a_key_that_was_selected_after_it_was_asked_for(t
         stage.app.current_screen.action_form("delete")
         stage.app.current_screen.table.action_move(1)
         await stage.sees("the list has changed")
+
+
+@pytest.mark.parametrize(("presses", "is_applied"), [(1, False), (2, True)])
+async def test_a_script_applies_a_plan_with_as_many_keys_as_it_took_with_the_form(tmp_path, presses, is_applied):
+    world = World()
+    key = aes("a-one")
+    world.tokens.held = {"dev": [key]}
+    context = Context(name="soft", tokens=(TokenEntry(name="dev", module="libsofthsm2.so"),))
+    app = HsmctlApp(world.hsmctl(context, folder=tmp_path))
+    app.session.arming.arm()
+    await draw_screen(app, "keys", (120, 40), ["D", *["ctrl+j"] * presses])
+    assert (world.tokens.held["dev"] != [key]) is is_applied

@@ -240,7 +240,7 @@ def _subject_fault(command, typed, clusters, text_above):
         hsm_ids = {hsm.hsm_id for hsm in cluster.hsms}
         if cluster.cluster_id == chosen and hsm_ids & set(command.arguments):
             return ""
-        is_named = cluster.name and re.search(rf"(^\W|,) {re.escape(cluster.name)}[:,]", text_above, re.MULTILINE)
+        is_named = cluster.name and re.search(rf"(^\W|[,:;]) {re.escape(cluster.name)}[:,]", text_above, re.MULTILINE)
         if is_named or any(hsm_id in text_above for hsm_id in hsm_ids):
             mentioned.add(cluster.cluster_id)
     if any(hsm.hsm_id in command.arguments for cluster in clusters for hsm in cluster.hsms):
