@@ -162,6 +162,11 @@ class Cluster:
         """The HSMs in state ACTIVE."""
         return tuple(hsm for hsm in self.hsms if hsm.state is HsmState.ACTIVE)
 
+    @property
+    def member_count(self) -> int:
+        """The ACTIVE and DEGRADED HSMs. A client that counts fewer does not tell which it is missing."""
+        return len(self.active_hsms) + sum(hsm.is_degraded_member for hsm in self.hsms)
+
     def hsms_by_zone(self) -> dict[str, tuple[Hsm, ...]]:
         """Every zone of the cluster with its HSMs, empty zones too, zones sorted."""
         zones = sorted(set(self.subnets) | {hsm.zone for hsm in self.hsms})

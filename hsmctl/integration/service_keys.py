@@ -192,9 +192,9 @@ class ServiceKeys:
             return {key.kind: session.reference_pem(_only(key, _reported(session, key.identity))) for key in keys}
 
     def _coverage(self, identities: Sequence[Identity]) -> list[Finding]:
-        active = len(self.connection.account.cluster(self.replicas[0].cluster_id).active_hsms)
+        members = self.connection.account.cluster(self.replicas[0].cluster_id).member_count
         with self._session() as (session, connected):
-            return [coverage_finding(each, _reported(session, each), connected, active) for each in identities]
+            return [coverage_finding(each, _reported(session, each), connected, members) for each in identities]
 
     @contextmanager
     def _session(self) -> Iterator[tuple[CliSession, int]]:

@@ -88,9 +88,8 @@ class KeyShare(Service):
     def reaches_all(self, cluster_id: str, host: str, connected: int) -> Precondition:
         """The client changes each HSM itself, and nothing repairs one that it has missed."""
         cluster = self.account.cluster(cluster_id)
-        degraded = sum(hsm.is_degraded_member for hsm in cluster.hsms)
-        members = len(cluster.active_hsms) + degraded
-        states = "ACTIVE or DEGRADED" if degraded else "ACTIVE"
+        members = cluster.member_count
+        states = "ACTIVE or DEGRADED" if members > len(cluster.active_hsms) else "ACTIVE"
         return Precondition(
             what=f"{host} is connected to all {members} {states} HSMs",
             problem=f"{host} is not connected to all {members} {states} HSMs",

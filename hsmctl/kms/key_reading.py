@@ -139,7 +139,7 @@ class KmsKeyReader(Service):
             (keys, total) = session.keys()
             connected = len(console.hsms())
         gaps = {
-            f"{console.host} is connected to {counted(connected, 'HSM')} only": connected < len(cluster.active_hsms),
+            f"{console.host} is connected to {counted(connected, 'HSM')} only": connected < cluster.member_count,
             f"the cluster listed {len(keys)} of {total} keys": total not in (None, len(keys)),
             f"the cluster lists no keys for {access.admin}": not keys,
         }

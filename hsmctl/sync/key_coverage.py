@@ -1,7 +1,7 @@
 """Whether new keys are on every HSM of a cluster that PKCS#11 shows as one token.
 
 That token lists a key as soon as one HSM has it. The evidence is the coverage that cloudhsm-cli reports, and only if
-its host is connected to every HSM that AWS lists as ACTIVE.
+its host is connected to every HSM that AWS lists as ACTIVE or DEGRADED.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from hsmctl.base.pem import from_hex
 from hsmctl.base.settings_hints import ADD_CLIENT, SET_TOKEN_CLUSTER
 from hsmctl.base.text_format import counted
 from hsmctl.connection import Service
-from hsmctl.host.rules.reported import ReportedKey, connected_hsms
+from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT, Role
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, text
@@ -105,9 +105,9 @@ class KeyCoverage(Service):
                     return Coverage(everywhere=False, says=says, fix=check)
                 self.clock.sleep(_POLL_SECONDS)
             connected = len(console.hsms())
-        active = len(self.account.anywhere(cluster_id).active_hsms)
-        if connected < active:
-            why = f"{console.host} is connected to {connected_hsms(connected, active)}"
+        members = self.account.anywhere(cluster_id).member_count
+        if connected < members:
+            why = f"{console.host} is connected to {connected} of {members} HSMs"
             return _unknown(why, Command("client check", console.host, cluster=SAME_CLUSTER))
         return Coverage(everywhere=True, says=f"on every HSM, as cloudhsm-cli reports for {counted(connected, 'HSM')}")
 

@@ -221,7 +221,7 @@ def test_a_guide_has_the_values_of_the_cluster_and_checks_the_user_and_the_key(w
     world.as_cloudhsm()
     out = world.do("integration guide iis --key tls").out
     assert f"-a {' '.join(world.consoles.cluster.addresses)}" in out
-    assert "tls is on 3 of 3 ACTIVE HSMs" in out
+    assert "tls is on 3 of 3 HSMs" in out
     assert "no crypto user vault" in world.do("integration guide vault --crypto-user vault", 1).out
 
 

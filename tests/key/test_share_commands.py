@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 from support.command_run import hsmctl
-from support.world import HSMS, World, aws_context
+from support.world import CLUSTER, HSMS, World, aws_context
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
@@ -154,3 +155,13 @@ def test_the_public_half_of_a_shared_pair_is_not_selected_as_unshared(tmp_path: 
         options = ("--filter", f"shop shared:{value}", "-o", "json", "--query", "length(keys)")
         ran = hsmctl(world, "key", "list", *options, folder=tmp_path)
         assert ran.out.strip() == str(count), ran.err
+
+
+def test_a_degraded_hsm_does_not_stand_in_for_one_that_is_not_connected(tmp_path):
+    world = cluster()
+    first, *others = world.plane.held[CLUSTER].hsms
+    world.plane.held[CLUSTER] = replace(
+        world.plane.held[CLUSTER], hsms=(replace(first, state=HsmState.DEGRADED), *others)
+    )
+    world.consoles.cluster.connected.remove(HSMS[1])
+    assert "connected to 2" in hsmctl(world, "key", "share", LABEL, "--with", "bob", folder=tmp_path).err

@@ -11,6 +11,7 @@ from support.command_run import hsmctl
 from support.host.memory_clients import MemoryConsoles
 from support.world import CLUSTER, HSMS, World, aes, aws_context
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode, Partial
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings_entries import TokenEntry
@@ -104,3 +105,13 @@ def test_the_old_key_is_not_disabled_without_evidence_for_the_new_one(world: Wor
     (step,) = replication_check([key], connection.token("prod"), CLUSTER, "disable the old key")
     with pytest.raises(Partial, match="cannot disable the old key yet"):
         list(connection.use(ReplicationCheck).runners[step.action].run(step, {}))
+
+
+def test_a_degraded_hsm_does_not_stand_in_for_one_that_is_not_connected(world, tmp_path):
+    report(world, "full")
+    first, *others = world.plane.held[CLUSTER].hsms
+    world.plane.held[CLUSTER] = replace(
+        world.plane.held[CLUSTER], hsms=(replace(first, state=HsmState.DEGRADED), *others)
+    )
+    world.consoles.cluster.connected.remove(HSMS[1])
+    assert "connected to 2 of 3" in hsmctl(world, *COMMANDS["generate"], context=CONTEXT, folder=tmp_path).out

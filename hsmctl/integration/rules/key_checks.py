@@ -11,7 +11,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import Finding
 from hsmctl.base.text_format import counted
-from hsmctl.host.rules.reported import ReportedKey, connected_hsms
+from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.integration.rules.finding import bad, ok, unknown, unread, warn
 from hsmctl.integration.rules.integration import Integration, ServiceKey
 from hsmctl.token.rules.key import Identity, Key
@@ -63,17 +63,17 @@ def presence_finding(identity: Identity, readings: Sequence[Reading]) -> Finding
     return ok("key", f"{identity} is on {', '.join(read) if len(read) == 1 else f'all {len(read)} HSMs'}")
 
 
-def coverage_finding(identity: Identity, reported: Sequence[ReportedKey], connected: int, active: int) -> Finding:
+def coverage_finding(identity: Identity, reported: Sequence[ReportedKey], connected: int, members: int) -> Finding:
     """Whether cloudhsm-cli reports the key on every HSM; PKCS#11 shows a cluster as one token."""
     coverage = {key.coverage for key in reported}
-    hsms = connected_hsms(connected, active)
+    hsms = f"{connected} of {max(connected, members)} HSMs"
     if "inconsistent" in coverage:
         return bad("coverage", f"{identity} is not on every HSM", Command("sync check", cluster=SAME_CLUSTER))
     if coverage != {"full"}:
         return unknown(
             "coverage", f"cloudhsm-cli does not report where {identity} is", Command("sync check", cluster=SAME_CLUSTER)
         )
-    if connected < active:
+    if connected < members:
         return unknown(
             "coverage", f"{identity}: cloudhsm-cli is connected to {hsms}", Command("net probe", cluster=SAME_CLUSTER)
         )
