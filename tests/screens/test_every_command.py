@@ -146,7 +146,7 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "csr": ("", "cluster init csr"),
         "verify": ("", "cluster init verify"),
         "sign": ("", "cluster init sign"),
-        "submit": ("", "cluster init submit"),
+        "submit": ("", lambda stage: "already initialized" in stage.messages),
         "activate": ("", "cluster activate"),
         "run": ("", "cluster init run"),
         "configure": ("", "client configure"),
