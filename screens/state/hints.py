@@ -53,7 +53,7 @@ _SUGGESTED = ("hsm remove", "hsm replace", "hsm add", "hsm list", "timeline")
 
 def ui_hint(hint: str) -> str:
     """Add the UI's commands to a hint that names shell commands."""
-    verbs = [command.verb for command in commands_in(hint)]
+    verbs = [command.verb for command in commands_in(hint) if "--via" not in command.options]  # :check has its own
     names = (name for verb in verbs for path, name in UI_NAMES.items() if f"{verb} ".startswith(f"{path} "))
     here = ", ".join(dict.fromkeys(f":{name}" for name in names))
     if here:

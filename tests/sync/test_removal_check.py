@@ -432,3 +432,10 @@ def test_what_the_guard_finds_counts_even_if_it_cannot_be_stored(world, stored):
 def test_a_busy_cluster_with_slow_copies_needs_no_waiver(tmp_path):
     tally = tried_removals(6000, tmp_path, days=3, hours=3)
     assert tally["passed"] == tally["tries"]
+
+
+def test_late_counts_do_not_show_that_a_user_of_the_removed_hsm_is_still_on_another(world):
+    add_bob(world, [A])
+    world.estate.free_users |= {A: (1019.0, 1019.0), B: (1019.0, 1019.0), C: (1020.0, 1020.0)}
+    refused = planned(world, world.context, f"hsm remove {A}")
+    assert (refused.code, "user repair bob" in refused.out) == (ExitCode.CONFLICT, True)

@@ -100,6 +100,8 @@ def is_at_risk(problem: OpenProblem, leaving: Collection[str], evidence: Cluster
     if now - problem.found_in.at > RECENT:
         return True
     holders = {*problem.finding.holders}
+    if problem.finding.subject.topic is Topic.USERS and not holders.isdisjoint(leaving):
+        return True  # counts are minutes old, and unlike a key, a user can be repaired first
     reading = problem.reading
     if reading and problem.read_in and now - problem.read_in.at <= RECENT:
         read_hsms = {*problem.read_in.scope.hsms}

@@ -172,7 +172,8 @@ class _MissingKey:
         situation = self._situation
         if obstacle := self._obstacle():
             return _in_order(hold, wait, _support(situation, obstacle))
-        read = _read_each_hsm(situation, "Or read each HSM, to replace the one that lacks the key")
+        read = _read_each_hsm(situation, "Or read each HSM")
+        read = replace(read, says="The one that lacks the key can then be replaced.")
         return _with_choice(hold, wait, _support(situation), read)
 
     def _after_purchase(self, hold: NextStep, earlier: Steps, verify: NextStep, removal: Steps) -> Steps:
