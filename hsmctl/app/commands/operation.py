@@ -108,7 +108,7 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
     found = playbook.resumable(found)
     if options.dry_run:
         return session.show(PLAN, plan_document(found.plan), region=found.plan.region)
-    for line in _step_lines(_shown(found, None)):
+    for line in _step_lines(session.out.runnable(_shown(found, None))):
         session.out.say(line)
     if found.destructive:
         confirm(found.plan.title, found.confirmation, options.confirm)
