@@ -363,9 +363,9 @@ class KeyChange(Service):
             still_disabled = not key.attributes & {*USES}
             if still_disabled and self.clock.now() - disabled.at >= QUARANTINE:
                 return replace(passed, why=since)
-            why = f"{since} only"
-            problem += f" (disabled {since})"
+            why = "it was enabled again"
             if still_disabled:
+                why = f"disabled {since} only"
                 fix = f"wait until {disabled.at + QUARANTINE:%Y-%m-%d %H:%M} UTC, or " + waive("--now", "add")
         return replace(
             passed,
